@@ -52,7 +52,7 @@ MANIFESTS: dict[str, tuple[str, dict[str, Any]]] = {
         f"scheduler/{name}.yaml": (f"scheduler/{name}.yaml", WITH_FILES)
         for name in (
             *("crd", "document-crds", "rbac", "readers", "deployment", "service", "disruption", "network"),
-            *("webhook", "certificates", "ownership", "kueue"),
+            *("webhook", "certificates", "ownership", "kueue", "suspension"),
         )
     },
     "scheduler/extended-resources.yaml": (
@@ -127,6 +127,9 @@ def operator_rules() -> str:
     for group in dict.fromkeys(watch.group for watch in failing):
         resources = ", ".join(f"{watch.plural}/status" for watch in failing if watch.group == group)
         lines += f"- apiGroups: [{group}]", f"  resources: [{resources}]", "  verbs: [get, patch]"
+    lines += "{{- end }}", '{{- define "muster.operatorSuspensionRules" -}}'
+    for watch in (each for each in operators.registry().stores.values() if each.suspends):
+        lines += f"- apiGroups: [{watch.group}]", f"  resources: [{watch.plural}]", "  verbs: [get, list, patch]"
     # The webhook has a rule of its own for Kubernetes' kinds.
     owners = [each.watches[0] for each in operators.registry().workloads.values() if "." in each.watches[0].group]
     lines += (

@@ -202,6 +202,10 @@ gate: webhook
 # create pods/binding, and get and patch PersistentVolumeClaims, in all namespaces. Other pods are gated as before.
 bindPods: false
 
+# Whether Muster's evictions cost Jobs and JobSets no retries (docs/reference/workloads.md). This lets the scheduler patch
+# them in all namespaces; an admission policy limits that to `spec.suspend`. With `false`, it evicts as a drain does.
+suspendJobs: true
+
 # Whether to refuse GPU pods of managed namespaces that bypass the queue, for example with `nodeName` or by losing their
 # gate. `auto`: Muster's webhook does so while there are quotas, time limits or reservations. `true`: a
 # ValidatingAdmissionPolicy always does so, also with `gate: policy` and while Muster is down. `false`: nothing does.

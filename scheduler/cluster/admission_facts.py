@@ -28,6 +28,8 @@ class AdmissionFacts:
         The name of the cluster's node autoscaler, or "" if none is known.
     webhook_up : bool or None
         Whether the webhook answered the leader's last probe, or None if there was none.
+    may_suspend : bool
+        Whether the scheduler has the permission to suspend Jobs.
     asked : set of (namespace, tenant)
         The tenants that a namespace has named, and with "" those whose quota was looked up for a PodGroup's queue.
     """
@@ -39,6 +41,7 @@ class AdmissionFacts:
     autoscaler: str = ""
     webhook_up: bool | None = None
     asked: set[tuple[str, str]] = field(default_factory=set)
+    may_suspend: bool = field(default=False, init=False)
     stops: tuple[queue_controls.QueueStop, ...] = field(default=(), init=False)
     overrides: dict[str, queue_controls.PriorityOverride] = field(default_factory=dict, init=False)
 
@@ -64,6 +67,9 @@ class AdmissionFacts:
 
     def set_autoscaler(self, name: str) -> None:
         self.autoscaler = name
+
+    def set_may_suspend(self, allowed: bool) -> None:
+        self.may_suspend = allowed
 
     def set_webhook_up(self, is_up: bool | None) -> None:
         self.webhook_up = is_up

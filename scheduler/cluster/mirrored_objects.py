@@ -78,6 +78,9 @@ class MirroredObjects(outlines.Objects):
     def may_name(self, namespace: str, tenant: str) -> bool:
         return self._cache.may_name(namespace, tenant)
 
+    def may_suspend(self) -> bool:
+        return self._cache.admission.may_suspend
+
     def members(self, gang: observed_gangs.Identity) -> Sequence[pods.Pod]:
         return self._cache.gangs.members(gang.key)
 

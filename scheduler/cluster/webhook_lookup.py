@@ -51,6 +51,11 @@ class WebhookLookup:
         cache = self.cache()
         return self.classes if cache is None else claimed_resources.listed(self.classes, node, cache.live)
 
+    def may_suspend(self) -> bool:
+        """Return whether the scheduler may suspend Jobs. Until the cache has synced, assume the chart's default."""
+        cache = self.cache()
+        return cache is None or cache.admission.may_suspend
+
     def class_of(self, resource: str) -> str:
         """Return the DeviceClass to claim for a resource that is not listed in `classes`, or "" if listed or not converted."""
         cache = self.cache()

@@ -27,7 +27,10 @@ POINTS = (
     "gate-dropped",
     # An eviction.
     "pod-marked",
+    "pod-untracked",
     "pod-deleted",
+    "job-suspended",
+    "job-resumed",
     # A new leader.
     "recovery-stamped",
     # Kueue.

@@ -6,7 +6,7 @@ import functools
 from scheduler.common import admission_names
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.installation import connections, kueue_bypass
+from scheduler.installation import connections, kueue_bypass, suspended_jobs
 from scheduler.installation.findings import Finding
 from scheduler.installation.kueue_bypass import Report
 from scheduler.model import reasons
@@ -40,6 +40,7 @@ async def bypass(api: client.Client, home: str, undo: bool) -> dict[str, list[st
         "Kueue's queues": change_checks,
     }
     if not undo:
+        steps["the suspended jobs"] = lambda: suspended_jobs.resume_all(api, changes.append)
         steps["the gated pods"] = lambda: _ungate(api, home, changes.append, waiting.append, problems.append)
     for subject, step in steps.items():
         try:

@@ -16,7 +16,7 @@ from typing import Any
 
 from scheduler.common import admission_names
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.installation import kueue_bypass, node_owners
+from scheduler.installation import kueue_bypass, node_owners, suspended_jobs
 from scheduler.model import claims, names, reasons
 from scheduler.writer import pod_patch
 
@@ -80,6 +80,7 @@ async def leave(api: client.Client, service: str, report: Report, options: Optio
         await _remove_driver(api, options.namespace, report)
     if not options.keep_ownership:
         await _disown(api, report)
+    await suspended_jobs.resume_all(api, report)
     await _free_pods(api, report)
     await _name_users(api, report)
 

@@ -608,9 +608,9 @@ def doctor(bundle: Path | None, driver: bool, **values: Any) -> None:
 def bypass(undo: bool, **values: Any) -> None:
     """Let workloads start while Muster is down.
 
-    Suspends the admission policy that gates new pods, and removes Muster's admission check from all ClusterQueues. If
-    the scheduler has no leader, also ungates all waiting pods, so that kube-scheduler places them one by one, regardless
-    of quotas. Needs only the API server.
+    Suspends the admission policy that gates new pods, and removes Muster's admission check from all ClusterQueues.
+    Resumes any job that Muster has left suspended. If the scheduler has no leader, also ungates all waiting pods, so
+    that kube-scheduler places them one by one, regardless of quotas. Needs only the API server.
 
     Exits with 1 if a step has failed.
     """

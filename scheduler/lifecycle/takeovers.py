@@ -19,7 +19,7 @@ from scheduler.lifecycle.services import replica_positions
 from scheduler.lifecycle.views import expected_gangs
 from scheduler.objects import pods
 from scheduler.workloads import identities, operators, replacements, services
-from scheduler.workloads.observed_gangs import ObservedGang
+from scheduler.workloads.observed_gangs import Identity, ObservedGang
 
 MOST_REPLICAS = 256
 """The most missing replicas that are queued for one service."""
@@ -83,9 +83,13 @@ def of_evicted(ctx: Context, workload: ObservedGang) -> Iterable[Absent]:
         yield Absent(workload, False)
 
 
-def has_yielded(workload: ObservedGang) -> bool:
-    """Return whether a gang was evicted for one that need not have a higher priority, and that must be queued first."""
-    return workload.evicted in (effects.Eviction.MOVED.value, effects.Eviction.BACKFILL.value)
+def has_yielded(ctx: Context, identity: Identity) -> bool:
+    """Return whether a gang was evicted for one that need not have a higher priority, and that must be queued first.
+
+    Its old pods show that, also if they have been replaced already and so are no members any more.
+    """
+    reasons = effects.Eviction.MOVED.value, effects.Eviction.BACKFILL.value
+    return any(pod.evicted in reasons and not pod.finished for pod in ctx.members(identity.key))
 
 
 def queue(ctx: Context, absent: Absent, now: float) -> Step[None]:

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator
 from scheduler.cluster import caches
 from scheduler.objects import pods
 from scheduler.workloads import operators
+from scheduler.workloads.operators import jobs
 
 
 def lacking(cache: caches.ClusterCache, members: Iterable[pods.Pod]) -> Iterator[tuple[pods.Owner, str]]:
@@ -17,5 +18,6 @@ def lacking(cache: caches.ClusterCache, members: Iterable[pods.Pod]) -> Iterator
         )
         if item is None or pods.controller(item["metadata"]).kind in operators.registry().unwatched_jobs:
             continue  # users cannot edit an operator's launcher Job
-        if operator and operator.uniform and (lacks := operator.missing_fields(item["spec"])):
+        is_at_risk = operator and operator.uniform and jobs.is_at_risk(item["spec"], cache.admission.may_suspend)
+        if operator and is_at_risk and (lacks := operator.missing_fields(item["spec"])):
             yield owner, f"an eviction or a drain may fail this Job: add {' and '.join(lacks)}"

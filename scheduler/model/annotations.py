@@ -86,6 +86,7 @@ WRITTEN = (
     names.PLANNED_SIZE,
     names.PLANNED_START,
     names.BACKFILLS_FOR,
+    names.SUSPENDED_FOR,
     names.QUEUED_AT,
     names.PLANNED_NODE,
     names.PLANNED_GROUP,

@@ -483,6 +483,16 @@ Set by: Muster
 Values: a JSON list of entries of `spec.admissionChecksStrategy.admissionChecks`
 """
 
+SUSPENDED_FOR = "muster.dev/suspended-for"
+"""Shows that Muster has suspended this job in order to evict it. Muster resumes the job and removes the annotation as
+soon as the job's controller has deleted the pods.
+
+Kind: annotation
+Object: Job, JobSet
+Set by: Muster
+Values: an eviction reason such as `PreemptedByPriority`
+"""
+
 LATE_POD = "muster.dev/late-pod"
 """Marks a gang admitted by Kueue that has one pod beyond `muster.dev/gang-size`, which may be created late or never.
 

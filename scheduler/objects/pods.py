@@ -17,6 +17,9 @@ SANDBOX = "PodReadyToStartContainers"
 
 DEFAULT_SCHEDULER = "default-scheduler"
 
+JOB_TRACKING = "batch.kubernetes.io/job-tracking"
+"""The finalizer of the pods that a Job has yet to count."""
+
 FOREGROUND = "foregroundDeletion"
 """The finalizer that the garbage collector removes when the dependents of an object are gone."""
 
@@ -174,6 +177,8 @@ class Pod:
         The `shared_rules` that apply if the pod is not pinned, or () if pinning makes no difference.
     stalled : str
         Why the kubelet cannot create one of the containers. Only set for pods with devices.
+    tracked : bool
+        Whether the pod is neither finished nor terminating, and its Job will count its end.
     retained : bool
         Whether the pod is being deleted and has finalizers other than ``foregroundDeletion``.
     wishes : tuple of (int, AffinityTerm)
@@ -250,6 +255,7 @@ class Pod:
     loose_rules: tuple[gangs.Balance, ...] = ()
     stalled: str = ""
     retained: bool = False
+    tracked: bool = field(default=False, kw_only=True)
     wishes: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
     prefers_apart: tuple[tuple[int, pod_spreading.AffinityTerm], ...] = ()
     soft_spreads: tuple[pod_spreading.AffinityTerm, ...] = ()
@@ -369,6 +375,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         phase=status.get("phase") or "Pending",
         deleting="deletionTimestamp" in metadata,
         retained=any(finalizer != FOREGROUND for finalizer in finalizers),
+        tracked=is_live(item) and JOB_TRACKING in (metadata.get("finalizers") or ()),
         awaits_dependents=FOREGROUND in finalizers,
         priority=spec.get("priority") or 0,
         scheduler=spec.get("schedulerName") or DEFAULT_SCHEDULER,
@@ -556,6 +563,11 @@ def _notice(status: JsonObject) -> EvictionNotice | None:
     condition = _true(status, names.NOTICED)
     since = condition.get("lastTransitionTime")
     return EvictionNotice(condition.get("reason") or "", since) if since else None
+
+
+def is_live(item: JsonObject) -> bool:
+    """Return whether a pod is neither finished nor terminating."""
+    return "deletionTimestamp" not in item["metadata"] and (item.get("status") or {}).get("phase") not in FINISHED
 
 
 def _evicted(status: JsonObject) -> str:

@@ -15,6 +15,7 @@ from scheduler.web import admission
 from scheduler.web.pod_rules import idle_annotations
 from scheduler.workloads import interfaces, operators
 from scheduler.workloads.groups import unread_keys
+from scheduler.workloads.operators import jobs
 
 Notes = dict[str, str]
 
@@ -41,7 +42,9 @@ class PodTemplate:
         return bool(self.spec.get("resourceClaims")) or idle_annotations.may_have_devices(self.annotations, self.spec)
 
 
-def decided(body: bytes | bytearray, warn: admission.Warn = lambda _: ()) -> tuple[bytes, admission.AdmissionVerdict]:
+def decided(
+    body: bytes | bytearray, warn: admission.Warn = lambda _: (), may_suspend: bool = False
+) -> tuple[bytes, admission.AdmissionVerdict]:
     """Validate the Muster annotations of a workload. Return the encoded AdmissionReview response and the verdict.
 
     Only new objects without a controller are denied; others get warnings. Raises `BadRequest` for a malformed review.
@@ -58,7 +61,8 @@ def decided(body: bytes | bytearray, warn: admission.Warn = lambda _: ()) -> tup
     unread_notes = dict.fromkeys(
         text for _, metadata in _metadata(item) for text in unread(_map(metadata, ANNOTATIONS))
     )
-    advice = dict.fromkeys(_advice(item, REVIEWERS[asked.kind.kind])) if new and asked.kind.kind in REVIEWERS else ()
+    reviewer = REVIEWERS.get(asked.kind.kind) if new else None
+    advice = dict.fromkeys(_advice(item, reviewer, may_suspend)) if reviewer else ()
     lost = _lost_marks(item) if asked.kind.kind in UNWATCHED else ()
     shares = dict.fromkeys(
         text
@@ -99,16 +103,16 @@ def _lost_marks(item: JsonObject) -> Iterator[str]:
         yield from (f"Muster does not read {key} here: write it on the pod template" for key in lost)
 
 
-def _advice(item: JsonObject, operator: interfaces.WorkloadOperator) -> Iterator[str]:
+def _advice(item: JsonObject, operator: interfaces.WorkloadOperator, may_suspend: bool) -> Iterator[str]:
     """Yield a warning for each field that a Job with devices, at any depth in `item`, lacks to survive evictions."""
     spec = item.get("spec")
     template = spec.get("template") if isinstance(spec, dict) else None
     if isinstance(template, dict) and "containers" in (template.get("spec") or {}):
-        if any(pod.may_have_devices for pod in _templates(item, "", {})):
+        if jobs.is_at_risk(item["spec"], may_suspend) and any(pod.may_have_devices for pod in _templates(item, "", {})):
             yield from (f"evictions may end this Job: add {field}" for field in operator.missing_fields(item["spec"]))
         return
     for _, part in _parts(item):
-        yield from _advice(part, operator)
+        yield from _advice(part, operator, may_suspend)
 
 
 def _place(where: str, place: str) -> str:

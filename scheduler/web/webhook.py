@@ -39,6 +39,7 @@ class Webhook:
     trace: admission.Trace = admission.untraced
     admitted: Admitted = lambda *_: None
     documents: Callable[[], document_review.Present | None] = lambda: None
+    may_suspend: Callable[[], bool] = lambda: False
 
     @classmethod
     def new(
@@ -90,7 +91,7 @@ class Webhook:
 
     async def review_owners(self, request: Request) -> Response:
         """Validate the Muster annotations of Jobs and other workloads."""
-        return await self._answer(request, lambda body: owner_review.decided(body, self._warn))
+        return await self._answer(request, lambda body: owner_review.decided(body, self._warn, self.may_suspend()))
 
     async def review_documents(self, request: Request) -> Response:
         """Validate a muster.dev custom resource."""

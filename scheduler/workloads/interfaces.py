@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model.gangs import ServiceName
-from scheduler.objects import kueue, pod_spreading, pods, service_specs
+from scheduler.objects import job_suspensions, kueue, pod_spreading, pods, service_specs
 from scheduler.workloads import gang_names, holds, observed_gangs, outlines, watched_kinds
 from scheduler.workloads.groups import group_objects, task_minimums
 
@@ -306,7 +306,7 @@ class GangOperator(Operator, ABC):
 
     def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
         """Return whether the owner was stopped before its end, as Kueue does to evict it."""
-        return self.is_job and bool(((self.owner(identity, objects) or {}).get("spec") or {}).get("suspend"))
+        return self.is_job and job_suspensions.is_suspended(self.owner(identity, objects) or {})
 
     def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
         """Return a message if the owner has finished or is about to, else ""."""

@@ -73,6 +73,8 @@ class WatchedKind(Generic[Value]):
         Returns the pod group of an object's pods and how many of them run at once, which determines their gang.
     failure : Failure or None
         How to fail a job of this kind. It gives Muster the permission to write the objects' status.
+    suspends : bool
+        Whether Muster evicts a whole job of this kind through ``spec.suspend``. It gives the permission to patch it.
     """
 
     group: str
@@ -87,6 +89,7 @@ class WatchedKind(Generic[Value]):
     label: str = ""
     pod_group: Callable[[JsonObject | None], tuple[str, int]] = lambda _: ("", 0)
     failure: Failure | None = None
+    suspends: bool = False
 
     @property
     def store(self) -> str:

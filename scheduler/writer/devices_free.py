@@ -18,7 +18,8 @@ from scheduler.lifecycle.views.planning.occupied_devices import Holder
 from scheduler.messages import plugin_messages
 from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
-from scheduler.workloads import plans
+from scheduler.workloads import identities, plans
+from scheduler.workloads.operators import jobs
 
 WAIT_S = 90.0
 """The minimum time to wait for terminating pods, and also how long to wait past their deletion deadline."""
@@ -123,6 +124,18 @@ async def wait(
                 report_at = loop.time() + LATE_POLL_S
                 await late(occupied_devices.users(cache, holding))
             await asyncio.sleep(LATE_POLL_S if over else POLL_S)
+
+
+async def await_predecessors(cache: caches.ClusterCache, new: plans.Plan) -> None:
+    """Wait, for at most `WAIT_S`, until the evicted pods of a Job that starts again have ended or are due to.
+
+    A Job recreates uncounted pods at once. The new ranks would miss the last checkpoint, and could connect to old ones.
+    """
+    key, end = identities.base(new.identity).key, time.monotonic() + WAIT_S
+    old = [pod for pod in cache.gangs.members(key) if pod.evicted and pod.node and pod.owner.kind == jobs.KIND]
+    for uid in (pod.uid for pod in old):
+        while (pod := cache.pod_of(uid)) and not pod.finished and left_s(pod) > WAIT_S and time.monotonic() < end:
+            await asyncio.sleep(POLL_S)
 
 
 def _may_still_terminate(cache: caches.ClusterCache, holding: list[Holder]) -> bool:

@@ -4,6 +4,9 @@ All pods first get a DisruptionTarget condition, as in kube-scheduler, before an
 
 The conditions let the next leader finish an interrupted eviction: it deletes the rest of any gang in which a pod has
 one (ADR 0008).
+
+A Job counts every deleted pod that has its finalizer. Where Muster may suspend Jobs but has to delete a pod itself, it
+first removes that finalizer, as the Job controller does when it scales a Job down (ADR 19).
 """
 
 import asyncio
@@ -16,6 +19,7 @@ import structlog
 
 from scheduler.common import faultpoint
 from scheduler.common.apiserver import backoffs, client, errors, paths, timestamps
+from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.gang import effects
 from scheduler.model import names
 from scheduler.objects import pods
@@ -42,7 +46,12 @@ CAPPED = frozenset(reason.value for reason in effects.Eviction if reason.rule.ca
 ON_TIME = (effects.Eviction.TIME_LIMIT.value, effects.Eviction.RESERVED.value)
 """The evictions that a notice does not delay."""
 
+FAILING = frozenset(reason.value for reason in effects.Eviction if not reason.rule.requeues)
+
 Condition = dict[str, str]
+Suspend = Callable[[list[pods.Pod]], Awaitable[list[pods.Pod]]]
+"""Suspends the job of some pods, and returns those that its controller has not deleted."""
+
 Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
 
@@ -63,9 +72,10 @@ class Evictor:
     _going: set[str] = field(default_factory=set)
     record: Record = field(default=lambda _subject, _reason, _note: None, kw_only=True)
     max_grace_s: int = field(default=0, kw_only=True)
+    may_suspend: Callable[[], bool] = field(default=lambda: False, kw_only=True)
     _refusals: dict[str, str] = field(default_factory=dict, init=False)
 
-    async def evict(
+    async def evict(  # noqa: PLR0913
         self,
         members: Iterable[pods.Pod],
         reason: str,
@@ -73,6 +83,7 @@ class Evictor:
         politely: bool = False,
         is_spared: Callable[[], bool] = lambda: False,
         as_failure: bool = False,
+        suspend: Suspend | None = None,
     ) -> None:
         """Set the disruption conditions on all pods and then evict them, skipping pods that are gone or already being evicted.
 
@@ -88,6 +99,8 @@ class Evictor:
             the conditions are cleared.
         as_failure : bool
             Delete the pods without ``DisruptionTarget``, so that a Job which ignores disruptions counts them as failed.
+        suspend : callable, optional
+            Tried first, unless a pod's grace period is capped: a kubelet keeps to that of the first deletion.
 
         Raises
         ------
@@ -100,7 +113,7 @@ class Evictor:
         log.info("evicting", pods=len(fresh), first=fresh[0].key, because=reason)
         self._going |= uids
         try:
-            await self._until_done(fresh, _condition(reason, why, as_failure), politely, is_spared)
+            await self._until_done(fresh, _condition(reason, why, as_failure), politely, is_spared, suspend)
         finally:
             self._going -= uids
             for uid in uids:
@@ -111,7 +124,12 @@ class Evictor:
         return next((self._refusals[pod.uid] for pod in some if pod.uid in self._refusals), "")
 
     async def _until_done(
-        self, members: list[pods.Pod], mark: Condition, politely: bool, is_spared: Callable[[], bool]
+        self,
+        members: list[pods.Pod],
+        mark: Condition,
+        politely: bool,
+        is_spared: Callable[[], bool],
+        suspend: Suspend | None,
     ) -> None:
         spared = False
         for failures in itertools.count(1):
@@ -120,11 +138,13 @@ class Evictor:
                     await self.api.all(self._unmark(pod, mark) for pod in members)
                     return
                 await self.api.all(self._mark(pod, mark) for pod in members if not pod.evicted)
-                if politely:
-                    await self._evict(members[0], mark)
-                await self.api.all(self._remove(pod, mark) for pod in members)
+                if suspend and not any(self._grace_s(pod, mark) for pod in members):
+                    members, suspend = await suspend(members), None
+                if politely and members:
+                    await self._uncounted(self._evict, members[:1], mark)
+                await self._uncounted(self._remove, members, mark)
                 return
-            except errors.FAILED as error:
+            except (*errors.FAILED, fenced_client.Contended) as error:
                 problem = f"{type(error).__name__}: {error}"
                 log.error("pods not evicted yet", pods=len(members), first=members[0].key, problem=problem)
             await asyncio.sleep(PAUSES.pause_s(failures))
@@ -135,6 +155,37 @@ class Evictor:
         change = {"metadata": {"uid": pod.uid}, "status": {"conditions": marks}}
         if await self._reaches(pod, self.api.patch(f"{_path(pod)}/status", change, client.STRATEGIC)):
             faultpoint.reach("pod-marked")
+
+    async def _uncounted(
+        self, remove: Callable[[pods.Pod, Condition], Awaitable[None]], some: list[pods.Pod], mark: Condition
+    ) -> None:
+        """Remove pods so that their Jobs do not count them, not even a rank that crashes when it loses another.
+
+        A Job must see the end of a pod that stays, and so tracks that again.
+        """
+        tracked = [pod for pod in some if pod.tracked] if self.may_suspend() and mark["reason"] not in FAILING else []
+        try:
+            await self.api.all(self._track(pod, False) for pod in tracked)
+            await self.api.all(remove(pod, mark) for pod in some)
+        except errors.ApiError:
+            await self.api.all(self._track(pod, True) for pod in tracked)
+            raise
+
+    async def _track(self, pod: pods.Pod, tracked: bool) -> None:
+        def change(item: JsonDict) -> JsonDict | None:
+            finalizers = item["metadata"].get("finalizers") or []
+            if not pods.is_live(item) or (pods.JOB_TRACKING in finalizers) == tracked:
+                return None
+            others = [each for each in finalizers if each != pods.JOB_TRACKING]
+            return {"metadata": {"finalizers": [*others, pods.JOB_TRACKING] if tracked else others}}
+
+        try:
+            if await self.api.amend(_path(pod), pod.uid, change):
+                faultpoint.reach("pod-untracked")
+        except errors.ApiError as error:
+            if error.passing:
+                raise
+            log.warning("the finalizer of a Job's pod can't be changed", pod=pod.key, problem=error.message)
 
     async def _remove(self, pod: pods.Pod, mark: Condition) -> None:
         """Evict a pod, or delete it where that is refused: by a budget, or by a webhook that guards drains."""

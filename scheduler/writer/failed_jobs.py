@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from scheduler.common.apiserver import errors, paths, timestamps
+from scheduler.common.apiserver import paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, operators, watched_kinds
@@ -36,20 +36,13 @@ def _jobs(namespace: str, owners: Iterable[pods.Owner]) -> list[Job]:
 
 async def fail(api: fenced_client.FencedClient, job: Job, reason: str, message: str) -> None:
     """Fail a job, unless it has ended or was recreated. Raise `Contended` if its controller always writes first."""
-    for _ in range(fenced_client.TRIES):
-        item = await errors.ignore_not_found(api.get(job.status_path))
-        if item is None or item["metadata"]["uid"] != job.uid:
-            return
+
+    def change(item: JsonDict) -> JsonDict | None:
         conditions = (item.get("status") or {}).get("conditions") or []
-        if any(each["type"] in FINAL and each["status"] == "True" for each in conditions):
-            return
-        status, version = _failed(conditions, job.failure, reason, message), item["metadata"]["resourceVersion"]
-        try:
-            await api.patch(job.status_path, {"metadata": {"resourceVersion": version}, "status": status})
-        except (errors.Conflict, errors.NotFound):
-            continue
-        return
-    raise fenced_client.Contended(f"{job.status_path} was modified concurrently on every attempt")
+        has_ended = any(each["type"] in FINAL and each["status"] == "True" for each in conditions)
+        return None if has_ended else {"status": _failed(conditions, job.failure, reason, message)}
+
+    await api.amend(job.status_path, job.uid, change)
 
 
 def _failed(conditions: list[JsonDict], failure: watched_kinds.Failure, reason: str, message: str) -> JsonDict:

@@ -26,6 +26,7 @@ is never cached, because the same number may belong to a real leader next time.
 """
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -177,6 +178,21 @@ class FencedClient:
 
     async def patch(self, path: str, change: Any, content: str = client.MERGE) -> Any:
         return await self._write(lambda: self.api.patch(path, change, content))
+
+    async def amend(self, path: str, uid: str, change: Callable[[dict[str, Any]], dict[str, Any] | None]) -> bool:
+        """Apply the merge patch that `change` returns for an object's latest version, and return whether there was one.
+
+        An object that is gone needs none. Raise `Contended` if somebody else always writes first.
+        """
+        for _ in range(TRIES):
+            item = await errors.ignore_not_found(self.get(path))
+            if item is None or item["metadata"]["uid"] != uid or (patch := change(item)) is None:
+                return False
+            metadata = patch.get("metadata", {}) | {"resourceVersion": item["metadata"]["resourceVersion"]}
+            with contextlib.suppress(errors.Conflict, errors.NotFound):
+                await self.patch(path, patch | {"metadata": metadata})
+                return True
+        raise Contended(f"{path} was modified concurrently on every attempt")
 
     async def patch_claim(self, path: str, change: Mapping[str, Any], content: str = client.MERGE) -> Any:
         """Set annotations and add finalizers on a ResourceClaim, using protobuf if its opaque config makes JSON writes fail."""

@@ -20,6 +20,7 @@ from scheduler.writer import (
     evictors,
     failed_jobs,
     gang_reports,
+    job_suspender,
     kubernetes_events,
 )
 from scheduler.writer.report_channels import Channel
@@ -27,7 +28,6 @@ from scheduler.writer.report_channels import Channel
 EVENTS = {reason.word: reason for reason in kubernetes_events.Reason}
 
 WAITING_FOR_BUDGETS = frozenset(reason.value for reason in effects.Eviction if reason.rule.waits_for_budget)
-FAILING = frozenset(reason.value for reason in effects.Eviction if not reason.rule.requeues)
 
 
 @dataclass(slots=True, eq=False)
@@ -51,10 +51,14 @@ class GangEvictions:
         alone = self._fails_alone(gang.workload, facts.reason.value)
         jobs = [] if rule.requeues or alone else failed_jobs.of(gang.workload)
         text = eviction_messages.of_gang(replace(facts, stopped=facts.stopped or bool(jobs), lookup=self._workload))
+        whole = job_suspender.job_of(self.cache, gang.workload, facts.pods) if rule.requeues else None
+        suspend = whole and functools.partial(
+            job_suspender.suspend, self.evictor.api, self.cache, whole, facts.reason.value
+        )
 
         async def evict() -> None:
             await self.evictor.evict(
-                facts.pods, facts.reason.value, evictors.WHOLE, rule.waits_for_budget, is_spared, as_failure=alone
+                facts.pods, facts.reason.value, evictors.WHOLE, rule.waits_for_budget, is_spared, alone, suspend
             )
             # Only now, or the job's controller would delete the pods, with their whole grace period.
             self._fail(jobs, facts.reason.value, text)
@@ -81,7 +85,7 @@ class GangEvictions:
 
     def _fails_alone(self, workload: observed_gangs.ObservedGang, reason: str) -> bool:
         """Return whether only the pod fails instead of its job, whose failure policy then decides about the rest."""
-        return reason in FAILING and identities.is_independent(workload, self.cache.gangs.objects)
+        return reason in evictors.FAILING and identities.is_independent(workload, self.cache.gangs.objects)
 
     def _fail(self, jobs: Sequence[failed_jobs.Job], reason: str, text: str) -> None:
         for job in jobs:

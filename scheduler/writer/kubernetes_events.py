@@ -267,7 +267,8 @@ class Reason(enum.Enum):
     """
 
     EVICTIONS_COUNT = ("EvictionsCount", "Warning", "Following")
-    """The Job counts evicted pods as failures, so a preemption or a node drain may end it.
+    """A preemption may end the Job. Muster lacks the permission to suspend it (chart value `suspendJobs`), or its
+    `podFailurePolicy` fails it for the exit code of an evicted pod.
 
     Object: Job
     Remedy: Add the fields that the message names, such as a `podFailurePolicy` that ignores `DisruptionTarget`.

@@ -9,6 +9,7 @@ import pytest
 
 from scheduler.gang import effects
 from scheduler.gang.constraints import one_model
+from scheduler.gang.passes import queue_walks
 from scheduler.gang.queries import node_pools
 from scheduler.messages import refusal_messages
 from scheduler.model import mig_modes
@@ -117,6 +118,8 @@ def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     """Undo intended changes, since the first difference in a log hides later ones."""
     # A raised gang waited for its deadlines like any other (events-resumable).
     monkeypatch.setattr("scheduler.model.gangs.Gang.is_raised", False)
+    # A gang whose workload had overrun kept its equals from preempting (g51 in events-idle).
+    monkeypatch.setattr(queue_walks, "bars", lambda *_: 0)
     if folder == SIXTH:
         return
     former_rules.use_former_links(monkeypatch)

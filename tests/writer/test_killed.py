@@ -30,6 +30,8 @@ EVICTIONS = each_pod("pod-marked", "pod-deleted")
 UNDOING = ("recovery-stamped", "claim-taken-back", "claim-unprotected", "record-cleared", "status-written")
 REJECTIONS = ("state-recorded", "status-written")
 ENDS = ("record-deleted",)
+OF_JOBS = ("job-suspended", "job-resumed", "pod-untracked")
+"""`test_suspended_jobs.py` tries these beside a Job controller."""
 
 
 def test_the_points_are_those_in_the_code() -> None:
@@ -39,7 +41,7 @@ def test_the_points_are_those_in_the_code() -> None:
 
 def test_no_kind_of_write_is_left_out() -> None:
     on_real_cluster = [point for scene in kill_scenes.SCENES.values() for point in scene.kills]
-    tried = (*STARTS, *EVICTIONS, *UNDOING, *REJECTIONS, *ENDS, *on_real_cluster)
+    tried = (*STARTS, *EVICTIONS, *UNDOING, *REJECTIONS, *ENDS, *OF_JOBS, *on_real_cluster)
     assert {point.partition(":")[0] for point in tried} == set(faultpoint.POINTS)
 
 

@@ -10,9 +10,7 @@ spec:
   parallelism: 12
   completions: 12
   completionMode: Indexed
-  # Evicted pods come back within seconds, but a crash ends the Job (docs/reference/workloads.md).
-  backoffLimitPerIndex: 0
-  maxFailedIndexes: 0
+  backoffLimit: 72
   podFailurePolicy:
     rules:
       - {action: Ignore, onPodConditions: [{type: DisruptionTarget}]}
@@ -23,7 +21,7 @@ spec:
       containers:
         - name: train
           image: busybox:1.37
-          # A pod that exits with 0 on SIGTERM would count as finished, and would not be recreated.
+          # A drained pod that exits with 0 would count as finished.
           command: [sh, -c, "trap 'exit 143' TERM; sleep 36000 & wait"]
           resources:
             limits: {nvidia.com/gpu: 8}

@@ -413,6 +413,8 @@ class Executor:
         try:
             with self.observer.stage(gang.key, "write"):
                 with self.observer.stage(gang.key, "free"):
+                    if before is None:
+                        await devices_free.await_predecessors(self.cache, new)
                     await self._free(gang, new, before, overdue)
                     if before is None and gang.dry_run != tracked_gangs.DryRun(""):
                         await self.writer.dry_run(new.identity, new.pods)

@@ -42,6 +42,8 @@ class GangSync:
         Gangs for which it was already reported that Muster manages none of their devices.
     _absent : dict of gang key to Absent
         The gangs without pods that a new leader has yet to queue.
+    _yielded : set of gang key
+        Likewise those that the previous leader has evicted for a gang of the same priority, which goes first.
     """
 
     core: decisions.Decisions
@@ -51,6 +53,7 @@ class GangSync:
     _without_level: set[str] = field(default_factory=set)
     _not_planned: set[str] = field(default_factory=set, init=False)
     _absent: dict[str, takeovers.Absent] = field(default_factory=dict, init=False)
+    _yielded: set[str] = field(default_factory=set, init=False)
     _inherited: inherited_claims.ClaimInheritance = field(init=False)
     _subgroups: stale_gangs.SubgroupEvictions = field(init=False)
     _waiters: equal_waiters.EqualWaiters = field(init=False)
@@ -71,11 +74,12 @@ class GangSync:
         for identity in list(core.cache.pending.gangs.values()):
             if self.suspended.step(identity, now):
                 continue
+            if takeovers.has_yielded(core, identity):
+                self._yielded.add(identity.key)
+                core.decide(events.EvictionRestored(identity.key), now)
             for workload in map(core.priorities.apply, self._waiters.see(identity)):
                 if workload.evicted:
                     self._await(takeovers.of_evicted(core, workload))
-                    if takeovers.has_yielded(workload):
-                        core.decide(events.EvictionRestored(workload.identity.key), now)
                 elif any(not member.pod.gone for member in workload.members):
                     gang = self.track(workload)
                     gang.see(workload)
@@ -161,8 +165,10 @@ class GangSync:
             core.run(running_gangs.sync_eviction_cost(core, core.registry.gangs[key], now), now)
         for key in changed.keys() & self._absent.keys() if self._absent else ():
             if asked := self._absent[key].workload.gang:
-                turn_s = math.inf if takeovers.has_yielded(self._absent[key].workload) else core.turn_s(key, now, asked)
-                turn[key] = True, not self._absent[key].had_devices, -asked.priority, turn_s
+                turn[key] = True, not self._absent[key].had_devices, -asked.priority, core.turn_s(key, now, asked)
+        for key in self._yielded & changed.keys():
+            turn[key] = *turn[key][:3], math.inf
+            self._yielded.remove(key)
         is_backlog = not self.intake.done.is_set() or any(map(core.places.was_withheld, changed))
         first = self._precedence(sorted(changed, key=turn.__getitem__)) if is_backlog else {}
         placed = {

@@ -88,7 +88,11 @@ def new(
     metrics = server.Metrics.new(registry)
     traced = () if tracing is None else (tracing.spans.traceparent, tracing.spans.admitted)
     lookup = webhook_lookup.WebhookLookup(served.cache, config.claimed_resources)
-    hooks = replace(webhook.Webhook.new(lookup, metrics.registry, *traced), documents=served.documents).routes()
+    hooks = replace(
+        webhook.Webhook.new(lookup, metrics.registry, *traced),
+        documents=served.documents,
+        may_suspend=lookup.may_suspend,
+    ).routes()
     explained = tuple(served.explanations)
     face = server.Routes(
         served.decisions,

@@ -36,6 +36,7 @@ from scheduler.service.replica import (
     fault_records,
     forecasts,
     ignored_pods,
+    job_permissions,
     lost_records,
     missed_pods,
     node_autoscalers,
@@ -50,6 +51,7 @@ from scheduler.writer import (
     event_recorder,
     evictors,
     fenced_client,
+    job_suspender,
     observers,
     plan_writer,
     pod_binder,
@@ -158,6 +160,7 @@ class Term:
             await self._recover(writer)
         async with _running(self.cache.store.run(), "mirror"):
             await admission_plugins.update(self.api, self.cache)
+            await job_permissions.update(self.api, self.cache)
             await node_autoscalers.update(self.api, self.cache, self.config.node_autoscaler)
             await self.cache.store.wait_synced(self.config.sync_s)
             try:
@@ -210,7 +213,12 @@ class Term:
             self.cache,
             writer,
             recorder,
-            evictors.Evictor(writer.fenced, record=recorder.record, max_grace_s=self.config.max_grace_s),
+            evictors.Evictor(
+                writer.fenced,
+                record=recorder.record,
+                max_grace_s=self.config.max_grace_s,
+                may_suspend=self.cache.gangs.objects.may_suspend,
+            ),
             lambda uid, answer: check.answer(uid, answer),
             lambda uid: check.pods_came(uid),
             self.observer,
@@ -253,6 +261,7 @@ class Term:
         jobs: dict[str, defects.Job] = {
             "recorder": recorder.run,
             "admission plugins": lambda: admission_plugins.follow(api, cache),
+            "permission to suspend": lambda: job_permissions.follow(api, cache),
             "node autoscaler": lambda: node_autoscalers.follow(api, cache, self.config.node_autoscaler),
             "document files": lambda: self.documents.mounted.follow(
                 self.documents.changed, hasty if self.number else None
@@ -263,6 +272,7 @@ class Term:
             accountant = accountants.Accountant(hasty, space, loop)
             jobs |= {
                 "kueue": check.run,
+                "suspended jobs": lambda: job_suspender.resume_all(hasty, cache),
                 "document statuses": lambda: statuses.keep(hasty, loop, self.documents),
                 "orphaned overrides": lambda: orphaned_overrides.collect(hasty, cache, self.documents),
                 "lost records": lambda: _after_intake(loop, lost_records.keep),

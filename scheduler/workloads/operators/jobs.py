@@ -10,12 +10,12 @@ index then replaces a finished one, so the gang keeps its size until the last in
 import bisect
 import itertools
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.model import names
-from scheduler.objects import kueue, pods
+from scheduler.objects import job_suspensions, kueue, pods
 from scheduler.workloads import (
     disruptions,
     identities,
@@ -103,6 +103,7 @@ class Job(interfaces.WorkloadOperator):
             required=True,
             pod_group=share,
             failure=watched_kinds.Failure("FailureTarget"),  # the controller adds Failed once the pods are gone
+            suspends=True,
         ),
     )
     kueue_kinds, reviewed_kinds = (KIND,), (KIND, "CronJob")
@@ -196,7 +197,7 @@ class Job(interfaces.WorkloadOperator):
                 cohesion=together,
                 communicates=not alone,
                 first_pod_leads=launch_commands.meets_at_first_pod(spec.get("template") or {}),
-                suspended=bool(spec.get("suspend")),
+                suspended=job_suspensions.is_suspended(item),
             ),
         )
 
@@ -218,7 +219,7 @@ class Job(interfaces.WorkloadOperator):
         self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
     ) -> bool:
         item = self.owner(identity, objects)
-        return item is None or bool(failure_reasons(item, evicted, spare))
+        return item is None or bool(failure_reasons(item, evicted, spare, not objects.may_suspend()))
 
     def pod_sets(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
@@ -320,15 +321,19 @@ def missing_fields(spec: JsonObject) -> tuple[str, ...]:
     return tuple(lacks)
 
 
-def failure_reasons(item: JsonObject, evicted: Sequence[pods.Pod], spare: int = 0) -> set[str]:
-    """Return the reasons with which a Job could fail if these pods were evicted and it had `spare` fewer retries."""
+def failure_reasons(item: JsonObject, evicted: Sequence[pods.Pod], spare: int = 0, counted: bool = True) -> set[str]:
+    """Return the reasons with which a Job could fail if these pods were evicted and it had `spare` fewer retries.
+
+    A rule with the action ``FailJob`` also applies to pods that are not `counted`.
+    """
     spec, status = item.get("spec") or {}, item.get("status") or {}
-    rules = (spec.get("podFailurePolicy") or {}).get("rules") or ()
     # The status counts a deleted pod before the controller removes its finalizer.
     failing = [pod for pod in evicted if not pod.deleting or pod.retained]
     codes = {code for pod in failing for code in (SIGNALLED if pod.node else (0,))}
-    actions = {next((rule.get("action") for rule in rules if _matches(rule, code)), "Count") for code in codes}
+    actions = _actions(spec, codes)
     reasons = {"PodFailurePolicy"} if "FailJob" in actions else set()
+    if not counted:
+        return reasons
     fails_index = "FailIndex" in actions
     if "Count" in actions:
         per_index, limit = spec.get(PER_INDEX), spec.get("backoffLimit")
@@ -340,6 +345,17 @@ def failure_reasons(item: JsonObject, evicted: Sequence[pods.Pod], spare: int = 
         if limit is not None and failed + spare > limit:
             reasons.add("BackoffLimitExceeded")
     return reasons | {"FailedIndexes", "MaxFailedIndexesExceeded"} if fails_index else reasons
+
+
+def is_at_risk(spec: JsonObject, may_suspend: bool) -> bool:
+    """Return whether the `missing_fields` of a Job's spec can let Muster's evictions end it."""
+    return not may_suspend or "FailJob" in _actions(spec, SIGNALLED)
+
+
+def _actions(spec: JsonObject, exit_codes: Iterable[int]) -> set[str]:
+    """Return what a Job's pod failure policy does about evicted pods that exit with these codes."""
+    rules = (spec.get("podFailurePolicy") or {}).get("rules") or ()
+    return {next((rule.get("action") for rule in rules if _matches(rule, code)), "Count") for code in exit_codes}
 
 
 def _matches(rule: JsonObject, exit_code: int) -> bool:

@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import annotations, gangs
-from scheduler.objects import kueue, pods
+from scheduler.objects import job_suspensions, kueue, pods
 from scheduler.workloads import (
     concurrent_stages,
     identities,
@@ -75,6 +75,7 @@ class JobSet(interfaces.WorkloadOperator):
             "Each is a gang.",
             KIND,
             failure=watched_kinds.Failure(state_field="terminalState"),
+            suspends=True,
         ),
     )
     kueue_kinds = (KIND, "TrainJob")  # a TrainJob creates a JobSet with the same name and suspension state
@@ -107,7 +108,7 @@ class JobSet(interfaces.WorkloadOperator):
         owner = outlines.owner_of(item, API, KIND)
         if (item.get("status") or {}).get("terminalState"):
             return (outlines.GangOutline(identity, owner, where, (), item),)
-        suspended = bool((item.get("spec") or {}).get("suspend"))
+        suspended = job_suspensions.is_suspended(item)
         current = _current(members, item["metadata"].get("uid", ""))
         stages: dict[tuple[str, ...], list[_Replicated]] = {}
         for job in _replicated(item, where, current, objects):
@@ -172,7 +173,7 @@ class JobSet(interfaces.WorkloadOperator):
         policy = spec.get("failurePolicy") or {}
         job = objects.get(jobs.KIND, identity.namespace, evicted[0].owner.name) if evicted else None
         role = evicted[0].labels.get(REPLICATED_JOB, "") if evicted else ""
-        reasons = jobs.failure_reasons(job or {}, evicted, spare) or {""}
+        reasons = jobs.failure_reasons(job or {}, evicted, spare, not objects.may_suspend()) or {""}
         actions = {action for reason in reasons for action in _failure_actions(policy, role, reason)}
         by_job = (each.get("jobRestartsCountTowardsMax") or () for each in status.get("replicatedJobsStatus") or ())
         used = status.get("restartsCountTowardsMax", 0) + sum(count for counts in by_job for count in counts)
@@ -226,9 +227,8 @@ class JobSet(interfaces.WorkloadOperator):
 
     def obstacle(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
         """Return a message if a child Job is suspended while the JobSet is not, else ""."""
-        own = (
-            () if self.is_suspended(identity, objects) else _jobs(identity, self.described(identity, objects), objects)
-        )
+        item = self.described(identity, objects)
+        own = () if (item.get("spec") or {}).get("suspend") else _jobs(identity, item, objects)
         suspended = (name for name, job in own if (job.get("spec") or {}).get("suspend"))
         return next((f"its Job {name} is suspended, and creates no pods" for name in suspended), "")
 

@@ -8,10 +8,11 @@ from scheduler.lifecycle import patience
 from scheduler.objects import pods
 from tests.scenarios.device_plugin.plugin_clusters import GPU, before_binding, fleet, gang, reject
 from tests.support import invariants, mock_clusters, scenarios
+from tests.support.permissions import without_suspension  # noqa: F401  a fixture
 from tests.support.scenarios import count_running, message, nodes, nodes_of, running_pods
 from tests.testbed.embedded import controllers
 
-pytestmark = pytest.mark.regression
+pytestmark = [pytest.mark.regression, pytest.mark.usefixtures("without_suspension")]
 
 TOO_FEW = "because Job train has too few retries left: raise its backoffLimit"
 

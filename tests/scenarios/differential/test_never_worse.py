@@ -9,6 +9,7 @@ from scheduler.model import health_signals
 from scheduler.workloads import independent_pods, replacements
 from tests.scenarios.differential import cases, false_signals, runs
 from tests.scenarios.differential.cases import IN_A_ZONE, Case, Fault, Workload
+from tests.support.permissions import without_suspension  # noqa: F401  a fixture
 
 IN_CI = (3, 9, 17, 29, 36)
 SEEDS = [int(seed) for seed in os.environ.get("MUSTER_SEEDS", "").split()] or range(40)
@@ -42,6 +43,12 @@ def test_no_job_of_a_random_case_fares_worse(seed):
     assert not worse(case), str(case)
 
 
+@pytest.mark.usefixtures("without_suspension")
+@pytest.mark.parametrize("seed", SEEDS[:12])
+def test_no_job_fares_worse_if_evictions_use_retries(seed):
+    assert not worse(cases.of(seed))
+
+
 @pytest.mark.parametrize("seed", SEEDS[:12])
 def test_no_job_fares_worse_for_being_resumable(monkeypatch, seed):
     if seed % 3 == 0:
@@ -50,6 +57,7 @@ def test_no_job_fares_worse_for_being_resumable(monkeypatch, seed):
 
 
 @pytest.mark.parametrize("cure", CURES)
+@pytest.mark.usefixtures("without_suspension")
 def test_the_comparison_notices_a_missing_cure(cure, monkeypatch):
     case, function = CURES[cure]
     assert not worse(case)

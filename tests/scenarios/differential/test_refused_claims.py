@@ -14,6 +14,7 @@ from tests.scenarios.differential.cases import Workload
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import operator_manifests, scenarios
 from tests.support.mock_clusters import CLAIMS, Item, MockCluster
+from tests.support.permissions import without_suspension  # noqa: F401  a fixture
 
 pytestmark = pytest.mark.slow
 
@@ -102,11 +103,12 @@ def test_nothing_fares_worse_and_a_lasting_refusal_is_overcome(tmp_path, kind, r
     (without_s, _), (with_s, bound) = (outcome(tmp_path, REFUSALS[kind], retries, evicts) for evicts in (False, True))
     assert with_s <= without_s + 60
     if kind == "lasting":
-        assert without_s == math.inf and (with_s < math.inf) == (retries != 0)
+        assert with_s < without_s == math.inf
     elif kind != "everywhere":
         assert bound == 2 and with_s < math.inf
 
 
+@pytest.mark.usefixtures("without_suspension")
 def test_the_comparison_notices_an_eviction_beyond_the_retries(tmp_path, monkeypatch):
     monkeypatch.setattr(replacements, "retry_limit", lambda *_, **__: None)
     without, managed = (outcome(tmp_path, REFUSALS["everywhere"], 0, evicts)[0] for evicts in (False, True))

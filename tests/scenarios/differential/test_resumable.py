@@ -6,6 +6,7 @@ from scheduler.lifecycle.detectors import resumable_jobs
 from scheduler.model import names
 from tests.scenarios.differential import cases, sites
 from tests.support import custom_resources, disruption_budgets, operator_manifests, volumes
+from tests.support.permissions import without_suspension  # noqa: F401  a fixture
 
 OPT_IN = {names.RESUMABLE: "true"}
 WITH_NOTICE = OPT_IN | {names.NOTICE_PERIOD: "20s"}
@@ -34,7 +35,7 @@ async def move(site, prepare=lambda _: None, restart_s=None, **fields):
     large = site.add_job(cases.Workload("large", (1,), run_s=86_400))
     await wait(site, 80, restart_s)
     assert small.running() and (node_of(small) == node_of(fixed)) == bool(large.running())
-    assert len(small.jobs[0].failures) <= len(large.running())
+    assert not small.jobs[0].failures
     return bool(large.running()), sorted(set(site.events("GangEvicted")))
 
 
@@ -84,6 +85,7 @@ def test_a_job_with_a_deadline_is_not_moved():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("retries", "ignores", "takes_part"), [(3, False, False), (4, False, True), (0, True, True)])
+@pytest.mark.usefixtures("without_suspension")
 def test_a_job_keeps_the_retries_for_a_crash_of_all_its_pods(retries, ignores, takes_part):
     is_early, evictions = play(backfill, pods=2, retries=retries, ignores_disruptions=ignores)
     assert is_early == bool(evictions) == takes_part
@@ -122,7 +124,8 @@ def test_a_job_moves_only_where_its_volume_is(zones, monkeypatch):
 @pytest.mark.parametrize("story", [move, backfill])
 class TestBothWays:
     @pytest.mark.parametrize(
-        "case", [{"annotations": {}, "prepare": by_default}, {"retries": 0, "ignores_disruptions": True}]
+        "case",
+        [{"annotations": {}, "prepare": by_default}, {"retries": 0}, {"retries": 0, "ignores_disruptions": True}],
     )
     def test_a_job_takes_part(self, story, case):
         assert play(story, **case)[0]
@@ -133,12 +136,15 @@ class TestBothWays:
             {"annotations": {}},
             {"annotations": {names.RESUMABLE: "false"}, "prepare": by_default},
             {"preempt": "never"},
-            {"retries": 1},
             {"prepare": with_budget},
         ],
     )
     def test_a_job_is_left_alone(self, story, case):
         assert play(story, **case) == (False, [])
+
+    @pytest.mark.usefixtures("without_suspension")
+    def test_a_job_that_would_lose_its_last_retry_is_left_alone(self, story):
+        assert play(story, retries=1) == (False, [])
 
     @pytest.mark.parametrize("restart_s", [0, 10, 26, 32, 38, 44])
     @pytest.mark.parametrize("ignores_disruptions", [False, True])
@@ -148,6 +154,7 @@ class TestBothWays:
         )
         assert gains and len(evictions) == 1
 
+    @pytest.mark.usefixtures("without_suspension")
     def test_a_job_would_fail_without_the_check_of_its_retries(self, story, monkeypatch):
         monkeypatch.setattr(resumable_jobs, "_survives", lambda *_: True)
         with pytest.raises(AssertionError):

@@ -14,6 +14,7 @@ from tests.scenarios.preemption import pod_owners
 from tests.scenarios.preemption.pod_owners import job, jobset, pod_gang, ray_cluster, urgent
 from tests.support import mock_clusters, small_core
 from tests.support.operator_manifests import worker_group
+from tests.support.permissions import without_suspension  # noqa: F401  a fixture
 
 IGNORING = {"rules": [{"action": "Ignore", "onPodConditions": [job_controllers.DISRUPTED]}]}
 BY_JOB = {"maxRestarts": 3, "rules": [{"action": "RestartJob"}]}
@@ -39,8 +40,10 @@ CASES = {
     "shards": Case(partial(job, pods=8, gpus=1), "w7"),
     "shards with retries for all": Case(partial(job, pods=4, gpus=2), "w3"),
     "first shard": Case(partial(job, pods=3, gpus=8), "w0", 3, beside="w0"),
-    "training without the retries": Case(partial(job, pods=8, gpus=1, command="torchrun --nnodes=8"), "w7"),
-    "training with the retries": Case(partial(job, pods=2, gpus=4, command="torchrun --nnodes=2"), "w0 w1"),
+    "more pods than retries": Case(
+        partial(job, pods=8, gpus=1, command="torchrun --nnodes=8"), "w0 w1 w2 w3 w4 w5 w6 w7"
+    ),
+    "training": Case(partial(job, pods=2, gpus=4, command="torchrun --nnodes=2"), "w0 w1"),
     "evictions are ignored": Case(partial(job, pods=2, gpus=4, podFailurePolicy=IGNORING), "w0 w1"),
     "declared whole": Case(partial(job, pods=2, gpus=4, annotations={names.MIN_MEMBER: "2"}, backoffLimit=1), "w0 w1"),
     "min-member": Case(partial(job, pods=6, gpus=8, annotations={names.MIN_MEMBER: "1"}), "w1", 6, beside="w1"),
@@ -107,7 +110,7 @@ def test_a_victim_loses_these_pods_and_gets_them_back(tmp_path, name, restarts):
 
 
 @pytest.mark.slow
-def test_shards_return_one_by_one_and_their_job_keeps_its_other_retries():
+def test_shards_return_one_by_one_and_their_job_keeps_its_retries():
     async def play(site):
         shards = await site.train("shards", 8, 1)
         first, _ = urgent(site, 1), urgent(site, 2, name="second")
@@ -115,7 +118,7 @@ def test_shards_return_one_by_one_and_their_job_keeps_its_other_retries():
         assert len(shards.running()) == 5
         first.end()
         await site.wait(30)
-        assert (len(shards.running()), len(shards.jobs[0].failures), shards.end) == (6, 3, "")
+        assert (len(shards.running()), len(shards.jobs[0].failures), shards.end) == (6, 0, "")
 
     sites.run(play, "a", preempt="execute")
 
@@ -211,7 +214,7 @@ def test_a_shrunk_job_survives_a_drain_and_finishes():
         high.end()
         site.cluster.taint("a1", mock_clusters.CORDONED, False)
         await site.wait(120)
-        assert (shards.end, len(shards.jobs[0].failures)) == ("Completed", 2)
+        assert (shards.end, len(shards.jobs[0].failures)) == ("Completed", 1)
 
     sites.run(play, "aaa", preempt="execute")
 
@@ -257,6 +260,7 @@ def test_a_shrink_ends_its_notice_without_a_withdrawal():
     ("command", "gpus", "outlook"),
     [("work", 2, "grows again"), ("torchrun --nnodes=4", 2, "probably cannot work"), ("work", 4, "expected to fail")],
 )
+@pytest.mark.usefixtures("without_suspension")
 def test_the_event_says_what_becomes_of_the_other_pods(command, gpus, outlook):
     async def play(site):
         await job(site, 4, 2, command=command, backoffLimit=1)

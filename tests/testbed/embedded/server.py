@@ -94,6 +94,8 @@ class Server:
         try:
             if request.path in HEALTH:
                 return 200, b"ok"
+            if request.path.endswith("/selfsubjectaccessreviews"):
+                return 201, orjson.dumps({"status": {"allowed": self.grants_access}})
             if request.method == "GET":
                 discovery = paths.discovery(request.path, self.objects.served, self.version)
                 if discovery is not None:

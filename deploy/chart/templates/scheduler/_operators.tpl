@@ -105,6 +105,14 @@
   resources: [mpijobs/status, pytorchjobs/status, tfjobs/status, jaxjobs/status, xgboostjobs/status, paddlejobs/status]
   verbs: [get, patch]
 {{- end }}
+{{- define "muster.operatorSuspensionRules" -}}
+- apiGroups: [jobset.x-k8s.io]
+  resources: [jobsets]
+  verbs: [get, list, patch]
+- apiGroups: [batch]
+  resources: [jobs]
+  verbs: [get, list, patch]
+{{- end }}
 {{- define "muster.operatorOwners" -}}
 - apiGroups: [jobset.x-k8s.io, leaderworkerset.x-k8s.io, kubeflow.org, ray.io]
   apiVersions: ["*"]

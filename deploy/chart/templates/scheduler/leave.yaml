@@ -55,6 +55,8 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, patch]
+  # A job that the scheduler has suspended just before it stopped is resumed.
+  {{- include "muster.operatorSuspensionRules" . | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -1,0 +1,161 @@
+"""The real Job and JobSet controllers count none of the pods that Muster evicts."""
+
+import contextlib
+
+import pytest
+
+from scheduler.common.apiserver import client, errors, paths
+from scheduler.model import names
+from tests.live import doomed, sites, teams, work
+from tests.testbed import bodies
+
+EXECUTE = ("--preempt", "execute")
+TENANTS = paths.of(names.API_VERSION, "tenants")
+
+
+@contextlib.asynccontextmanager
+async def sharing(team, gpus):
+    """Let the team's namespace borrow, and yield the labels of the tenant that owns the GPUs."""
+    top, owner = f"{team.name}-top", f"{team.name}-owner"
+    specs = {
+        top: {"quotas": [{"borrowingLimit": 0}]},
+        team.name: {"parent": top, "namespaces": [team.name]},
+        owner: {"parent": top, "namespaces": [team.name], "quotas": [{"nominal": gpus}]},
+    }
+    for name, spec in specs.items():
+        item = {"apiVersion": names.API_VERSION, "kind": "Tenant", "metadata": {"name": name}, "spec": spec}
+        await team.api.create(TENANTS, item)
+    try:
+        with doomed.replaced(team.site, EXECUTE):
+            team.site.stop_muster()
+            doomed.run(team.site, EXECUTE)
+            yield {names.TENANT: owner}
+    finally:
+        for name in specs:
+            await team.api.delete(f"{TENANTS}/{name}")
+
+
+def without_retries(team, spec, **more):
+    spec["template"].setdefault("metadata", {})["labels"] = {names.TENANT: team.name}
+    return spec | {"backoffLimit": 0} | more
+
+
+async def running(team, prefix, count):
+    async def ask():
+        own = [pod for pod in await team.pods() if pod["metadata"]["name"].startswith(prefix) and teams.alive(pod)]
+        return len(own) == count and all(pod["status"]["phase"] == "Running" for pod in own) and own
+
+    return await team.until(ask, doomed.PATIENCE_S)
+
+
+async def give_back(team, pods):
+    for pod in pods:
+        await team.delete("v1", "pods", pod["metadata"]["name"])
+
+
+async def reclaim(team, labels, count, meanwhile=None):
+    pods = [work.pod(f"owner-{number}", labels=labels) for number in range(count)]
+    await team.create(pods)
+    if meanwhile:
+        await meanwhile()
+    await running(team, "owner", count)
+    await give_back(team, pods)
+    await team.until(lambda: are_gone(team, "owner"))
+
+
+async def are_gone(team, prefix):
+    return not any(pod["metadata"]["name"].startswith(prefix) for pod in await team.pods())
+
+
+async def uncounted(team):
+    """Check that no Job has counted a pod, and return how often each was suspended."""
+    jobs = await team.list(work.BATCH, "jobs")
+    assert [(job["status"].get("failed"), job["status"].get("succeeded")) for job in jobs] == [(None, None)] * len(jobs)
+    assert not any(job["spec"]["suspend"] for job in jobs)
+    return {job["metadata"]["name"]: (job["metadata"]["generation"] - 1) // 2 for job in jobs}
+
+
+@pytest.mark.proof
+@pytest.mark.floor
+async def test_a_job_without_retries_is_reclaimed_three_times_and_completes(team):
+    async with sharing(team, 16) as owner:
+        await team.apply(work.job("train", 2) | {"spec": without_retries(team, work.job_spec(2))})
+        await running(team, "train", 2)
+        await reclaim(team, owner, 2)
+        await running(team, "train", 2)
+        for point in ("job-suspended", "pod-marked"):
+            doom = doomed.Doom(team, point, EXECUTE)
+            doom.start()
+
+            async def take_over(doom=doom):
+                await doom.died()
+                doomed.run(team.site, EXECUTE)
+
+            await reclaim(team, owner, 2, take_over)
+            pods = await running(team, "train", 2)
+        assert await uncounted(team) == {"train": 2}, "the last leader found only marked pods, and evicted them itself"
+        for pod in pods:
+            path = team.path("v1", "pods", pod["metadata"]["name"], "status")
+            await team.api.patch(path, {"status": {"phase": "Succeeded"}})
+        team.kubectl("wait", "--for=condition=Complete", "job/train", "--timeout=60s")
+
+
+@pytest.mark.floor
+async def test_a_jobset_without_restarts_comes_back_in_stages(team):
+    jobset = work.jobset("train", {role: without_retries(team, work.job_spec(1)) for role in ("first", "second")})
+    async with sharing(team, 16) as owner:
+        await team.apply(jobset)
+        await running(team, "train", 2)
+        await reclaim(team, owner, 2)
+        await running(team, "train", 2)
+        assert await uncounted(team) == {"train-first-0": 1, "train-second-0": 1}
+        await team.delete(work.JOBSET, "jobsets", "train")
+        jobset["metadata"]["name"] = "staged"
+        jobset["spec"]["replicatedJobs"][1]["dependsOn"] = [{"name": "first", "status": "Ready"}]
+        await team.apply(jobset)
+        await running(team, "staged", 2)
+        await reclaim(team, owner, 2)
+        await running(team, "staged", 2)
+        assert (await uncounted(team)).keys() == {"staged-first-0", "staged-second-0"}
+
+
+@pytest.mark.parametrize("pods", [1, 2], ids=["one pod", "whole"])
+async def test_exit_code_0_on_sigterm_completes_nothing(real_team, pods):
+    team, ignores = real_team, {"rules": [{"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]}]}
+    spec = work.job_spec(2) | {"template": {"spec": bodies.pod("", template="eight")["spec"]}}
+    notes = {names.MIN_MEMBER: "1"} if pods == 1 else {}
+    job = work.job("train", 2, annotations=notes) | {"spec": without_retries(team, spec, podFailurePolicy=ignores)}
+    async with sharing(team, 16) as owner:
+        try:
+            await team.apply(job)
+            await running(team, "train", 2)
+            together = {names.GANG_NAME: "owner", names.GANG_SIZE: str(pods)}
+            owners = [bodies.pod(f"owner-{number}", template="eight") for number in range(pods)]
+            await team.create(
+                pod | {"metadata": pod["metadata"] | {"labels": owner, "annotations": together}} for pod in owners
+            )
+            await running(team, "owner", pods)
+            await give_back(team, owners)
+            await running(team, "train", 2)
+            assert await uncounted(team) == {"train": pods - 1}
+        finally:
+            team.kubectl("delete", "jobs,pods", "--all")
+
+
+@pytest.mark.floor
+async def test_the_scheduler_may_only_suspend_and_resume_its_own(team):
+    await team.apply(work.job("paused", 1) | {"spec": work.job_spec(1) | {"suspend": True}}, work.job("plain", 1))
+    annotated = {"metadata": {"annotations": {names.SUSPENDED_FOR: "PreemptedByPriority"}}}
+    refused = [
+        ("plain", {"spec": {"parallelism": 5}}, "no field"),
+        ("plain", {"spec": {"activeDeadlineSeconds": 5}}, "no field"),
+        ("paused", {"spec": {"suspend": False}}, "resume only"),
+        ("paused", annotated, "resume only"),
+    ]
+    async with await client.Client.connect(team.site.home.folder / f"{sites.NAME}.kubeconfig") as muster:
+        await muster.patch(
+            team.path(work.BATCH, "jobs", "plain"), annotated | {"spec": {"suspend": True}}, dryRun="All"
+        )
+        for name, change, why in refused:
+            with pytest.raises(errors.ApiError, match=why):
+                await muster.patch(team.path(work.BATCH, "jobs", name), change)
