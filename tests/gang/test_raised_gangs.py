@@ -40,3 +40,28 @@ def test_it_gets_what_the_victim_of_a_lower_priority_leaves_over():
     days.job("owner", 1, 5 * HOUR, tenant="b")
     days.until(600)
     assert days.running.keys() == {"covered", "owner", "raised"}
+
+
+def takes_what_is_left_over(**ahead):
+    """Return who gets the node that a victim leaves over. The gangs `ahead` of its preemptor cannot preempt."""
+    days = time_model.AgingDays(small_core.core(mode="skip", preempt=True))
+    days.job("fixed", 3, HOUR, priority=5000)
+    days.job("second victim", 1, 9 * HOUR, priority=5, notice_s=60)
+    days.job("victim", 2, 9 * HOUR, notice_s=60)
+    days.until(300)
+    for name, (pods, fields) in ahead.items():
+        days.job(name, pods, HOUR, **fields)
+    days.job("preemptor", 1, HOUR, priority=10)
+    days.job("behind", 2, HOUR, priority=10)
+    days.until(600)
+    return days.running.keys() - {"fixed", "preemptor", "second victim"}
+
+
+def test_an_override_that_cannot_use_what_is_left_over_does_not_change_who_gets_it():
+    other = 1, {"priority": 20, "preempts": False}
+    assert takes_what_is_left_over(other=other, raised=(6, RAISED)) == takes_what_is_left_over(other=other)
+
+
+def test_it_does_not_take_what_is_left_over_from_a_higher_priority():
+    higher = 1, {"priority": 2000, "preempts": False}
+    assert takes_what_is_left_over(higher=higher, raised=(1, RAISED)) == {"higher"}

@@ -35,6 +35,7 @@ ShapeKey = tuple[
     object,
     object,
     object,
+    object,
 ]
 """The fields that must be equal for two gangs to share a `Shape`; see `Queue._key`."""
 
@@ -523,7 +524,7 @@ class Queue:
         return self.shapes[key]
 
     def _key(self, gang: gangs.Gang, lasts_s: int) -> ShapeKey:
-        """Return the key by which gangs with identical requests and constraints are grouped."""
+        """Return the key that groups gangs with identical requests, constraints and settings for preemption."""
         return (
             gang.roles,
             gang.constraint,
@@ -538,6 +539,7 @@ class Queue:
             gang.roles_apart,
             gang.companions,
             gang.admitted_by,
+            (gang.preempts, gang.pod_priority, gang.binds_directly),
             gang.replica and gang.replica.enough and gang.replica.service,
             self.by_tenant and (quotas.least_milli(gang), quota_cover.service_of(gang), *_borrowing_terms(gang)),
             (lasts_s, *_run_time(gang)) if self.by_run_time else lasts_s,
@@ -585,13 +587,7 @@ def _past(order: list[tuple[Rank, int, Waiting]], now: float, before: float) -> 
 def _borrowing_terms(gang: gangs.Gang) -> tuple[object, ...]:
     """Return the fields, other than roles and tenant, that determine what a gang may borrow and reclaim."""
     as_victim = gang.preemptible, gang.notice_s > 0, gang.time_limit_s, gang.serves
-    return (
-        gang.guaranteed,
-        gang.preempts,
-        gang.parents,
-        as_victim,
-        gang.replica and gang.replica.created,
-    )
+    return gang.guaranteed, gang.parents, as_victim, gang.replica and gang.replica.created
 
 
 def _run_time(gang: gangs.Gang) -> tuple[object, ...]:

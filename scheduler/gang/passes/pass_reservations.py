@@ -94,8 +94,7 @@ class PassReservations:
 
     def may_regain_quota(self, entry: queues.Waiting) -> bool:
         """Return whether a quota-blocked gang may try to free quota by preemption."""
-        evicts = self.state.config.preempt or bool(self.state.held.past_soft_or_idle_limit)
-        if not evicts or entry.gone or self.state.ledger.is_within_limits(entry.gang):
+        if self.state.ledger.is_within_limits(entry.gang):
             return False
         self._update_reserved_quota(entry)
         return not self._is_quota_reserved(entry)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from scheduler.gang import state_views
-from scheduler.gang.parts import queues
+from scheduler.gang.parts import queues, run_limits
 from scheduler.gang.passes import pass_reservations
 from scheduler.gang.queries import queue_order
 from scheduler.model import reasons
@@ -52,7 +52,7 @@ class Walk:
         for entry in in_turn:
             if (equals := entry.equals) in self._unfit or (equals in self._refused and not _is_unreported(entry)):
                 continue
-            same, has_notice = self._group(entry), self._has_given_notice(entry)
+            same, has_notice = self._group(entry, bars(state, entry)), self._has_given_notice(entry)
             if has_notice or same not in self._failed or (self._failed[same] and _is_unreported(entry)):
                 before = self._version()
                 yield entry
@@ -73,15 +73,15 @@ class Walk:
             return
         first, last = queue.equals[equals][0][2], queue.equals[equals][-1][2]
         between = (key for key in self.reservations.unchecked_keys(entry.gang.tenant) if first.key <= key < last.key)
-        failed = [self._failed.get(group) for group in (self._group(first), *((equals, key) for key in between))]
+        failed = [self._failed.get(group) for group in (self._group(first), *((equals, key, 0) for key in between))]
         if None not in failed:
             (self._refused if any(failed) else self._unfit).add(equals)
 
-    def _group(self, entry: queues.Waiting) -> object:
+    def _group(self, entry: queues.Waiting, own_bars: int = 0) -> object:
         behind = max(
             (key for key in self.reservations.unchecked_keys(entry.gang.tenant) if key < entry.key), default=None
         )
-        return entry.equals, behind
+        return entry.equals, behind, own_bars
 
     def _version(self) -> tuple[int, ...]:
         """Return a value that changes with every attempt that can help another gang."""
@@ -144,6 +144,14 @@ class Walk:
         needs = sorted({shape.least_milli for shape in line.shapes})
         allowed = set(itertools.takewhile(functools.partial(ledger.allows_more, line.tenant), needs))
         return {shape for shape in line.shapes if shape.least_milli not in allowed}
+
+
+def bars(state: state_views.StateView, entry: queues.Waiting) -> int:
+    """Return a bit for each right to preempt that a gang has lost. Its failure says nothing about equals that have it."""
+    gang, limits = entry.gang, state.disruptions
+    has_overrun = bool(limits.overran) and run_limits.workload(gang) in limits.overran
+    is_paused = bool(run_limits.paused_for(gang, limits.paused))
+    return has_overrun + 2 * is_paused + 4 * (gang.name in state.records.claimed_share)
 
 
 def _is_unreported(entry: queues.Waiting) -> bool:

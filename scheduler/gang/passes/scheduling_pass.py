@@ -1,9 +1,10 @@
 """One scheduling pass over the queue, which starts gangs and preempts or moves others for them.
 
-Gangs are tried by priority, then in submission order. Within a priority, running gangs with missing pods come first,
-and gangs that must borrow quota come last, ordered by fair share if there are Tenant objects. When a gang does not fit,
-``fifo`` stops, ``skip`` continues, ``easy`` continues with gangs that do not delay the first, and ``backfill`` with
-gangs that delay none ahead of them. ``quick`` is ``skip`` ordered by starvation deadline.
+Gangs are tried by priority, then in submission order. Within a priority, gangs that must borrow quota come last,
+ordered by fair share if there are Tenant objects. When a gang does not fit, ``fifo`` stops, ``skip`` continues, ``easy``
+continues with gangs that do not delay the first, and ``backfill`` with gangs that delay none ahead of them. ``quick``
+is ``skip`` ordered by starvation deadline. For the missing pods of a running gang, a pass only reserves nodes;
+`gang_repairs` places them.
 
 A quota-blocked gang does not block other tenants. Quota is reserved for it from its deadline on, and at once in
 ``fifo``. Whatever its priority, a borrower gets nothing that a gang needs which waits within a nominal quota.
@@ -12,14 +13,13 @@ A quota-blocked gang does not block other tenants. Quota is reserved for it from
 import itertools
 import math
 from collections.abc import Iterator, Set
-from dataclasses import replace
 
 from scheduler.gang import machine_state, queue_config
 from scheduler.gang.constraints import one_model
 from scheduler.gang.handlers import commits, notice_periods
 from scheduler.gang.parts import holdings, queues
 from scheduler.gang.passes import absent_gangs, better_placements, pass_reservations, shortcuts, timetables
-from scheduler.gang.preemption import partial_victims, rights
+from scheduler.gang.preemption import candidates, partial_victims, rights
 from scheduler.gang.queries import backfill, demands, exclusions, lending, placing, queue_order, resumable_gangs
 from scheduler.gang.state_views import StateView
 from scheduler.gang.ways import free_capacity, moves, preemptions, replica_moves, victims
@@ -46,7 +46,6 @@ class SchedulingPass:
         self.shortcuts = shortcuts.Shortcuts(state, self.reservations, self.mover)
         self._preemptors = 0  # The gangs that have preempted, or given notice, in this pass.
         self._has_evicted = False  # In this walk over the queue.
-        self._searched: set[queues.Equals] = set()  # The gangs whose search for evictions has failed in this walk.
 
     def run(self) -> None:
         """Start every gang that can start."""
@@ -70,11 +69,11 @@ class SchedulingPass:
     def _walk(self, may_evict: bool) -> bool:
         """Give the waiting gangs their turns, and return whether any has evicted others."""
         state, rules = self.state, self.state.config.rules
-        self._has_evicted, self._searched = False, set()
+        self._has_evicted = False
         in_turn = self.shortcuts.in_turn(lambda: may_evict and not self._has_deferred_preemptors())
         for entry in in_turn:
             removed = state.held.removed
-            if self._take_turn(entry, may_evict) and rules.head_blocks:
+            if not self._take_turn(entry, may_evict) and rules.head_blocks:
                 # A borrower at the head does not block the owners, for which it may be waiting itself.
                 for owner in lending.owners_behind(state, entry.gang):
                     self._take_turn(owner, may_evict)
@@ -88,31 +87,34 @@ class SchedulingPass:
     def _return_to_raised(self, preemptor: queues.Waiting) -> None:
         """Offer what victims leave over to the raised gangs ahead. They could not take it back from a lower priority."""
         state = self.state
-        ahead = [
-            *itertools.takewhile(lambda each: each.gang.priority > preemptor.gang.priority, state.queue.in_order())
-        ]
-        if any(each.gang.is_raised for each in ahead):
+        ahead = [*itertools.takewhile(lambda each: each.key[0] < preemptor.key[0], state.queue.in_order())]
+        raised = {each for each in ahead if each.gang.is_raised and _could_start(state, each)}
+        if raised:
             state.queue.unblock(state.snapshot.free_gpus)
-            for entry in queue_order.in_turn(state, ahead):
+            # The gangs ahead of a raised one keep their precedence, and those behind the last get no extra turn.
+            for entry in itertools.takewhile(lambda _: raised, queue_order.in_turn(state, ahead)):
                 self._take_turn(entry, may_evict=False)
+                raised.discard(entry)
 
     def _take_turn(self, entry: queues.Waiting, may_evict: bool) -> bool:
-        """Try to start a gang, on free capacity or else by evictions. Return whether it still waits for capacity."""
+        """Try to start a gang, on free capacity or else by evictions. Return False if it is left without capacity."""
         has_notice = entry.gang.name in self.state.notices.postponed  # It blocks nobody, as if it had started.
         if entry.gone or (has_notice and may_evict):
-            return False
+            return True
+        may_evict = may_evict and not self.shortcuts.nobody_evicts()
         if may_evict and self.reservations.may_regain_quota(entry) and self._evict_for(entry):
-            return False
+            return True
         if self.reservations.hold_back(entry):
-            return False
+            return True
         if proposal := self._on_free_capacity(entry):
             self._start(proposal)
-        return not (entry.gone or has_notice or (may_evict and self._evict_for(entry)))
+        return entry.gone or has_notice or (may_evict and self._evict_for(entry))
 
     def _evictions(self, entry: queues.Waiting) -> Iterator[Proposal | None]:
         """Try the ways that take capacity from others, the least harmful first. The first proposal is committed."""
         search = victims.VictimSearch(self.state, demands.of_waiting(entry))
-        may_move = not (search.has_followers or search.holders.held_back)
+        has_turn = self.mover.has_turn(entry)
+        may_move = has_turn and not (search.has_followers or search.holders.held_back)
         if search.fits_soon:
             yield preemptions.of_terminating_pods(search)
             return
@@ -122,7 +124,7 @@ class SchedulingPass:
         if any(each.since >= self.now and self._may_only_shrink(each) for each in self.state.held):
             self._retry_at(self.now + partial_victims.SETTLED_S)
         if not search.only_ending:
-            yield replica_moves.propose(self.mover, entry, search)
+            yield replica_moves.propose(self.mover, entry, search) if has_turn else None
             yield self.mover.of_any_gangs(entry) if may_move else None
             yield preemptions.with_other_pods(search)
 
@@ -131,7 +133,12 @@ class SchedulingPass:
     def _on_free_capacity(self, entry: queues.Waiting) -> Proposal | None:
         """Propose a start. A rejection is reported and blocks identical gangs, and a permanent one ends the wait."""
         state = self.state
-        if self.shortcuts.cannot_fit(entry) or self._is_next_victim(entry):
+        # A rejection stands until the queue is unblocked, so what victims leave over goes to the first gangs in step 3.
+        if (
+            entry.shape.closed(state.snapshot.free_gpus)
+            or self.shortcuts.cannot_borrow(entry)
+            or self._is_next_victim(entry)
+        ):
             return None
         found = free_capacity.propose_or_refuse(state, Way.START, demands.of_waiting(entry), self.shortcuts.place)
         if isinstance(found, Proposal):
@@ -154,14 +161,7 @@ class SchedulingPass:
 
     def _start(self, proposal: Proposal) -> None:
         self.reservations.note_start(proposal.placement)
-        self._commit(proposal)
-
-    def _commit(self, proposal: Proposal) -> bool:
-        state = self.state
-        is_done = commits.commit(state, proposal)
-        if is_done and state.ledger.tree.fair and not state.config.rules.head_blocks:
-            self._searched.clear()  # The shares have changed.
-        return is_done
+        commits.commit(self.state, proposal)
 
     def _too_slow(self, entry: queues.Waiting, placement: placements.Placement) -> reasons.Rejection | None:
         """Return a rejection, and schedule a retry, if the gang should wait for a faster placement."""
@@ -178,29 +178,40 @@ class SchedulingPass:
     # Evictions.
 
     def _evict_for(self, entry: queues.Waiting) -> bool:
-        """Commit the first of a gang's `_evictions`; return whether that has happened, or only waits for a notice."""
+        """Evict for a gang, or give notice that it will. Return False if it is left without capacity."""
         state, name = self.state, entry.gang.name
-        if entry.absent or entry.equals in self._searched:
+        if entry.absent or self.shortcuts.has_equal_failed(entry):
             return False
         if self._may_search(entry) and not self._shares_victims(entry):
-            self._retry_at(one_model.waits_until(state, entry))
-            if any(each in state.held and state.held[each].can_shrink for each in state.outbox.refilled()):
-                self._retry_at(self.now + partial_victims.SETTLED_S)
-            if proposal := next(filter(None, self._evictions(entry)), None):
-                self._preemptors += not proposal.moves and name not in state.notices.earlier
-                if self._commit(proposal):
-                    self._has_evicted = self.reservations.owners_changed = True
-                    absent_gangs.update(state)
-                    if not entry.gone:  # Further moves or preemptions are to follow.
-                        self._retry_at(self.now + partial_victims.SETTLED_S)
-                    return True
-            elif state.config.defragment:
-                self._retry_at(entry.search_after)
+            proposal = next(filter(None, self._evictions(entry)), None)
+            self._plan_retries(entry, has_proposal=proposal is not None)
+            if proposal and self._commit_evictions(entry, proposal):
+                return True
         if name not in state.notices.postponed:
-            self._searched.add(entry.equals)
+            self.shortcuts.note_failed_turn(entry)
         elif name not in state.notices.earlier:
             notice_periods.report_again(state, name)
         return name in state.notices.postponed
+
+    def _commit_evictions(self, entry: queues.Waiting, proposal: Proposal) -> bool:
+        """Commit a proposal that evicts. Return False if its victims only got notice."""
+        self._preemptors += not proposal.moves and entry.gang.name not in self.state.notices.earlier
+        if not commits.commit(self.state, proposal):
+            return False
+        self._has_evicted = self.reservations.owners_changed = True
+        absent_gangs.update(self.state)
+        if not entry.gone:  # Further moves or preemptions are to follow.
+            self._retry_at(self.now + partial_victims.SETTLED_S)
+        return True
+
+    def _plan_retries(self, entry: queues.Waiting, has_proposal: bool) -> None:
+        """Request a pass for when time alone may change the result of a gang's search."""
+        state = self.state
+        self._retry_at(one_model.waits_until(state, entry))
+        if any(each in state.held and state.held[each].can_shrink for each in state.outbox.refilled()):
+            self._retry_at(self.now + partial_victims.SETTLED_S)
+        if state.config.defragment and not has_proposal:
+            self._retry_at(entry.search_after)
 
     def _may_search(self, entry: queues.Waiting) -> bool:
         if not entry.gang.preempts or self.shortcuts.cannot_evict(entry):
@@ -209,14 +220,18 @@ class SchedulingPass:
         return not ((entry.shape.declined and self._too_slow(entry, entry.shape.declined)) or self._defers(entry))
 
     def _shares_victims(self, entry: queues.Waiting) -> bool:
-        """Let a gang wait for what others' notices will free. With Tenant objects, it must have a right to evict somebody."""
-        state, gang = self.state, entry.gang
-        if state.notices.postponed and state.ledger.tree.fair and gang.name not in state.notices.earlier:
-            own = rights.Rights(gang, state.eviction_context(self.now, gang), state.config.shrink)
+        """Let a gang wait for what others' notices will free.
+
+        With Tenant objects, or without preemption, it must have a right to evict somebody.
+        """
+        state, gang, config = self.state, entry.gang, self.state.config
+        needs_right = state.ledger.tree.fair or not config.preempt
+        if state.notices.postponed and needs_right and gang.name not in state.notices.earlier:
+            holders = state.eviction_context(self.now, gang)
+            own = rights.Rights(gang, holders, config.shrink).every()
+            able = own if config.preempt else candidates.victim_sets(gang, holders, only_first=True)
             may_move = self.mover.candidates(entry) or self.mover.may_defragment(entry.search_after)
-            if not (
-                may_move or any(own.every()) or replica_moves.are_possible(state, gang.tenant, entry.shape.least_milli)
-            ):
+            if not (may_move or any(able) or replica_moves.are_possible(state, gang.tenant, entry.shape.least_milli)):
                 return False
         return notice_periods.share_victims(state, entry)
 
@@ -292,21 +307,32 @@ class SchedulingPass:
         """
         state = self.state
         ahead: backfill.Shadow | None = None
-        known: dict[object, tuple[Proposal, backfill.Candidate]] = {}  # For identical gangs, until one starts.
+        known: dict[object, backfill.Candidate] = {}  # Where identical gangs would go, until one starts.
         queued = (entry for entry in in_turn if not (entry.gone or self.reservations.hold_back(entry)))
         reserves = state.config.rules.overtaking is queue_config.Overtaking.UNLESS_ANY_DELAYED
         between = timetables.Conservative(state.snapshot, state.held, self.now) if reserves else timetables.Easy()
         for entry in itertools.islice(queued, state.config.easy_depth):
             gang, starts = entry.gang, False
-            alike = entry.shape, gang.kube_priority, gang.preempts, state.snapshot.version
-            if alike not in known and (found := self._on_free_capacity(entry)):
-                known[alike] = found, backfill.Candidate(state.snapshot.version, found.placement)
-            if alike in known:
-                (proposal, candidate), ahead = known[alike], ahead or placing.shadow(state, head)
-                if starts := between.allows(gang, ahead) and backfill.admit(state, gang, candidate, ahead):
-                    placement = replace(proposal.placement, gang=gang)
-                    self._start(replace(proposal, demand=demands.of_waiting(entry), placement=placement))
+            alike = entry.shape, gang.priority, state.snapshot.version
+            # Only a refusal is shared. Identical gangs can differ in their preferences and in what is reserved against them.
+            would_delay = (
+                ahead
+                and alike in known
+                and not (between.allows(gang, ahead) and backfill.may_admit(state, gang, known[alike], ahead))
+            )
+            if not would_delay and (proposal := self._on_free_capacity(entry)):
+                known[alike] = backfill.Candidate(state.snapshot.version, proposal.placement)
+                ahead = ahead or placing.shadow(state, head)
+                if starts := between.allows(gang, ahead) and backfill.admit(state, gang, known[alike], ahead):
+                    self._start(proposal)
             between.add(gang, starts)
+
+
+def _could_start(state: StateView, entry: queues.Waiting) -> bool:
+    """Return whether a waiting gang has quota and fits now, whatever rejection is cached for it."""
+    if entry.shape.whole_gpus > state.snapshot.free_gpus or not state.ledger.allows(entry.gang):
+        return False
+    return placing.fits(state, state.capacity.open_to(entry.gang), placing.asked_whole(state, entry))
 
 
 def with_ending_pods(state: StateView, entry: queues.Waiting, refusal: reasons.Rejection) -> reasons.Rejection:

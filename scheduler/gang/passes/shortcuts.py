@@ -32,6 +32,7 @@ class Shortcuts:
     are_on: bool = field(default_factory=rights.are_grounds_bounded)
     refused: dict[tuple[object, ...], reasons.Rejection] = field(default_factory=dict)
     _lent_gpus: dict[tuple[int, frozenset[str]], int] = field(default_factory=dict)
+    _failed_turns: set[object] = field(default_factory=set)
     _in_vain: set[object] = field(default_factory=set)
     _prospects: tuple[tuple[int, int], prospects.Prospects] | None = None
 
@@ -40,6 +41,7 @@ class Shortcuts:
     def in_turn(self, may_evict: Callable[[], bool]) -> Iterator[queues.Waiting]:
         """Yield the gangs of `queue_order.in_turn`, but not those whose turn would change nothing."""
         state, removed = self.state, self.state.held.removed
+        self._failed_turns.clear()  # The reservations may have changed.
         if state.config.rules.head_blocks or not self.are_on:
             yield from queue_order.in_turn(state, state.queue.in_order())
             return
@@ -56,6 +58,8 @@ class Shortcuts:
 
     def possible_preemptors(self) -> Iterator[gangs.Gang]:
         """Yield the first of each group of identical waiting gangs, unless it certainly has no victims."""
+        if not self.are_on:
+            return (each.gang for each in self.state.queue.in_order() if each.gang.preempts)
         queue, found = self.state.queue, self._current_prospects() if self.state.ledger.tree.fair else None
         shapes: Iterable[queues.Shape] = queue.shapes.values()
         if found is not None:
@@ -68,12 +72,10 @@ class Shortcuts:
 
     # Placements that need no search.
 
-    def cannot_fit(self, entry: queues.Waiting) -> bool:
-        """Return True if an identical gang was rejected, and too little that it may use has been freed since."""
+    def cannot_borrow(self, entry: queues.Waiting) -> bool:
+        """Return True if an identical gang was rejected, and too few GPUs are free that are not withheld from it."""
         shape, free = entry.shape, self.state.snapshot
-        if shape.closed(free.free_gpus):
-            return True
-        if shape.refusal is None or not (withheld := lending.withheld(self.state, entry.gang).nodes):
+        if not (self.are_on and shape.refusal and (withheld := lending.withheld(self.state, entry.gang).nodes)):
             return False
         if (key := (free.version, withheld)) not in self._lent_gpus:
             rows = [free.topology.row[node] for node in withheld if node in free.topology.row]
@@ -98,10 +100,31 @@ class Shortcuts:
 
     # Evictions that need no search.
 
+    def nobody_evicts(self) -> bool:
+        """Return True if the settings and the running gangs rule out every eviction."""
+        return self.are_on and not (self._evicts_any() or self.state.held.resumable)
+
+    def note_failed_turn(self, entry: queues.Waiting) -> None:
+        """Record that a gang has found no evictions."""
+        self._failed_turns.add(self._turn(entry))
+
+    def has_equal_failed(self, entry: queues.Waiting) -> bool:
+        """Return True if an equal gang has found no evictions in this walk, and nothing has happened since that helps."""
+        return (
+            self.are_on
+            and self._turn(entry) in self._failed_turns
+            and entry.gang.name not in self.state.notices.earlier
+        )
+
+    def _turn(self, entry: queues.Waiting) -> object:
+        state = self.state
+        shares = state.ledger.tree.fair and state.decisions  # A start helps other gangs only by changing those.
+        return entry.equals, queue_walks.bars(state, entry), state.held.removed, len(state.notices.postponed), shares
+
     def cannot_evict(self, entry: queues.Waiting) -> bool:
         """Return True if a cheap check proves that a gang has no victims, and can move nobody."""
         state, gang = self.state, entry.gang
-        if not self._evicts_any():
+        if self.are_on and not self._evicts_any():
             return not self._may_evict_resumable(entry)
         if not (self.are_on and state.ledger.tree.fair) or gang.name in state.notices.earlier:
             return False
@@ -115,7 +138,7 @@ class Shortcuts:
         state, gang, holders = self.state, search.request, search.holders
         by_workload = gang.name if state.held.past_soft_or_idle_limit or holders.paused else ""
         for_share = gang.name in holders.claimed_share, holders.has_waited, competing_pods.has_waited(state, entry)
-        standing = gang.tenant, gang.priority, gang.kube_priority, for_share, by_workload, holders.backfillers
+        standing = gang.tenant, gang.priority, for_share, by_workload, holders.backfillers
         against = exclusions.against(state, entry.gang, entry.key).reservations
         limits = (
             *((each.purpose, each.owner.name) for each in against),

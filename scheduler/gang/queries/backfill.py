@@ -73,13 +73,22 @@ class Candidate:
 
 def admit(state: StateView, gang: gangs.Gang, candidate: Candidate, ahead: Shadow) -> bool:
     """Return whether a gang can start without delaying the head of the queue, and count it in `ahead` if so."""
-    if state.now + (gang.expected_s or math.inf) <= ahead.time:
+    is_admitted = may_admit(state, gang, candidate, ahead)
+    if is_admitted and not _ends_before(state, gang, ahead):
+        bulk.take_all(ahead.at_start, candidate.placement.grants)
+    return is_admitted
+
+
+def may_admit(state: StateView, gang: gangs.Gang, candidate: Candidate, ahead: Shadow) -> bool:
+    if _ends_before(state, gang, ahead):
         return True
     if candidate.harmless is None:
         candidate.harmless = beside(ahead, candidate.placement, state.scoring, state.tiers)
-    if candidate.harmless:
-        bulk.take_all(ahead.at_start, candidate.placement.grants)
     return candidate.harmless
+
+
+def _ends_before(state: StateView, gang: gangs.Gang, ahead: Shadow) -> bool:
+    return state.now + (gang.expected_s or math.inf) <= ahead.time
 
 
 def beside(ahead: Shadow, placement: placements.Placement, scored: scorings.Scoring, tiers: bandwidths.Tiers) -> bool:

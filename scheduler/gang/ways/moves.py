@@ -38,6 +38,12 @@ class Mover:
     again_at: float = math.inf
     _in_the_way: dict[object, list[holdings.Holding]] = field(default_factory=dict)
 
+    def has_turn(self, entry: queues.Waiting) -> bool:
+        """Return whether a gang may search for moves. Only the first of equal gangs does, so they share its pauses."""
+        notices, equals = self.state.notices, (each for _, _, each in self.state.queue.equals[entry.equals])
+        first = next((each for each in equals if not (each.absent or each.gang.name in notices.postponed)), entry)
+        return first is entry or entry.gang.name in notices.earlier
+
     def candidates(self, entry: queues.Waiting) -> list[holdings.Holding]:
         """Return the resumable gangs to search among for a gang that does not fit, or none if that is not worth it now."""
         state, gang, shape = self.state, entry.gang, entry.shape

@@ -12,6 +12,7 @@ import pytest
 
 from benchmarks.busy import clusters
 from scheduler.gang import effects, events, queue_config, tenant_specs
+from scheduler.gang.parts import run_limits
 from scheduler.gang.passes import pass_reservations
 from scheduler.gang.preemption import candidates, rights
 from scheduler.gang.queries import gang_times, queue_order
@@ -64,6 +65,15 @@ class Resumable(clusters.Cluster):
         )
 
 
+class Unequal(Resumable):
+    """Gangs with the same requests differ in their right to preempt."""
+
+    def draw(self, tenant, priority=None):
+        gang = super().draw(tenant)
+        settings = [{"preempts": False}] * 2 + [{"own_priority": gang.priority, "priority": 5000}, {"pod_priority": 0}]
+        return replace(gang, **self.dice.choice([*settings, *[{}] * 4]))
+
+
 def with_teams(change):
     return {
         "tenants": tuple(change(row, each) if each.parent else each for row, each in enumerate(clusters.tenants(SIZE)))
@@ -84,6 +94,10 @@ CASES = {
     "skip": (clusters.Cluster, {"mode": "skip", "patience_s": 3600.0, "shrink": False, "awaits_pods": False}),
     "no preemption": (Resumable, {"preempt": False, "awaits_pods": False, "patience_s": 3600.0}),
     "no tenants": (Varied, {"tenants": ()}),
+    "unequal rights": (Unequal, {}),
+    "unequal rights without tenants": (Unequal, {"tenants": ()}),
+    "defragment": (Resumable, {"defragment": True}),
+    "easy": (Unequal, {"mode": "easy"}),
     "quota file": (Varied, {"tenants": (), "quotas": tuple(queue_config.Quota(f"team-{n}", 18, 8) for n in range(6))}),
 }
 
@@ -137,17 +151,50 @@ def test_a_pass_visits_few_gangs_of_a_long_queue():
     assert sorted(visits)[len(visits) // 2] < 100, visits
 
 
-def test_a_new_ground_for_preemption_needs_no_change_to_a_shortcut(monkeypatch):
+@pytest.mark.parametrize("preempt", [True, False])
+@pytest.mark.parametrize("team", ["a", "over its quota"])
+def test_a_new_ground_for_preemption_needs_no_change_to_a_shortcut(monkeypatch, preempt, team):
+    """The ground holds for one of two identical gangs, as a waiting time would."""
     grounds = enum.Enum("Ground", [*rights.Ground.__members__, "WHIM"])
-    site = teams.Teams.of(teams.tenant("a", teams.quota(24)), preempt=True)
-    victim = site.submit("a", 6)
+    tenants = teams.tenant("a", teams.quota(24)), teams.tenant("over its quota", teams.quota(0, borrow=24))
+    site = teams.Teams.of(*tenants, preempt=preempt)
+    victim = site.submit(team, 6)
 
     def victim_sets(gang, holders, **_):
         able = (each.gang for each, _ in rights.Rights(gang, holders).every())
         yield effects.Eviction.PREEMPTED, [holders.running(each, replace(each, priority=-1)) for each in able]
 
+    def over(own, each):
+        return (own.gang.name, each.gang.name) == ("chosen", victim) and rights.Right(grounds.WHIM)
+
     monkeypatch.setattr(rights, "Ground", grounds)
-    monkeypatch.setattr(rights.Rights, "over", lambda _, each: each.gang.name == victim and rights.Right(grounds.WHIM))
+    monkeypatch.setattr(rights.Rights, "over", over)
     monkeypatch.setattr(candidates, "victim_sets", victim_sets)
-    decided = site.machine.handle(events.GangSubmitted(small_core.gang("equal", 1, tenant="a")), site.now + 1)
-    assert [each.gang.name for each in decisions(decided)] == [victim, "equal"]
+    for name in "equal", "chosen":
+        decided = site.machine.handle(events.GangSubmitted(small_core.gang(name, 1, tenant=team)), site.now + 1)
+    assert [each.gang.name for each in decisions(decided)][:2] == [victim, "chosen"]
+
+
+@pytest.mark.parametrize("mode", ["skip", "quick"])
+@pytest.mark.parametrize("tenants", [(), (teams.tenant("a", teams.quota(24)),)], ids=["no tenants", "tenants"])
+@pytest.mark.parametrize("lacks", ["preemption", "pod priority", "a workload in good standing"])
+def test_a_gang_with_fewer_rights_does_not_stand_for_its_equal(mode, tenants, lacks):
+    machine = small_core.core(mode=mode, preempt=True, tenants=tenants)
+    urgent = small_core.gang("urgent", 1, priority=1000, tenant="a", template="urgent")
+    first, running = replace(urgent, name="first", template="first"), small_core.gang("low", 6, tenant="a")
+    if lacks == "preemption":
+        first = replace(first, preempts=False)
+    elif lacks == "a workload in good standing":
+        running = replace(running, priority=1000, soft_limit_s=10.0)
+        machine.disruptions.overran[run_limits.workload(first)] = None
+    if lacks == "pod priority":
+        first = replace(first, pod_priority=0)
+        for node in small_core.NAMES:
+            machine.handle(events.Occupied(node, node, small_core.gpus(0b1111), plugin_priority=10), 0)
+    else:
+        machine.handle(events.GangSubmitted(running), 0)
+    machine.handle(events.Tick(), 100)
+    machine.handle(events.GangSubmitted(first), 100)
+    assert "first" not in machine.held
+    machine.handle(events.GangSubmitted(urgent), 101)
+    assert "urgent" in machine.held
