@@ -61,7 +61,7 @@ def find_offer(
     search: searches.Search,
     gang: gangs.Gang,
     holders: EvictionContext,
-    way: queue_config.Way,
+    way: queue_config.OfferKind,
     asked: blocking_gangs.Asked | None = None,
     shrink: bool = False,
 ) -> eviction_offers.Offer | None:

@@ -57,7 +57,7 @@ MODES: dict[Mode, Rules] = {
     "backfill": Rules(Overtaking.UNLESS_ANY_DELAYED),
 }
 
-Way = Literal["preempt", "defragment"]
+OfferKind = Literal["preempt", "defragment"]
 """How capacity is freed for a gang: by evicting other gangs, or by moving them."""
 
 
@@ -129,7 +129,7 @@ class QueueConfig:
     quotas: tuple[Quota, ...] = ()
     preempt: bool = False
     defragment: bool = False
-    offers: tuple[Way, ...] = ()
+    offers: tuple[OfferKind, ...] = ()
     move_after_s: float = 0.0
     reservation_s: float = 0.0
     easy_depth: int = 100

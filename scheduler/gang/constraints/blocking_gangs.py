@@ -87,7 +87,9 @@ class LeavingGangs:
             middle = (low + high) // 2
             trial = self._place(able[:middle])
             low, high, answer = (middle, high, answer) if trial is None else (low, middle, trial)
-        return self._spared(able[:high], answer)
+        # Of those that the placement does not need, the most costly are spared first.
+        leaving, answer = victim_search.spare_by_halves(able[:high], [able[:high]], answer, self._place)
+        return preemption.Preemption(tuple(leaving), answer, sum(victim.price for victim in leaving))
 
     def _place(self, gone: Victims, there: placements.Placement | None = None) -> placements.Placement | None:
         """Place the gang as if the victims in `gone` were evicted. With `there`, use exactly the nodes of that placement."""
@@ -101,18 +103,3 @@ class LeavingGangs:
         staying = (each for each in self.held if each.gang.name not in names)
         answer = self.fit(gang, search.snapshot, names) if self.fit else separate_roles.place(search, gang, staying)
         return None if isinstance(answer, reasons.Rejection) else answer
-
-    def _spared(self, chosen: Victims, answer: placements.Placement) -> preemption.Preemption:
-        """Return a preemption without the victims that the placement does not need, sparing the most costly first."""
-        leaving, parts = list(chosen), [list(reversed(chosen))]
-        while parts:
-            part = parts.pop()
-            spared = {victim.gang.name for victim in part}
-            others = [victim for victim in leaving if victim.gang.name not in spared]
-            trial = self._place(others, answer)
-            if trial is not None:
-                leaving, answer = others, trial
-            elif len(part) > 1:
-                middle = len(part) // 2
-                parts += [part[middle:], part[:middle]]
-        return preemption.Preemption(tuple(leaving), answer, sum(victim.price for victim in leaving))

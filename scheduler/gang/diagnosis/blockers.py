@@ -13,6 +13,7 @@ from scheduler.gang.queries import exclusions, gang_times, placing, refilling
 from scheduler.gang.reservations import node_choice
 from scheduler.model import gangs
 from scheduler.placement import engine, placements
+from scheduler.placement.evictions import victim_search
 from scheduler.snapshot import snapshots
 
 TRIALS = 200
@@ -50,18 +51,18 @@ def find(state: state_views.StateView, gang: gangs.Gang, among: Container[str] |
         return priority, other.serves, other.resident, each.ends_at, other.gpus, other.name
 
     running = sorted((_holders(state, among)), key=order)
-    trial = Trial(state, gang, on_one_model=True)
-    if trial.without(running) is None:
-        trial = replace(trial, on_one_model=False)
-        if trial.without(running) is None:
+    check = Check(state, gang, on_one_model=True)
+    if check.without(running) is None:
+        check = replace(check, on_one_model=False)
+        if check.without(running) is None:
             return None
-    count = bisect.bisect_left(range(len(running)), True, key=lambda first: bool(trial.without(running[:first])))
-    found = trial.without(running[:count]) if count else None
-    return found and _fewest(trial, found)
+    count = bisect.bisect_left(range(len(running)), True, key=lambda first: bool(check.without(running[:first])))
+    found = check.without(running[:count]) if count else None
+    return found and _fewest(check, found)
 
 
 @dataclass
-class Trial:
+class Check:
     """Checks a gang against the quotas and the nodes as they would be after the end of other gangs."""
 
     state: state_views.StateView
@@ -103,18 +104,13 @@ def _holders(state: state_views.StateView, among: Container[str] | None) -> Iter
             yield Holder(hidden.gang, taken.get(name, ()))
 
 
-def _fewest(trial: Trial, found: Blockers) -> Blockers:
+def _fewest(check: Check, found: Blockers) -> Blockers:
     """Spare as many gangs as possible, at first all those on other nodes, and then in ever smaller groups."""
-    nodes = set(found.placement.nodes)
-    there = {each.gang.name for each in found.holders if any(grant.node in nodes for grant in each.grants)}
-    groups = [[name for name in found.names if (name in there) is is_there] for is_there in (True, False)]
-    for _ in range(TRIALS):
-        if not groups:
-            break
-        spared = set(group := groups.pop())
-        rest = [each for each in found.holders if each.gang.name not in spared]
-        if group and rest and (fewer := trial.without(rest)):
-            found = fewer
-        elif len(group) > 1:
-            groups += group[: len(group) // 2], group[len(group) // 2 :]
-    return found
+    nodes, every = set(found.placement.nodes), found.holders
+    groups = (
+        [each for each in every if nodes.isdisjoint(grant.node for grant in each.grants) is is_elsewhere]
+        for is_elsewhere in (False, True)
+    )
+    return victim_search.spare_by_halves(
+        every, groups, found, lambda rest, _: check.without(rest) if rest else None, TRIALS
+    )[1]

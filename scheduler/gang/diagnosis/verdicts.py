@@ -100,7 +100,7 @@ class Verdicts:
         self.drop_outdated(machine)
         against = exclusions.against(machine, entry.gang, entry.key)
         reserved = tuple((each.owner.name, each.until, each.needed_at <= machine.now) for each in against.reservations)
-        key = entry.equals, gang.preempts, replace(refusal, gang=""), against.nodes, reserved
+        key = entry.equals, replace(refusal, gang=""), against.nodes, reserved
         if (verdict := self._shared.get(key)) is None:
             verdict = check(machine, entry.gang, refusal)
             self._shared[key] = replace(verdict, refusal=replace(verdict.refusal, gang=""))
@@ -156,7 +156,7 @@ class _Check:
         if not ledger.entitled(gang):
             return Verdict(shortage, further=tuple(self._must_borrow()))
         loans = self._loans()
-        if not loans or blockers.Trial(machine, gang).without(loans) is None:
+        if not loans or blockers.Check(machine, gang).without(loans) is None:
             return Verdict(shortage, loans=tuple(grant for each in loans for grant in each.grants))
         lent = Cause.of("QuotaLent", tenant=gang.tenant, borrowers=_tenants(loans))
         return Verdict(shortage, (WAIT, *self._reclaim(loans)), (lent,))
@@ -318,7 +318,7 @@ class _Check:
     def _reclaim(self, loans: Iterable[blockers.Holder]) -> Iterator[Cause]:
         if self.gang.preempts and not self.machine.config.preempt:
             able = preemptible_gangs.names(self.machine, self.gang)
-            if blockers.Trial(self.machine, self.gang).without([each for each in loans if each.gang.name in able]):
+            if blockers.Check(self.machine, self.gang).without([each for each in loans if each.gang.name in able]):
                 yield Cause("EnablePreemption")
 
 

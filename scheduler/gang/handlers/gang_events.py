@@ -181,7 +181,7 @@ def set_activity(state: machine_state.MachineState, event: events.ActivityChange
     if holding.activity is event.activity:
         state.held.retime(holding)
         return was_awaited
-    holding = replace(holding, activity=event.activity, activity_since=now)
+    holding = replace(holding, activity=event.activity)
     state.held.retime(run_limits.timed(holding, gang_times.limits(state, holding.gang), now))
     return was_awaited or (holding.past_idle_limit and event.name in state.notices.given)
 

@@ -37,8 +37,8 @@ class Holding:
         See `events.GangEnding` and `events.GangHangs`.
     lacks_retries : bool
         See `events.GangLacksRetries`.
-    activity, activity_since, activity_fresh_until
-        What its GPUs do, when `events.ActivityChanged` reported that, and until when an eviction may rely on it.
+    activity, activity_fresh_until
+        What its GPUs do by `events.ActivityChanged`, and until when an eviction may rely on it.
     idle_limit_s, idle_deadline, past_idle_limit
         While it is idle: its idle time limit, when that is reached, and whether it has been.
     protected, past_soft_or_idle_limit : bool
@@ -66,7 +66,6 @@ class Holding:
     cooldown: bool = False
     lacks_retries: bool = False
     activity: activities.Activity = activities.Activity.UNKNOWN
-    activity_since: float = 0.0
     idle_limit_s: float = math.inf
     idle_deadline: float = math.inf
     past_idle_limit: bool = False

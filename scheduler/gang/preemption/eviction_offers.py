@@ -28,7 +28,7 @@ class Offer:
         How many pods each gang in `gone` would keep, 0 for a full eviction. Empty if no gang keeps any.
     """
 
-    way: queue_config.Way
+    way: queue_config.OfferKind
     gone: tuple[holdings.Holding, ...]
     moves: tuple[defragmentation.Move, ...]
     placement: placements.Placement

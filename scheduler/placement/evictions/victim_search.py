@@ -5,6 +5,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, combinations
+from typing import TypeVar
 
 import numpy as np
 
@@ -15,6 +16,8 @@ from scheduler.placement.feasibility import domain_capacity, node_capacity, refu
 from scheduler.snapshot import bulk, snapshots
 
 Ints = domain_capacity.Ints
+T = TypeVar("T")
+R = TypeVar("R")
 
 DOMAINS = 16
 """The maximum number of domains to try at each level."""
@@ -308,6 +311,29 @@ def prune(snapshot: snapshots.Snapshot, chosen: Sequence[Running], fits: Fits) -
             work = trial
             kept = [other for other in kept if other is not spared]
     return tuple(kept)
+
+
+def spare_by_halves(
+    chosen: Sequence[T],
+    groups: Iterable[Sequence[T]],
+    answer: R,
+    attempt: Callable[[Sequence[T], R], R | None],
+    trials: int = NO_LIMIT,
+) -> tuple[Sequence[T], R]:
+    """Spare whole `groups` of the `chosen` gangs, or else ever smaller parts of them, the last ones first.
+
+    `attempt` gets those that would remain and the latest answer, and returns a new answer if they suffice.
+    """
+    parts = [*filter(None, groups)]
+    while parts and trials:
+        spared, trials = {*map(id, part := parts.pop())}, trials - 1
+        rest = [each for each in chosen if id(each) not in spared]
+        if (other := attempt(rest, answer)) is not None:
+            chosen, answer = rest, other
+        elif len(part) > 1:
+            middle = (len(part) + 1) // 2
+            parts += part[:middle], part[middle:]
+    return chosen, answer
 
 
 def _stay(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
