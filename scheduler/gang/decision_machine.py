@@ -26,7 +26,7 @@ from scheduler.gang.passes import scheduling_pass
 from scheduler.gang.preemption import eviction_offers
 from scheduler.gang.queries import competing_pods, demands, exclusions, share_claims
 from scheduler.gang.reservations import calendars, idle_budget, nominal_quotas
-from scheduler.gang.ways import moves, victims
+from scheduler.gang.ways import moves, preemptions, victims
 from scheduler.model import reasons
 
 
@@ -144,9 +144,9 @@ class Machine(machine_state.MachineState):
         allowed = copy.copy(self)
         allowed.config, allowed.now = replace(self.config, preempt=True), now
         search = victims.VictimSearch(allowed, demands.of_waiting(entry))
-        for way in self.config.offers:
-            found = search.propose() if way == "preempt" else moves.propose(allowed, entry)
-            # The gang evicts its backfillers by itself, as soon as that lets it start.
+        for kind in self.config.offers:
+            found = preemptions.propose(search) if kind == "preempt" else moves.propose(allowed, entry)
+            # An offer names gangs. It needs none for other pods, nor for the backfillers that it evicts by itself.
             if found and any(each.gang.name not in search.holders.backfillers for each in found.evicted):
                 placement = followed_gangs.leaders(entry.gang, found.placement, self.scoring, self.tiers)
                 return eviction_offers.of(search.holders, found.evicted, found.moves, placement)

@@ -199,6 +199,23 @@ def preempting_growth(site, own):
     preemption(site, own, growth)
 
 
+def equal_victims(site, own, then=start):
+    for nodes in A, B:
+        victim, grants = gang(nodes[0], 2, 4, priority=LOW), tuple(site.grant(node, 4) for node in nodes)
+        site.machine.handle(events.Adopted(victim, grants, ran_s=600.0), site.now)
+    then(site, own)
+
+
+def equal_victims_of_growth(site, own):
+    equal_victims(site, own, growth)
+
+
+def equal_pods_of_a_victim(site, own):
+    site.run(gang("victim", 4, 4, priority=LOW, min_member=2), A + B)
+    in_one_rack = "" if site.machine.scoring.policy.spec.run_time.crossing_percent else "rack"
+    start(site, replace(own, constraint=gangs.TopologyConstraint(in_one_rack)))
+
+
 def reclaim(site, own):
     site.set_quotas(fixed=48, owner=16, borrower=0)
     preemption(site, replace(own, tenant="owner", priority=0))
@@ -244,7 +261,10 @@ SCENES = {
     Way.REPAIR: [replacement, growth],
     Way.TERMINATING: [terminating_pods],
     Way.UNPLANNED: [unplanned_pods],
-    Way.PREEMPTION: [preemption, reclaim, preempting_replacement, preempting_growth, offer],
+    Way.PREEMPTION: [
+        *(preemption, reclaim, preempting_replacement, preempting_growth, offer),
+        *(equal_victims, equal_victims_of_growth, equal_pods_of_a_victim),
+    ],
     Way.MOVE: [moved_gang, defragmented_gang, gang_that_moves_others],
     Way.REPLICA_MOVE: [moved_replica],
 }
@@ -252,7 +272,7 @@ SCENES = {
 
 def applies(rule, scene):
     """The pods that a replica keeps say where it is, so its further pods have no preferences of a replica."""
-    return not (rule in (cached_weights, nearness) and scene in (growth, preempting_growth))
+    return not (rule in (cached_weights, nearness) and scene in (growth, preempting_growth, equal_victims_of_growth))
 
 
 def test_every_way_is_in_the_table():
@@ -351,3 +371,45 @@ def test_a_reservation_whose_pod_gets_a_sidecar_has_no_second_victim():
     site.send(events.GangChanged(gang("own", 1, 8, cpu=1100, priority=HIGH)))
     site.send(events.Vacated("victim's pod"))
     assert site.evicted == {node} and site.nodes() == [node]
+
+
+@pytest.mark.parametrize("rule", [health_hint, preferred_affinity, cached_weights])
+def test_a_preference_chooses_no_dearer_victim(rule):
+    site, own = Site(), gang("own", 2, 8, priority=HIGH)
+    own = rule(site, own, A, B) or own
+    site.run(gang("older", 2, 8, priority=LOW), A)
+    site.run(gang("younger", 2, 8, priority=LOW), B)
+    start(site, own)
+    assert site.evicted == {"younger"}
+
+
+@pytest.mark.parametrize("pod", ["unplanned", "without devices"])
+def test_an_offer_names_the_gangs_that_a_preemption_evicts(pod):
+    def site_with(**config):
+        site = Site(**config)
+        site.fill(B + C, 8)
+        site.run(gang("victim", 1, 8, priority=MID), ["a0"])
+        if pod == "unplanned":
+            site.send(events.Occupied("pod", "a1", site.grant("a1", 8), plugin_priority=LOW))
+        else:
+            site.fill(["a1"], 8)
+            cpus = snapshots.Grant(0, 0, snapshots.FULL, cpu_milli=100_000)
+            site.send(events.Occupied("pod", "a0", cpus, yields=LOW))
+        site.submit(gang("own", 1, 8, cpu=64_000, priority=HIGH))
+        return site
+
+    executed, asked = site_with(), site_with(preempt=False, offers=("preempt",))
+    offered = asked.machine.offer("own", asked.now)
+    assert "own" in executed.machine.held
+    assert {each.gang.name for each in (offered.gone if offered else ())} == executed.evicted
+
+
+def test_a_backfilled_gang_is_placed_itself_although_an_equal_one_was():
+    for good, bad in (A, B), (B, A):
+        site = Site(mode="easy", preempt=False)
+        own = cached_weights(site, gang("own", 2, 8, expected_s=300.0), good, bad)
+        site.run(gang("running", 4, 8, expected_s=1000.0), C)
+        site.submit(gang("head", 8, 8))
+        site.submit(gang("too long", 2, 8, expected_s=5000.0, replica=gangs.Replica("other pool")))
+        site.submit(own)
+        assert site.nodes() == list(good)

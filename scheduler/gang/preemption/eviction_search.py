@@ -44,6 +44,17 @@ def preempt(
     return first if _excess(plan, holders.shared) else plan
 
 
+def loss(
+    victims: Sequence[victim_search.Running], gang: gangs.Gang, holders: EvictionContext
+) -> tuple[bool, float, int]:
+    """Rank the results of several searches as `preempt` does: by disruption budgets, highest priority, and cost."""
+    names = [each.gang.name for each in victims]
+    lost = {each.gang.name: len(each.grants) for each in victims if each.keeps}
+    breaks = any(each.broken and not each.keeps for each in victims) or holders.shared.excess(names, lost) > 0
+    highest = max((holders.importance(name, gang) for name in names), default=0)
+    return breaks, highest, sum(each.price for each in victims)
+
+
 def _least_important(
     search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: EvictionContext
 ) -> preemption.Preemption | reasons.Rejection:
@@ -171,9 +182,7 @@ def preempt_evenly(
     if isinstance(answer, reasons.Rejection):
         return answer
     if on_one_value := [*_on_each_value(search, gang, weaker, holders)]:
-        return min(
-            on_one_value, key=lambda plan: (sorted({each.gang.priority for each in plan.victims})[-1:], plan.cost)
-        )
+        return min(on_one_value, key=lambda plan: loss(plan.victims, gang, holders))
     bound = spread_placement.bound_to(free.topology, gang, answer)
     whole = mixed_gangs.with_roles(free, emptied, bound, answer)
     plan = preemption.preempt(free, whole, search.score, weaker, search.tiers)

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang.constraints import (
     faster_placements,
+    one_model,
     plain_gpus,
     soft_constraints,
     spread_placement,
@@ -99,6 +100,19 @@ def _links_to_kept_pods(choice: Choice, request: gangs.Gang, answer: placements.
 
 def _separate_shares(choice: Choice, request: gangs.Gang, answer: placements.Placement) -> Placed:
     return request, separate_shares.preferred(choice.fit, request, answer)
+
+
+def faster_nodes(choice: Choice, request: gangs.Gang, answer: placements.Placement) -> Placed:
+    """Avoid a crossing or a mix of GPU models. `Choice.fit` does that by itself, but a search for victims does not."""
+
+    def slowness(placement: placements.Placement) -> tuple[int, float]:
+        wants_one = one_model.is_wanted(choice.state.config, choice.free.topology, request)
+        return len(one_model.mixed(choice.state.scoring, placement)) if wants_one else 0, placement.crossing
+
+    other = choice.fit(request) if any(slowness(answer)) else answer
+    if isinstance(other, placements.Placement) and slowness(other) < slowness(answer):
+        return spread_placement.bound_to(choice.free.topology, request, other), other
+    return request, answer
 
 
 PREFERENCES = (_healthy_nodes, _soft_constraints, _other_replicas, _plain_gpus, _links_to_kept_pods, _separate_shares)

@@ -53,12 +53,35 @@ class VictimSearch:
         return None
 
     def _best_among(self, reason: effects.Eviction, weaker: Candidates) -> Proposal | None:
-        found = drafts.on_accepted_models(self.state, self.request, partial(self._among, reason, weaker))
+        found = drafts.on_accepted_models(self.state, self.request, partial(self._as_preferred, reason, weaker))
         return min(found, key=self._loss, default=None)
 
     def candidate_sets(self) -> Iterator[tuple[effects.Eviction, Candidates]]:
         config = self.state.config
         return candidates.victim_sets(self.request, self.holders, shrink=config.shrink, only_first=not config.preempt)
+
+    def _as_preferred(self, reason: effects.Eviction, weaker: Candidates, request: gangs.Gang) -> drafts.Result:
+        """Choose victims among `weaker`. Of those that lose exactly as much, take the ones on preferred nodes."""
+        found = self._among(reason, weaker, request)
+        if not (isinstance(found, Proposal) and (rivals := self._as_cheap(found))):
+            return found
+        choice = preferences.Choice(self.state, self.demand, self.free(found.pods, victim_search.grants_of(rivals)))
+        for preference in (*preferences.PREFERENCES, preferences.faster_nodes):
+            narrower, better = preference(choice, request, found.placement)
+            if narrower is not request and better.nodes != found.placement.nodes:
+                other = self._among(reason, weaker, narrower)
+                if not (isinstance(other, Proposal) and self._loss(other) == self._loss(found)):
+                    break  # A weaker preference might choose against this one.
+                found = other
+            request = narrower
+        return found
+
+    def _as_cheap(self, found: Proposal) -> Candidates:
+        """Return the candidates that could be part of a tie with a proposal's victims, or none if it has no rival."""
+        (_, highest, cost), held = self._loss(found), self.state.held
+        cheap = (each for each in found.candidates if each.price <= cost or held[each.gang.name].can_shrink)
+        able = [each for each in cheap if self._importance(each) <= highest]
+        return able if len(victim_search.grants_of(able)) > len(victim_search.grants_of(found.victims)) > 0 else ()
 
     def _among(self, reason: effects.Eviction, weaker: Candidates, request: gangs.Gang) -> drafts.Result:
         """Choose victims among `weaker`, and again without the nodes to which the check objects."""
@@ -133,8 +156,8 @@ class VictimSearch:
     def _importance(self, victim: victim_search.Running) -> float:
         return self.holders.importance(victim.gang.name, self.request)
 
-    def _loss(self, found: Plan | Proposal) -> tuple[float, int]:
-        return max(map(self._importance, found.victims), default=0), sum(each.price for each in found.victims)
+    def _loss(self, found: Plan | Proposal) -> tuple[bool, float, int]:
+        return eviction_search.loss(found.victims, self.request, self.holders)
 
     def _may_suffice(self, reason: effects.Eviction, weaker: Candidates) -> bool:
         """Return False if a search is futile. Near their fair shares, tenants have many candidates and can lose few."""
@@ -162,11 +185,12 @@ class VictimSearch:
     def _beside_unlent(self, found: Proposal, reason: effects.Eviction) -> Proposal:
         """Search again as in a cluster without the unlent GPUs, so that they stay free while the victims terminate.
 
-        If that fails or takes a higher priority, the gang uses them, and those of its victims become the unlent ones.
+        If that fails, breaks a budget or takes a higher priority, the gang uses them, and those of its victims become
+        the unlent ones.
         """
         smaller = Trial(self.state, taken=unlent_nodes.least_useful(self.state, self.request)).view
         other = replace(self, state=smaller)._best_among(reason, found.candidates)
-        return other if other and self._loss(other)[0] <= self._loss(found)[0] else found
+        return other if other and self._loss(other)[:2] <= self._loss(found)[:2] else found
 
     def _beside_larger_victims(self, found: Proposal) -> Proposal:
         """Keep a gang that only lacks quota off the nodes of larger victims, so that they can return there."""
