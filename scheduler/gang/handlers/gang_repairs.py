@@ -170,7 +170,7 @@ def _may_evict(state: machine_state.MachineState, demand: Demand, event: events.
     """
     is_urgent = state.config.preempt and demand.is_stalled and bool(event.stays)
     return event.evicts or (
-        is_urgent and not (exclusions.beyond_quota(state, demand.gang) or repairs.should_move(state, demand))
+        is_urgent and exclusions.has_quota_to_grow(state, demand.gang) and not repairs.should_move(state, demand)
     )
 
 
@@ -180,9 +180,9 @@ def _requeue(state: machine_state.MachineState, holding: holdings.Holding, deman
     A gang below its minimum size is evicted if it fits elsewhere as a whole. One whose pods have not used their devices
     just frees them. Any other keeps its allocation, including nodes that may come back.
     """
-    gang, has_quota = demand.gang, exclusions.beyond_quota(state, demand.gang) is None
+    gang, has_quota = demand.gang, exclusions.has_quota_to_grow(state, demand.gang)
     has_lost_pods = len(demand.kept) < gang.minimum and (holding.crippled or demand.vacated)
-    if has_quota and has_lost_pods and repairs.should_move(state, demand):
+    if has_lost_pods and repairs.should_move(state, demand):
         state.capacity.give_back(state.forget_holding(gang.name).placement.grants)
         state.requeue(replace(holding, gang=gang), effects.Eviction.MEMBER_LOST, state.now)
     elif (not demand.kept and holding.expires < math.inf) if has_quota else not has_started:

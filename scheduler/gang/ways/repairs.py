@@ -88,7 +88,8 @@ def should_move(state: StateView, demand: Demand) -> bool:
     """Return whether a gang with missing pods fits elsewhere as a whole, and allows a restart or has no pods to lose."""
     gang = demand.gang
     stays = gang.restart_is_futile or gang.waits_in_place or state.held[gang.name].lacks_retries
-    return not (demand.kept and stays) and fits_elsewhere(state, demand)
+    # A restart takes no less quota, and no fewer of the GPUs that other tenants do not lend.
+    return not ((demand.kept and stays) or exclusions.beyond_quota(state, gang)) and fits_elsewhere(state, demand)
 
 
 def fits_without(state: StateView, gang: gangs.Gang, stays: tuple[int, ...], gone: Collection[str]) -> bool:

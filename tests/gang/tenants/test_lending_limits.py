@@ -13,6 +13,8 @@ from scheduler.model.reasons import Reason
 from tests.gang import time_model
 from tests.gang.tenants import teams
 from tests.gang.tenants.teams import quota, tenant
+from tests.gang.test_every_way import HIGH, LOW, A, B, C, Site
+from tests.support.small_core import gang as job
 
 HOUR = 3600
 NOTEBOOKS = tenant("notebooks", quota(4, borrow=0, lend=0))
@@ -98,6 +100,34 @@ def test_the_missing_pod_of_a_running_gang_goes_before_waiting_gangs():
     site.finish(other)
     site.handle(grows)
     assert site.used("a") == 8 and waiting not in site.holds
+
+
+def with_an_unlent_node():
+    site = Site()
+    site.send(events.TenantsChanged((tenant("notebooks", quota(8, lend=0)), tenant("ml", quota(56)))))
+    return site
+
+
+def test_leaving_the_unlent_gpus_free_breaks_no_disruption_budget():
+    site = with_an_unlent_node()
+    site.run(job("guarded", 6, 7, priority=LOW, tenant="ml"), A + B + C[:2])
+    site.run(job("high", 1, 6, priority=HIGH, tenant="ml"), ["c2"])
+    for number, node in enumerate((*A, *B, *C[:3], "c2")):
+        site.run(job(f"small-{number}", 1, 1, priority=LOW, tenant="ml"), [node])
+    site.send(events.BudgetsChanged("guarded", 1))
+    site.submit(job("own", 1, 8, priority=HIGH, tenant="ml"))
+    assert "own" in site.machine.held and "guarded" not in site.evicted
+
+
+@pytest.mark.parametrize("waits_in_place", [True, False])
+def test_a_lost_pod_that_finds_only_unlent_gpus_preempts(waits_in_place):
+    site, own = with_an_unlent_node(), job("own", 2, 8, priority=HIGH, tenant="ml", waits_in_place=waits_in_place)
+    site.run(own, A)
+    site.run(job("high", 5, 8, priority=HIGH, tenant="ml"), B + C[:3])
+    site.send(events.ReservationUnusable("own", (1,)))
+    site.submit(job("low", 1, 8, priority=LOW, tenant="ml"))
+    site.send(events.GangChanged(own, (0, -1)))
+    assert site.evicted == {"low"} and site.nodes() == list(A)
 
 
 def lived(days, seed, gpus=(4,), tenants="ab"):
