@@ -40,6 +40,7 @@ class _Metadata(msgspec.Struct, rename="camel", gc=False):
     labels: msgspec.Raw = msgspec.Raw(b"{}")
     annotations: dict[str, str] = {}
     owner_references: msgspec.Raw = msgspec.Raw(b"[]")
+    finalizers: msgspec.Raw = msgspec.Raw(b"[]")
 
 
 class _Condition(msgspec.Struct, omit_defaults=True, gc=False):
@@ -108,7 +109,9 @@ def read(line: bytes, skimmed: Mapping[str, Any], whole: Read) -> pods.Pod | Non
         return None
     spec = b'%s"nodeName":"any"%s' % (before, after[0])
     started, status.start_time = status.start_time, ""
-    trimmed = msgspec.json.encode((metadata.namespace, metadata.labels, metadata.owner_references, status))
+    trimmed = msgspec.json.encode(
+        (metadata.namespace, metadata.labels, metadata.owner_references, metadata.finalizers, status)
+    )
     if (shared := _shared(trimmed, spec, whole)) is None:
         return None
     return pods.Pod(
@@ -128,7 +131,13 @@ def _shared(trimmed: bytes, spec: bytes, whole: Read) -> Mapping[str, Any] | Non
     """Decode and cache the non-default `Pod` fields that replicas have in common. Return None if the spec is pod-specific."""
     if any(key in spec for key in SINGULAR):
         return None
-    namespace, labels, owners, status = msgspec.json.decode(trimmed)
-    metadata = {"namespace": namespace, "name": "", "labels": labels, "ownerReferences": owners}
+    namespace, labels, owners, finalizers, status = msgspec.json.decode(trimmed)
+    metadata = {
+        "namespace": namespace,
+        "name": "",
+        "labels": labels,
+        "ownerReferences": owners,
+        "finalizers": finalizers,
+    }
     pod = whole({"metadata": metadata, "spec": msgspec.json.decode(spec), "status": status})
     return {name: value for name, default in _SHARED if (value := getattr(pod, name)) != default}
