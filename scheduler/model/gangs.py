@@ -509,7 +509,7 @@ class Gang:
     @property
     def size(self) -> int:
         """Return the number of pods."""
-        return sum(role.count for role in self.roles)
+        return self.roles[0].count if len(self.roles) == 1 else sum(role.count for role in self.roles)
 
     @property
     def gpus(self) -> int:

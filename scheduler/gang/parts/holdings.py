@@ -72,6 +72,7 @@ class Holding:
     activity_fresh_until: float = math.inf
     resumable: bool = False
     _counted: gangs.Gang | None = field(default=None, init=False, repr=False)
+    _least_loss: int | None = field(default=None, init=False, repr=False, compare=False)
 
     @property
     def started_at(self) -> float:
@@ -154,6 +155,14 @@ class Holding:
             object.__setattr__(self, "_counted", counted)
         return counted
 
+    def least_loss_milli(self) -> int:
+        """Return the fewest milli-GPUs that a preemption takes: those of one pod if the gang can spare any, or all."""
+        if (milli := self._least_loss) is None:
+            pods = (quotas.pods_milli(1, role.request) for role in self.gang.roles)
+            milli = min(pods) if len(self.placement.grants) > self.min_pods else quotas.gpu_milli(self.counted())
+            object.__setattr__(self, "_least_loss", milli)
+        return milli
+
     @property
     def expected_end(self) -> float:
         """The end time according to the gang's declared run time, or infinity if it declares none."""
@@ -182,15 +191,10 @@ class Preemptible:
 
 
 def _summarize(held: Collection[Holding], on_models: Mapping[str, cluster_models.Held]) -> Preemptible:
-    def least_loss(each: Holding) -> int:
-        if len(each.placement.grants) > each.min_pods:
-            return min(quotas.pods_milli(1, role.request) for role in each.gang.roles)
-        return quotas.gpu_milli(each.counted())
-
     losses: dict[str, list[tuple[int, str]]] = {}
     for each in (each for each in held if each.reclaimable):
         models = on_models.get(each.gang.name, ())
-        model, milli = (models[0][0], least_loss(each)) if len(models) == 1 else (ANY, 0)
+        model, milli = (models[0][0], each.least_loss_milli()) if len(models) == 1 else (ANY, 0)
         bisect.insort(losses.setdefault(model, []), (milli, each.gang.name))
     return Preemptible(
         min(

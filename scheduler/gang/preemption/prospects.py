@@ -3,6 +3,7 @@
 A victim search reads all running gangs. With a thousand waiting tenants, nearly all searches would find nothing.
 """
 
+import itertools
 import math
 from collections.abc import Collection
 from dataclasses import dataclass, field
@@ -42,7 +43,7 @@ class Prospects:
     lowest_placeholder: float = math.inf
     shares: dict[str, list[tuple[float, float, str]]] = field(default_factory=dict)
     overrun: set[str] = field(default_factory=set)
-    _answers: dict[tuple[str, str, int, bool], bool] = field(default_factory=dict)
+    _answers: dict[tuple[str, int, bool], bool] = field(default_factory=dict)
 
     def may_have_victims(self, gang: gangs.Gang) -> bool:
         """Return False only if `gang` certainly has no preemption candidates."""
@@ -88,10 +89,9 @@ class Prospects:
 
     def _is_below_share(self, name: str, model: str, milli: int, later: bool = False) -> bool:
         """Return whether a tenant or an ancestor could use `milli` more and still have no higher share than a sibling."""
-        answer = self._answers.get((name, model, milli, later))
-        if answer is None:
-            ledger = self.ledger
-            parent = ledger.tree[name].parent
+        ledger, parent = self.ledger, self.ledger.tree[name].parent
+        question = name, ledger.use.borrowed_with(name, model, milli), later  # Many models and sizes weigh the same.
+        if question not in self._answers:
             present, with_past = ledger.shares.as_if(ledger.use, name, self.now, model, milli)
 
             def yields(theirs: float, theirs_with_past: float, sibling: str) -> bool:
@@ -103,10 +103,8 @@ class Prospects:
                     ledger.use, name, sibling, self.now
                 )
 
-            answer = self._answers[name, model, milli, later] = any(
-                yields(*each) for each in self.shares.get(parent, ())
-            ) or (parent != ROOT and self._is_below_share(parent, model, milli, later))
-        return answer
+            self._answers[question] = any(itertools.starmap(yields, self.shares.get(parent, ())))
+        return self._answers[question] or (parent != ROOT and self._is_below_share(parent, model, milli, later))
 
 
 def of(

@@ -226,8 +226,7 @@ class Rights:
 
     def _covered_pods(self, other: gangs.Gang) -> int:
         """In a shortage, an owner lacks GPUs that are missing. It takes no large gang for a loan of less than a pod."""
-        usual, most = self.cover.pods(other), self.cover.nearly_covered_pods(other)
-        return most if most > usual and self.standing.is_oversubscribed else usual
+        return self.cover.nearly_covered_pods(other) if self.standing.is_oversubscribed else self.cover.pods(other)
 
     def _can_shrink_to(self, victim: holdings.Holding, pods: int) -> bool:
         context = self.context
