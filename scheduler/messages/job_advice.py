@@ -18,6 +18,9 @@ def lacking(cache: caches.ClusterCache, members: Iterable[pods.Pod]) -> Iterator
         )
         if item is None or pods.controller(item["metadata"]).kind in operators.registry().unwatched_jobs:
             continue  # users cannot edit an operator's launcher Job
-        is_at_risk = operator and operator.uniform and jobs.is_at_risk(item["spec"], cache.admission.may_suspend)
-        if operator and is_at_risk and (lacks := operator.missing_fields(item["spec"])):
-            yield owner, f"an eviction or a drain may fail this Job: add {' and '.join(lacks)}"
+        if (
+            operator
+            and operator.uniform
+            and (lacks := jobs.remedies(operator, item["spec"], cache.admission.may_suspend))
+        ):
+            yield owner, f"an eviction or a drain may end this Job: add {' and '.join(lacks)}"

@@ -108,8 +108,11 @@ def _advice(item: JsonObject, operator: interfaces.WorkloadOperator, may_suspend
     spec = item.get("spec")
     template = spec.get("template") if isinstance(spec, dict) else None
     if isinstance(template, dict) and "containers" in (template.get("spec") or {}):
-        if jobs.is_at_risk(item["spec"], may_suspend) and any(pod.may_have_devices for pod in _templates(item, "", {})):
-            yield from (f"evictions may end this Job: add {field}" for field in operator.missing_fields(item["spec"]))
+        if any(pod.may_have_devices for pod in _templates(item, "", {})):
+            yield from (
+                f"evictions may end this Job: add {field}"
+                for field in jobs.remedies(operator, item["spec"], may_suspend)
+            )
         return
     for _, part in _parts(item):
         yield from _advice(part, operator, may_suspend)

@@ -139,6 +139,8 @@ class Evictor:
                     return
                 await self.api.all(self._mark(pod, mark) for pod in members if not pod.evicted)
                 if suspend and not any(self._grace_s(pod, mark) for pod in members):
+                    if len({pod.owner for pod in members}) > 1:  # A JobSet stops its Jobs one after another.
+                        await self.api.all(self._track(pod, False) for pod in members if pod.tracked)
                     members, suspend = await suspend(members), None
                 if politely and members:
                     await self._uncounted(self._evict, members[:1], mark)

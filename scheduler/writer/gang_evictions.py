@@ -51,14 +51,16 @@ class GangEvictions:
         alone = self._fails_alone(gang.workload, facts.reason.value)
         jobs = [] if rule.requeues or alone else failed_jobs.of(gang.workload)
         text = eviction_messages.of_gang(replace(facts, stopped=facts.stopped or bool(jobs), lookup=self._workload))
-        whole = job_suspender.job_of(self.cache, gang.workload, facts.pods) if rule.requeues else None
+        is_free = rule.requeues and self.cache.admission.may_suspend
+        victims = job_suspender.with_leaders(self.cache, gang.workload, facts.pods) if is_free else facts.pods
+        whole = job_suspender.job_of(self.cache, gang.workload, victims) if is_free else None
         suspend = whole and functools.partial(
             job_suspender.suspend, self.evictor.api, self.cache, whole, facts.reason.value
         )
 
         async def evict() -> None:
             await self.evictor.evict(
-                facts.pods, facts.reason.value, evictors.WHOLE, rule.waits_for_budget, is_spared, alone, suspend
+                victims, facts.reason.value, evictors.WHOLE, rule.waits_for_budget, is_spared, alone, suspend
             )
             # Only now, or the job's controller would delete the pods, with their whole grace period.
             self._fail(jobs, facts.reason.value, text)

@@ -39,16 +39,27 @@ def _job(item: JsonObject, kind: watched_kinds.WatchedKind[JsonDict]) -> Job:
     return Job(paths.of(kind.api_version, kind.plural, metadata["namespace"], metadata["name"]), metadata["uid"])
 
 
+def with_leaders(
+    cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, victims: Sequence[pods.Pod]
+) -> list[pods.Pod]:
+    """Add to the victims of a JobSet's later stage its other pods without devices, which may fail without their workers."""
+    others = (
+        cache.gangs.members(identities.base(workload.identity).key) if identities.parents(workload.identity) else ()
+    )
+    leaders = (pod for pod in others if pod.tracked and pod.node and not pod.has_devices)
+    return list({pod.uid: pod for pod in (*victims, *leaders)}.values())
+
+
 def job_of(
     cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, victims: Sequence[pods.Pod]
 ) -> Job | None:
-    """Return the job whose suspension would evict the `victims` and no other running pod, if Muster may suspend it.
+    """Return the job whose suspension would evict the `victims` and no other running pod, unless others own that field.
 
     The controller would ignore a PodDisruptionBudget, so such pods are evicted one by one.
     """
     identity = identities.base(workload.identity)
     kind = operators.registry().kinds.get(identity.kind)
-    if not (cache.admission.may_suspend and kind and kind.suspends and any(pod.tracked for pod in victims)):
+    if not (kind and kind.suspends and any(pod.tracked for pod in victims)):
         return None
     item = cache.store[kind.store].get((identity.namespace, identity.owner))
     if item is None or item["metadata"]["uid"] != workload.owner.uid or _is_suspended_by_others(cache, item):

@@ -267,8 +267,8 @@ class Reason(enum.Enum):
     """
 
     EVICTIONS_COUNT = ("EvictionsCount", "Warning", "Following")
-    """A preemption may end the Job. Muster lacks the permission to suspend it (chart value `suspendJobs`), or its
-    `podFailurePolicy` fails it for the exit code of an evicted pod.
+    """A preemption may end the Job. Muster lacks the permission to suspend it (chart value `suspendJobs`), its
+    `podFailurePolicy` fails it for the exit code of an evicted pod, or it is a work queue.
 
     Object: Job
     Remedy: Add the fields that the message names, such as a `podFailurePolicy` that ignores `DisruptionTarget`.

@@ -7,6 +7,8 @@ from typing import Any
 import pytest
 
 from scheduler.model import names
+from scheduler.web import owner_review
+from tests.web import reviews
 from tests.web.reviews import UID, asked_of_owner
 
 SLIP = {"muster.dev/requierd-level": "rack"}
@@ -144,3 +146,23 @@ def test_marks_for_kai_that_would_not_reach_the_scheduler_are_warned_of(kind: st
     item["spec"]["template"]["metadata"]["labels"] = labels if on_pods else None
     answer = asked_of_owner(kind, item)
     assert answer["allowed"] and sum("on the pod template" in text for text in answer.get("warnings", ())) == warned
+
+
+FAILS_ON_SIGTERM = {"rules": [{"action": "FailJob", "onExitCodes": {"operator": "NotIn", "values": [42]}}]}
+
+
+@pytest.mark.parametrize(
+    ("fields", "remedies"),
+    [
+        ({"backoffLimit": 0}, []),
+        ({"parallelism": 2, "completions": 2}, []),
+        ({"parallelism": 2}, ["completions"]),
+        ({"podFailurePolicy": FAILS_ON_SIGTERM}, ["podFailurePolicy.rules:"]),
+    ],
+)
+def test_with_the_permission_to_suspend_only_jobs_that_an_eviction_can_end_are_warned(fields, remedies):
+    container = {"name": "main", "resources": {"limits": {"nvidia.com/gpu": 8}}}
+    job = {"metadata": {"name": "train"}, "spec": fields | {"template": {"spec": {"containers": [container]}}}}
+    review = reviews.body(job, kind={"group": "batch", "version": "v1", "kind": "Job"})
+    _, verdict = owner_review.decided(review, may_suspend=True)
+    assert [text.partition(": add ")[2].split()[0] for text in verdict.warnings] == remedies

@@ -14,7 +14,7 @@ from scheduler.gang.parts import queues
 from scheduler.gang.tenants import quotas, tenant_trees
 from scheduler.model import gangs
 from scheduler.model.advance_reservations import AdvanceReservation, Booking
-from scheduler.model.causes import Cause
+from scheduler.model.causes import Cause, Source
 
 NAMED = 4
 """The maximum number of nodes that a message lists by name."""
@@ -61,12 +61,13 @@ def _owners(found: Iterable["Reservation"]) -> tuple[str, ...]:
     return tuple(sorted(each.owner.name for each in found))
 
 
+def _reserved_for_gang(found: "Reservation") -> Cause:
+    raised = {"raised": True} if found.owner.is_raised else {}
+    return Cause.of("ReservedForGang", Source.NONE, gang=found.owner.name, nodes=tuple(sorted(found.nodes)), **raised)
+
+
 POLICIES = {
-    Purpose.STARVING: Policy(
-        _is_owner,
-        lambda found: Cause.of("ReservedForGang", gang=found[0].owner.name, nodes=tuple(sorted(found[0].nodes))),
-        stops_growth=True,
-    ),
+    Purpose.STARVING: Policy(_is_owner, lambda found: _reserved_for_gang(found[0]), stops_growth=True),
     Purpose.QUOTA: Policy(_is_owner, None, stops_growth=True),
     Purpose.NOTICE: Policy(
         _is_owner, lambda found: Cause.of("ReservedForPreemptor", gang=found[0].owner.name), stops_growth=True

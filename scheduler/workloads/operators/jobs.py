@@ -43,6 +43,7 @@ DISRUPTED = "DisruptionTarget"
 
 POLICY = f"podFailurePolicy.rules: [{{action: Ignore, onPodConditions: [{{type: {DISRUPTED}}}]}}]"
 NEVER = "restartPolicy: Never (a podFailurePolicy needs it)"
+COMPLETIONS = "completions (without it, no pod is recreated once another has succeeded)"
 PER_INDEX = "backoffLimitPerIndex"
 INDEX_FAILURES = "batch.kubernetes.io/job-index-failure-count"
 
@@ -347,9 +348,11 @@ def failure_reasons(item: JsonObject, evicted: Sequence[pods.Pod], spare: int = 
     return reasons | {"FailedIndexes", "MaxFailedIndexesExceeded"} if fails_index else reasons
 
 
-def is_at_risk(spec: JsonObject, may_suspend: bool) -> bool:
-    """Return whether the `missing_fields` of a Job's spec can let Muster's evictions end it."""
-    return not may_suspend or "FailJob" in _actions(spec, SIGNALLED)
+def remedies(operator: interfaces.WorkloadOperator, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
+    """Return the fields without which Muster's evictions can end a Job."""
+    is_counted = not may_suspend or "FailJob" in _actions(spec, SIGNALLED)
+    is_work_queue = defaulted(spec)["completions"] is None and spec.get("parallelism") not in (0, 1)
+    return *(operator.missing_fields(spec) if is_counted else ()), *((COMPLETIONS,) if is_work_queue else ())
 
 
 def _actions(spec: JsonObject, exit_codes: Iterable[int]) -> set[str]:

@@ -100,23 +100,44 @@ async def test_a_job_without_retries_is_reclaimed_three_times_and_completes(team
         team.kubectl("wait", "--for=condition=Complete", "job/train", "--timeout=60s")
 
 
+def jobset(team, shape):
+    """Return a JobSet of two Jobs with one pod each. In the shape `leader`, the first stage requests no GPUs."""
+    first, second = (without_retries(team, work.job_spec(1)) for _ in range(2))
+    if shape == "leader":
+        first["template"]["spec"] = {"restartPolicy": "Never", "containers": [{"name": "main", "image": "none"}]}
+    order = {} if shape == "one gang" else {"startupPolicy": {"startupPolicyOrder": "InOrder"}}
+    return work.jobset("train", {"first": first, "second": second}, **order)
+
+
 @pytest.mark.floor
-async def test_a_jobset_without_restarts_comes_back_in_stages(team):
-    jobset = work.jobset("train", {role: without_retries(team, work.job_spec(1)) for role in ("first", "second")})
+@pytest.mark.parametrize("shape", ["one gang", "leader", "stages"])
+async def test_a_jobset_without_restarts_comes_back_whole(team, shape):
     async with sharing(team, 16) as owner:
-        await team.apply(jobset)
-        await running(team, "train", 2)
+        await team.apply(jobset(team, shape))
+        before = {pod["metadata"]["uid"] for pod in await running(team, "train", 2)}
         await reclaim(team, owner, 2)
+        assert before.isdisjoint(pod["metadata"]["uid"] for pod in await running(team, "train", 2))
+        suspensions = await uncounted(team)
+        assert shape == "stages" or suspensions == {"train-first-0": 1, "train-second-0": 1}
+
+
+async def test_no_job_of_a_jobset_counts_a_pod_once_the_first_can_stop(team):
+    async with sharing(team, 16) as owner:
+        await team.apply(jobset(team, "one gang"))
         await running(team, "train", 2)
-        assert await uncounted(team) == {"train-first-0": 1, "train-second-0": 1}
-        await team.delete(work.JOBSET, "jobsets", "train")
-        jobset["metadata"]["name"] = "staged"
-        jobset["spec"]["replicatedJobs"][1]["dependsOn"] = [{"name": "first", "status": "Ready"}]
-        await team.apply(jobset)
-        await running(team, "staged", 2)
-        await reclaim(team, owner, 2)
-        await running(team, "staged", 2)
-        assert (await uncounted(team)).keys() == {"staged-first-0", "staged-second-0"}
+        doom = doomed.Doom(team, "pod-untracked:2", EXECUTE)
+        doom.start()
+
+        async def crash():
+            await doom.died()
+            assert not (await team.get(work.JOBSET, "jobsets", "train"))["spec"].get("suspend")
+            path = team.path("v1", "pods", (await running(team, "train", 2))[-1]["metadata"]["name"], "status")
+            await team.api.patch(path, {"status": {"phase": "Failed"}})
+            doomed.run(team.site, EXECUTE)
+
+        await reclaim(team, owner, 2, crash)
+        await running(team, "train", 2)
+        assert len(await uncounted(team)) == 2
 
 
 @pytest.mark.parametrize("pods", [1, 2], ids=["one pod", "whole"])

@@ -18,7 +18,7 @@ from tests.writer import crashes
 JOBS = "jobs.batch"
 SETTINGS = {"preempt": "execute"}
 
-pytestmark = pytest.mark.regression
+pytestmark = [pytest.mark.regression, pytest.mark.slow]
 
 
 def run(play, nodes="aa", **settings):

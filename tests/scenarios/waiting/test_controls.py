@@ -14,7 +14,7 @@ from scheduler.model import gangs, names, requests
 from scheduler.workloads.operators import jobsets
 from tests.scenarios.differential import cases, node_pools, service_controllers, sites
 from tests.scenarios.preemption import team_sites
-from tests.support import custom_resources, fake_kueue, live, operator_manifests
+from tests.support import custom_resources, fake_kueue, live, operator_manifests, scenarios
 
 pytestmark = pytest.mark.slow
 OVERRIDES, STOPS = "priorityoverrides.muster.dev", "queuestops.muster.dev"
@@ -209,6 +209,8 @@ def test_a_raised_job_of_several_nodes_gets_each_node_that_becomes_free(restarts
         await end(site, first)
         await use(site, controls.set_priority, "job/raised", 1000, restarts=restarts)
         assert running(site) == ["second"]
+        await site.wait(60)
+        assert "whose priority an administrator has raised" in scenarios.message(site.cluster, "job-later")
         await end(site, second)
         assert running(site) == ["raised"] * 2
         assert not site.events("GangEvicted")
