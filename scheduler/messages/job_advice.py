@@ -5,7 +5,6 @@ from collections.abc import Iterable, Iterator
 from scheduler.cluster import caches
 from scheduler.objects import pods
 from scheduler.workloads import operators
-from scheduler.workloads.operators import jobs
 
 
 def lacking(cache: caches.ClusterCache, members: Iterable[pods.Pod]) -> Iterator[tuple[pods.Owner, str]]:
@@ -21,6 +20,6 @@ def lacking(cache: caches.ClusterCache, members: Iterable[pods.Pod]) -> Iterator
         if (
             operator
             and operator.uniform
-            and (lacks := jobs.remedies(operator, item["spec"], cache.admission.may_suspend))
+            and (lacks := operator.missing_fields(item["spec"], cache.admission.may_suspend))
         ):
             yield owner, f"an eviction or a drain may end this Job: add {' and '.join(lacks)}"

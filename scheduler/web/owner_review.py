@@ -15,7 +15,6 @@ from scheduler.web import admission
 from scheduler.web.pod_rules import idle_annotations
 from scheduler.workloads import interfaces, operators
 from scheduler.workloads.groups import unread_keys
-from scheduler.workloads.operators import jobs
 
 Notes = dict[str, str]
 
@@ -111,7 +110,7 @@ def _advice(item: JsonObject, operator: interfaces.WorkloadOperator, may_suspend
         if any(pod.may_have_devices for pod in _templates(item, "", {})):
             yield from (
                 f"evictions may end this Job: add {field}"
-                for field in jobs.remedies(operator, item["spec"], may_suspend)
+                for field in operator.missing_fields(item["spec"], may_suspend)
             )
         return
     for _, part in _parts(item):

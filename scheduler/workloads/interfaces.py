@@ -410,7 +410,7 @@ class WorkloadOperator(GangOperator):
         """Return placeholder values for the labels that controllers will add to identify a pod's workload and its Job."""
         return identity.owner, ""
 
-    def missing_fields(self, spec: JsonObject) -> tuple[str, ...]:
+    def missing_fields(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
         """Return the fields that must be added to a controller's spec for it to survive the eviction of its pods."""
         return ()
 

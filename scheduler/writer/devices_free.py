@@ -18,8 +18,7 @@ from scheduler.lifecycle.views.planning.occupied_devices import Holder
 from scheduler.messages import plugin_messages
 from scheduler.node_rules import inter_pod_affinity
 from scheduler.objects import pods
-from scheduler.workloads import identities, plans
-from scheduler.workloads.operators import jobs
+from scheduler.workloads import identities, operators, plans
 
 WAIT_S = 90.0
 """The minimum time to wait for terminating pods, and also how long to wait past their deletion deadline."""
@@ -132,7 +131,8 @@ async def await_predecessors(cache: caches.ClusterCache, new: plans.Plan) -> Non
     A Job recreates uncounted pods at once. The new ranks would miss the last checkpoint, and could connect to old ones.
     """
     key, end = identities.base(new.identity).key, time.monotonic() + WAIT_S
-    old = [pod for pod in cache.gangs.members(key) if pod.evicted and pod.node and pod.owner.kind == jobs.KIND]
+    kinds = {kind for kind, operator in operators.registry().workloads.items() if operator.counts_deleted_pods}
+    old = [pod for pod in cache.gangs.members(key) if pod.evicted and pod.node and pod.owner.kind in kinds]
     for uid in (pod.uid for pod in old):
         while (pod := cache.pod_of(uid)) and not pod.finished and left_s(pod) > WAIT_S and time.monotonic() < end:
             await asyncio.sleep(POLL_S)

@@ -1,10 +1,11 @@
-"""Undoes the changes of 0.5.0 that touch most placements, and would hide every other difference from a stored result."""
+"""Undoes the intended changes that touch most placements, and would hide every other difference from a stored result."""
 
 import dataclasses
 
 import numpy as np
 import pytest
 
+from scheduler.gang.ways import drafts
 from scheduler.placement import bandwidths
 from scheduler.placement.score import broken_domains
 from scheduler.snapshot import wiring
@@ -20,3 +21,8 @@ def use_former_links(monkeypatch: pytest.MonkeyPatch) -> None:
 def use_former_ties(monkeypatch: pytest.MonkeyPatch) -> None:
     """A standalone pod took the first of equal nodes, even in an idle rack."""
     monkeypatch.setattr(broken_domains, "keys", lambda _, nodes: np.zeros_like(nodes))
+
+
+def use_former_preemptors(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A preemptor took the nodes that the search for victims had found, even one that had just been repaired."""
+    monkeypatch.setattr(drafts, "_placed_again", lambda *_: None)

@@ -74,6 +74,8 @@ def use_former_run_times(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules and measures were corrected after 0.1.0, so its results keep their form, and those of later ones their values."""
     options = list(OPTIONS)
+    if release in stored.RELEASES[:6]:
+        former_rules.use_former_preemptors(monkeypatch)
     if release in stored.RELEASES[:5]:
         former_rules.use_former_links(monkeypatch)
         former_rules.use_former_ties(monkeypatch)

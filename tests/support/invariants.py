@@ -97,7 +97,8 @@ def explained(cluster: mock_clusters.MockCluster) -> dict[str, str]:
 def kept_nodes(cluster: mock_clusters.MockCluster) -> set[str]:
     """Return the nodes that are said to be kept for a gang which has waited too long."""
     said = " ".join(f"{message};" for message in explained(cluster).values())
-    lists = re.findall(r"(?:reserved for it as they become free|which is past its starvation deadline|has raised): ([^;)]*)", said)
+    before = "reserved for it as they become free|which is past its starvation deadline|has raised"
+    lists = re.findall(rf"(?:{before}): ([^;)]*)", said)
     return {node for each in lists for node in each.split(", ")}
 
 

@@ -88,8 +88,8 @@ class LeavingGangs:
             trial = self._place(able[:middle])
             low, high, answer = (middle, high, answer) if trial is None else (low, middle, trial)
         # Of those that the placement does not need, the most costly are spared first.
-        leaving, answer = victim_search.spare_by_halves(able[:high], [able[:high]], answer, self._place)
-        return preemption.Preemption(tuple(leaving), answer, sum(victim.price for victim in leaving))
+        leaving, placement = victim_search.spare_by_halves(able[:high], [able[:high]], answer, self._place)
+        return preemption.Preemption(tuple(leaving), placement, sum(victim.price for victim in leaving))
 
     def _place(self, gone: Victims, there: placements.Placement | None = None) -> placements.Placement | None:
         """Place the gang as if the victims in `gone` were evicted. With `there`, use exactly the nodes of that placement."""

@@ -6,24 +6,28 @@ import structlog
 
 from scheduler.cluster import caches
 from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.workloads import operators
 from scheduler.writer import fenced_client
 
 API = "authorization.k8s.io/v1"
-REVIEW = {
-    "apiVersion": API,
-    "kind": "SelfSubjectAccessReview",
-    "spec": {"resourceAttributes": {"group": "batch", "resource": "jobs", "verb": "patch"}},
-}
 
 REFRESH_S, AGAIN_S = 300.0, 2.0
 
 log = structlog.get_logger()
 
 
+def _review() -> JsonDict:
+    """Ask about the kind that every cluster serves. The chart grants all kinds that can be suspended, or none."""
+    [kind] = (each for each in operators.registry().stores.values() if each.required and each.suspends)
+    wanted = {"group": kind.group, "resource": kind.plural, "verb": "patch"}
+    return {"apiVersion": API, "kind": "SelfSubjectAccessReview", "spec": {"resourceAttributes": wanted}}
+
+
 async def update(api: client.Client, cache: caches.ClusterCache) -> bool:
     """Record the answer in the cache. Return False after a transient error, which keeps the old value."""
     try:
-        allowed = bool((await api.create(paths.of(API, "selfsubjectaccessreviews"), REVIEW))["status"]["allowed"])
+        allowed = bool((await api.create(paths.of(API, "selfsubjectaccessreviews"), _review()))["status"]["allowed"])
     except errors.FAILED as error:
         return fenced_client.refused(error)
     if allowed != cache.admission.may_suspend:

@@ -213,8 +213,8 @@ class Job(interfaces.WorkloadOperator):
     def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
         return identity.owner, identity.owner
 
-    def missing_fields(self, spec: JsonObject) -> tuple[str, ...]:
-        return missing_fields(spec)
+    def missing_fields(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
+        return remedies(spec, may_suspend)
 
     def fails_by_eviction(
         self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
@@ -348,11 +348,11 @@ def failure_reasons(item: JsonObject, evicted: Sequence[pods.Pod], spare: int = 
     return reasons | {"FailedIndexes", "MaxFailedIndexesExceeded"} if fails_index else reasons
 
 
-def remedies(operator: interfaces.WorkloadOperator, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
+def remedies(spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
     """Return the fields without which Muster's evictions can end a Job."""
     is_counted = not may_suspend or "FailJob" in _actions(spec, SIGNALLED)
     is_work_queue = defaulted(spec)["completions"] is None and spec.get("parallelism") not in (0, 1)
-    return *(operator.missing_fields(spec) if is_counted else ()), *((COMPLETIONS,) if is_work_queue else ())
+    return *(missing_fields(spec) if is_counted else ()), *((COMPLETIONS,) if is_work_queue else ())
 
 
 def _actions(spec: JsonObject, exit_codes: Iterable[int]) -> set[str]:

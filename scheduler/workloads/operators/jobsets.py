@@ -158,8 +158,8 @@ class JobSet(interfaces.WorkloadOperator):
     def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
         return identity.owner, f"{identity.owner}-{part.role}-0" if part.slice_size == part.full else ""
 
-    def missing_fields(self, spec: JsonObject) -> tuple[str, ...]:
-        return jobs.missing_fields(spec)
+    def missing_fields(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
+        return jobs.remedies(spec, may_suspend)
 
     def restarts_failed_job(
         self,

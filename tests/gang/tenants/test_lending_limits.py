@@ -13,7 +13,7 @@ from scheduler.model.reasons import Reason
 from tests.gang import time_model
 from tests.gang.tenants import teams
 from tests.gang.tenants.teams import quota, tenant
-from tests.gang.test_every_way import HIGH, LOW, A, B, C, Site
+from tests.gang.three_racks import HIGH, LOW, A, B, C, Site
 from tests.support.small_core import gang as job
 
 HOUR = 3600

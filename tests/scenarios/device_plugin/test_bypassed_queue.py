@@ -88,7 +88,7 @@ def test_a_preemption_that_helps_takes_place(victims, needs, stray):
         await pending(site, **stray)
         urgent = await site.train("urgent", 1, needs)
         await site.wait(30)
-        assert urgent.running() and sum(bool(each.jobs[0].failures) for each in lower) == 1
+        assert urgent.running() and sum(each.jobs[0].has_lost_pods for each in lower) == 1
 
     sites.run(play, "ab"[: sum(pods * gpus for pods, gpus in victims) // 8], preempt="execute")
 

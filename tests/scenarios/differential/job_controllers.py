@@ -51,6 +51,11 @@ class Job:
         self.name, self.suspended, self.suspensions = metadata["name"], False, 0
         self.end = ""
 
+    @property
+    def has_lost_pods(self) -> bool:
+        """Whether a pod was taken away, counted or not."""
+        return bool(self.failures or self.suspensions) or self._made > self._spec["completions"]
+
     def pods(self) -> list[Item]:
         return [pod for name in self._tracked if (pod := self._cluster.get("pods", name))]
 

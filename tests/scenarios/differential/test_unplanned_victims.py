@@ -57,7 +57,7 @@ def test_a_sweep_that_has_started_on_free_gpus_grows_as_far_as_it_can():
         site.cluster.delete("pods", "check-a0", 0)
         job = await site.train("urgent", 4, 8, priority=1000, completions=99)
         await site.wait(60)
-        assert len(job.running()) == 3 and not job.jobs[0].failures
+        assert len(job.running()) == 3 and not job.jobs[0].has_lost_pods
 
     sites.run(play, "aaa", preempt="execute")
 

@@ -67,7 +67,7 @@ def test_an_unhealthy_pod_that_is_replaced_gets_the_node_that_it_was_evicted_for
             await site.wait(2)
         small = await site.train("small", 1, 1)
         await site.wait(20)
-        assert gang.jobs[0].failures and len(gang.running()) == 2 and not small.worked_s
+        assert gang.jobs[0].has_lost_pods and len(gang.running()) == 2 and not small.worked_s
 
     sites.run(play, "aaa", health_signals="strict")
 
@@ -94,7 +94,7 @@ def test_a_pod_that_never_comes_evicts_nobody_and_loses_its_claim(spare):
         await site.wait(2)
         small = await site.train("small", 1, 1)
         await site.wait(int(patience.OWNER_S) + 10)
-        assert not low.jobs[0].failures and bool(small.running()) == bool(spare)
+        assert not low.jobs[0].has_lost_pods and bool(small.running()) == bool(spare)
         assert not scenarios.machine(site.cluster).reservations.of("missing_pods")
 
     sites.run(play, "aaa" + spare, preempt="execute")

@@ -95,8 +95,8 @@ def test_a_replacement_gets_the_gpus_of_its_predecessor_and_preempts_nobody(end)
         low, waiting = await site.train("low", 1, 8), await site.train("waiting", 1, 1)
         ENDS[end](site.cluster, name_of(chat.ready()[0]))
         await site.wait(30)
-        assert len(chat.ready()) == 1 and not waiting.running() and not low.jobs[0].failures
-        assert not waiting.jobs[0].failures
+        assert len(chat.ready()) == 1 and not waiting.running() and not low.jobs[0].has_lost_pods
+        assert not waiting.jobs[0].has_lost_pods
         site.assert_settled()
 
     sites.run(play, "aa", preempt="execute")

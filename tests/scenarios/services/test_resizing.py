@@ -72,8 +72,8 @@ def test_a_resize_preempts_only_for_what_the_service_did_not_have():
         for replicas, gpus, is_evicted in ((1, 4, False), (4, 1, False), (1, 8, True)):
             chat.restart(replicas=replicas, gpus=gpus)
             await site.wait(60)
-            assert len(chat.updated()) == replicas and bool(beside.jobs[0].failures) == is_evicted
-        assert not other.jobs[0].failures
+            assert len(chat.updated()) == replicas and beside.jobs[0].has_lost_pods == is_evicted
+        assert not other.jobs[0].has_lost_pods
 
     sites.run(play, "aa", preempt="execute", service_placement="pack")
 
