@@ -15,7 +15,14 @@ from scheduler.lifecycle.holds import unknown_schedulers
 from scheduler.model import names
 from scheduler.service import config
 from scheduler.service.loop import control_loop
-from scheduler.service.replica import accountants, forecast_workers, forecasts, lost_records, usage_records
+from scheduler.service.replica import (
+    accountants,
+    forecast_workers,
+    forecasts,
+    job_permissions,
+    lost_records,
+    usage_records,
+)
 from scheduler.snapshot import snapshots
 from tests.support import clocks, episodes, invariants, live, mock_clusters
 
@@ -77,6 +84,7 @@ def test_an_idle_hour_has_no_turn_no_forecast_no_list_and_writes_only_the_accoun
             assert len(cluster.home.scheduler.loop.expected) == 3
             # These writes let the next leader tell a quiet cluster from an outage.
             assert work.pop("PATCH") == HOUR_S / accountants.QUIET_SAVE_S
+            assert work.pop("POST") == HOUR_S / job_permissions.REFRESH_S  # an access review stores nothing
             assert work.keys() == {"GET"} and work["GET"] <= HOUR_S / lost_records.LOOK_S
 
             cluster.delete(mock_clusters.RECORDS, "gang-second")
