@@ -8,7 +8,7 @@ jobs of one priority in three classes by their declared run time. These classes 
 import math
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from benchmarks.week import clusters, schedulers
@@ -43,10 +43,15 @@ class Decisions(NamedTuple):
 
 @dataclass
 class _Usage:
-    """The free GPUs of each usable node, and the GPUs that each tenant uses."""
+    """The free GPUs of each usable node, and the GPUs that each tenant uses.
+
+    `promised` is the part of `used` that preemptors still wait for. It makes no tenant a borrower, because Kueue chooses
+    the victims of a cycle before it sets anything aside.
+    """
 
     free: dict[str, int]
     used: Counter[str]
+    promised: Counter[str] = field(default_factory=Counter)
 
     def add(self, workload: Workload, nodes: Iterable[str], sign: int = 1) -> None:
         self.used[workload.tenant] += sign * workload.gpus
@@ -55,7 +60,7 @@ class _Usage:
                 self.free[node] -= sign * workload.pod_gpus
 
     def without(self, victims: Iterable[Workload]) -> "_Usage":
-        rest = _Usage(dict(self.free), self.used.copy())
+        rest = _Usage(dict(self.free), self.used.copy(), self.promised)
         for each in victims:
             rest.add(each, each.nodes, -1)
         return rest
@@ -88,6 +93,7 @@ class Kueue:
                 workload.preempting = True
                 blocked.add(workload.tenant)
                 usage.add(workload, self._assign(workload, usage.without(victims)))
+                usage.promised[workload.tenant] += workload.gpus
                 made.evicted.extend(each for each in victims if not each.evicted)
                 for each in victims:
                     each.evicted = True
@@ -179,7 +185,8 @@ class Kueue:
         """Take candidates until the workload fits, and then spare those that it does not need."""
         victims, rest = [], usage.without(())
         for each in candidates:
-            if each.tenant == workload.tenant or rest.used[each.tenant] > self._quotas[each.tenant]["nominal"]:
+            borrows = rest.used[each.tenant] - rest.promised[each.tenant] > self._quotas[each.tenant]["nominal"]
+            if each.tenant == workload.tenant or borrows:
                 victims.append(each)
                 rest.add(each, each.nodes, -1)
                 if self._assign(workload, rest, may_borrow):

@@ -8,6 +8,7 @@ import heapq
 import itertools
 import math
 import tempfile
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -28,6 +29,7 @@ from simulator.trace import job_names, jobs, pods
 
 COSTS = faults.Faults(checkpoint_s=demand.CHECKPOINT_S, restart_s=demand.RESTORE_S, save_s=demand.SAVE_S)
 LEVEL = "nvlink-domain"
+STEPS_AT_ONCE = 20_000
 
 
 def under_muster(week: demand.Week) -> list[measures.Fate]:
@@ -149,8 +151,12 @@ class _KueueReplay:
         for node, span, _ in self._week.node_outages:
             self._later(span.start_s, self._lose, node)
             self._later(sum(span), self._kueue.unusable.discard, node)
+        steps = Counter[float]()
         while self._agenda:
             self._now, _, action, arguments = heapq.heappop(self._agenda)
+            steps[self._now] += 1
+            if steps[self._now] > STEPS_AT_ONCE:
+                raise RuntimeError(f"the model of Kueue preempts in a cycle at {self._now:.0f} s")
             action(*arguments)
             admitted, evicted = self._kueue.schedule(self._now)
             for each in admitted:

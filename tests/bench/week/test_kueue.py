@@ -32,6 +32,17 @@ def test_an_owner_reclaims_the_fewest_of_the_lowest_and_newest_and_gets_their_gp
     assert cycle(model) == (["speech/owner"], [])
 
 
+def test_what_a_preemptor_waits_for_makes_its_team_no_borrower():
+    model = kueue.Kueue(clusters.SIXTEEN, PLAIN)
+    model.unusable.add("n00")
+    for key, pods in (("vision/covered", 4), ("speech/runs", 4), ("serving/runs", 3), ("notebooks/runs", 1)):
+        submit(model, key, pods)
+    submit(model, "vision/low", 2, priority=-5)
+    for now, (key, pods) in enumerate((("vision/urgent", 3), ("speech/large", 8), ("speech/owner", 1)), 10):
+        model.workloads[key] = kueue.Workload(key, key.partition("/")[0], pods, 8, now)
+    assert cycle(model) == ([], ["vision/low"])
+
+
 def test_a_borrower_preempts_only_lower_priorities_of_its_own_team():
     model = kueue.Kueue(clusters.LIMITED, PLAIN)
     submit(model, "speech/lowest", 8, priority=-9)
