@@ -8,7 +8,6 @@ import heapq
 import itertools
 import math
 import tempfile
-from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -29,7 +28,9 @@ from simulator.trace import job_names, jobs, pods
 
 COSTS = faults.Faults(checkpoint_s=demand.CHECKPOINT_S, restart_s=demand.RESTORE_S, save_s=demand.SAVE_S)
 LEVEL = "nvlink-domain"
-STEPS_AT_ONCE = 20_000
+
+LEAST_STAY_S = 1
+"""Kueue's rules let borrowers preempt and be reclaimed in a cycle. Time must pass meanwhile, or the replay never ends."""
 
 
 def under_muster(week: demand.Week) -> list[measures.Fate]:
@@ -151,12 +152,8 @@ class _KueueReplay:
         for node, span, _ in self._week.node_outages:
             self._later(span.start_s, self._lose, node)
             self._later(sum(span), self._kueue.unusable.discard, node)
-        steps = Counter[float]()
         while self._agenda:
             self._now, _, action, arguments = heapq.heappop(self._agenda)
-            steps[self._now] += 1
-            if steps[self._now] > STEPS_AT_ONCE:
-                raise RuntimeError(f"the model of Kueue preempts in a cycle at {self._now:.0f} s")
             action(*arguments)
             admitted, evicted = self._kueue.schedule(self._now)
             for each in admitted:
@@ -166,7 +163,8 @@ class _KueueReplay:
             for each in evicted:
                 progress = self._progress[each.key]
                 saves = progress.job.resumable
-                self._later(COSTS.save_s * saves, self._stop, each, progress.stops, saves)
+                stops_s = max(COSTS.save_s * saves, each.admitted_s + LEAST_STAY_S - self._now)
+                self._later(stops_s, self._stop, each, progress.stops, saves)
         return [self._fate(job) for job in self._week.jobs]
 
     def _later(self, seconds: float, action: Callable[..., None], *arguments: object) -> None:
