@@ -16,7 +16,7 @@ from collections.abc import Iterator, Set
 
 from scheduler.gang import machine_state, queue_config
 from scheduler.gang.constraints import one_model
-from scheduler.gang.handlers import commits, notice_periods
+from scheduler.gang.handlers import commits, gang_starts, notice_periods
 from scheduler.gang.parts import holdings, queues
 from scheduler.gang.passes import absent_gangs, better_placements, pass_reservations, shortcuts, timetables
 from scheduler.gang.preemption import candidates, partial_victims, rights
@@ -81,6 +81,7 @@ class SchedulingPass:
                     self._backfill_behind(entry, in_turn)
                 break
             if state.held.removed != removed:
+                gang_starts.reserve_for_missing_pods(state, self.now)  # As they would get what an ended gang frees.
                 self._return_to_raised(entry)
         return self._has_evicted
 

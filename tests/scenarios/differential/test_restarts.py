@@ -229,6 +229,16 @@ def test_a_notice_ends_in_the_eviction_of_the_same_gang_under_later_leaders():
     assert outcomes_of(WITH_NOTICE, True)[-1] == {"a": (2, 2), "b": (2, 0), "c": (2, 2)}
 
 
+@pytest.mark.regression
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_missing_pod_gets_what_a_victim_leaves_over_under_any_leader(restarts):
+    broken, victim = job("broken", "speech", 2), job("victim", "speech", 2)
+    created = [Change("create", each) for each in (broken, victim, Service("chat", 2, 8, labels=broken.labels))]
+    reclaim = Change("create", job("owner", "vision", 1), (6, 12))
+    last = outcomes_of([*created, Change("drain", broken), reclaim], restarts)[-1]
+    assert last == {"broken": (3, 2), "chat": (1, 1), "owner": (1, 1), "victim": (2, 0)}
+
+
 @pytest.mark.parametrize("cure", CURES)
 def test_the_comparison_notices_a_missing_cure(cure, monkeypatch):
     module, name, history = CURES[cure]
