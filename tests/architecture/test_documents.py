@@ -185,7 +185,8 @@ def test_the_output_in_the_readme_is_what_the_tests_of_the_guides_see() -> None:
 
 @pytest.mark.parametrize("row", ["Mean wait", "Large gangs that never start, %"])
 def test_the_waits_for_users_are_those_of_recorded_runs(row: str) -> None:
-    [cells] = re.findall(rf"^\| {row} (\|.*)", PAGES["docs/benchmarks.md"], re.M)
+    section = PAGES["docs/benchmarks.md"].partition("## Waits by queue")[2]
+    [cells] = re.findall(rf"^\| {row} (\|.*)", section, re.M)
     recorded = tomllib.loads(figure.BOUNDS.read_text())["time"]
     prefix = f"{row.lower().removesuffix(', %')}, largest gang"
     runs = {round(run, 2) for name, entry in recorded.items() if name.startswith(prefix) for run in entry["trials"]}
@@ -274,6 +275,8 @@ SECTIONS = {
 """Headings of benchmarks/README.md, and the tables of bounds.toml whose figures stand below them."""
 
 HEADLINES = {
+    "Jobs that fail after evictions": ("week", "fails after evictions"),
+    "Jobs with a complaint": ("week", "any complaint"),
     "Fewer unallocated GPUs than FGD": ("openb", "learned mix, held-out workloads @ 100"),
     "Large gangs that never start": ("time", "large gangs that never start, largest gang 80 and 100 %"),
     "Mean wait beside such gangs": ("time", "mean wait, largest gang 80 and 100 %: undeclared"),
