@@ -572,6 +572,12 @@ class ClusterCache:
             self.look_for(node_constraints.NodeConstraints(terms=after.reach))
         if after is not None:
             self.live.update(after)
+        if isinstance(after, nodes.Node) and after.deleting and not (before and before.deleting):
+            protected = (
+                pod for pod in self.indexed.on_node(after.name) if names.ADDED_DO_NOT_DISRUPT in pod.annotations
+            )
+            for gang in filter(None, map(self.gang_of, protected)):
+                self.pending.requeue_gang(gang)
         if self.live.limited_drivers != limited:
             self.mounted.touch_all()
             self.recount({key for keys in self.mounting.values() for key in keys})

@@ -62,6 +62,13 @@ class Tenant(StrEnum):
     Remedy: Check the spelling against the models that the message lists.
     """
 
+    PERCENT_OF_PRESENT_NODES = "PercentOfPresentNodes"
+    """The cluster has a node autoscaler, and the tenant's limit is a percentage of the present GPUs. Its gangs request
+    no nodes beyond that limit, and so none at all in a cluster without GPUs.
+
+    Remedy: Write the quota and its `borrowingLimit` as numbers of GPUs.
+    """
+
     OVER_PROMISED = "OverPromised"
     """The nominal quotas of a parent's children add up to more than the parent has, so they are lowered in proportion.
 

@@ -227,6 +227,8 @@ class Machine(machine_state.MachineState):
                 return cluster_events.device_repaired(self, node, gpu)
             case events.TopologyChanged(compiled):
                 return cluster_events.topology_changed(self, compiled, now)
+            case events.NodeSupplyChanged(supply):
+                return cluster_events.supply_changed(self, supply)
             case events.BudgetAllows(budget, pods):
                 self.disruptions.allow(budget, pods)
                 return any(name in self.held.resumable for name in self.records.covers)

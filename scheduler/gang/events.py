@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from scheduler.gang import effects, queue_config, tenant_specs
-from scheduler.gang.parts import disruption_limits, drain_debts, run_times
+from scheduler.gang.parts import disruption_limits, drain_debts, node_supplies, run_times
 from scheduler.gang.tenants import fair_shares
 from scheduler.model import activities, advance_reservations, gangs, node_constraints
 from scheduler.placement import scoring_policies, scorings
@@ -533,6 +533,13 @@ class TopologyChanged:
 
 
 @dataclass(frozen=True, slots=True)
+class NodeSupplyChanged:
+    """Replaces what is known about the nodes that an autoscaler can add."""
+
+    supply: node_supplies.NodeSupply
+
+
+@dataclass(frozen=True, slots=True)
 class QuotasChanged:
     """Replaces the tenants' quotas. Running gangs are not affected."""
 
@@ -647,6 +654,7 @@ Event = (
     | DeviceFailed
     | DeviceRepaired
     | TopologyChanged
+    | NodeSupplyChanged
     | QuotasChanged
     | PoliciesChanged
     | PodMixChanged
@@ -745,6 +753,8 @@ def describe(event: Event) -> str:
             return f"health of {node} changed"
         case TopologyChanged():
             return "topology changed"
+        case NodeSupplyChanged():
+            return "the prospect of new nodes changed"
         case QuotasChanged():
             return "quotas changed"
         case PoliciesChanged():

@@ -23,6 +23,7 @@ from scheduler.gang.parts import (
     holding_tables,
     holdings,
     node_faults,
+    node_supplies,
     outboxes,
     queues,
     refusal_changes,
@@ -90,6 +91,7 @@ class MachineState:
     disruptions: disruption_limits.DisruptionLimits = field(default_factory=disruption_limits.DisruptionLimits)
     drains: drain_debts.DrainDebts = field(default_factory=drain_debts.DrainDebts)
     faults: node_faults.NodeFaults = field(default_factory=node_faults.NodeFaults)
+    supply: node_supplies.NodeSupply = node_supplies.NodeSupply()
     notices: eviction_notices.Notices = field(default_factory=eviction_notices.Notices)
     runs: run_times.RunTimes = field(default_factory=run_times.RunTimes)
     past_replicas: pool_replicas.PastReplicas = field(default_factory=pool_replicas.PastReplicas)
@@ -250,7 +252,7 @@ class MachineState:
         """Rebuild the tenant tree and the quota ledger from the configuration, the cluster and the running gangs."""
         config, before = self.config, self.ledger
         models = cluster_models.of(self.scoring.topology) if config.tenants else None
-        tree = tenant_trees.resolve(config.quotas, config.tenants, models)
+        tree = tenant_trees.resolve(config.quotas, config.tenants, models, self.supply.bounded_models)
         shares = replace(before.shares, recent_s=config.fair_share_after_s)
         self.ledger = quotas.Ledger(tree.quotas(), use=accounts.Accounts(tree), shares=shares, reclaims=config.preempt)
         self.reservations.reset(Purpose.NOMINAL)  # They refer to the former tree.

@@ -13,6 +13,7 @@ from scheduler.gang.parts import (
     holding_tables,
     holdings,
     node_faults,
+    node_supplies,
     queues,
     reserved_capacity,
     run_times,
@@ -77,6 +78,9 @@ class StateView(Protocol):
 
     @property
     def faults(self) -> node_faults.NodeFaults: ...
+
+    @property
+    def supply(self) -> node_supplies.NodeSupply: ...
 
     @property
     def notices(self) -> eviction_notices.Notices: ...

@@ -215,10 +215,10 @@ class AnnotateTerms:
 
 @dataclass(slots=True)
 class Annotate:
-    """Add annotations to a pod."""
+    """Add annotations to a pod, or remove them with None."""
 
     pod: Pod
-    annotations: Mapping[str, str]
+    annotations: Mapping[str, str | None]
 
 
 class Condition(enum.Enum):

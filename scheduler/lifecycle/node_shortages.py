@@ -7,21 +7,22 @@ the condition only, and kube-scheduler does not evaluate gated pods: so Muster w
 import math
 from collections.abc import Mapping
 
-from scheduler.lifecycle import patience, scale_ups, wait_conditions
+from scheduler.gang.queries import added_nodes
+from scheduler.lifecycle import patience, wait_conditions
 from scheduler.lifecycle.actions import Condition, Requeue, SetCondition, Step, WakeAt
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.holds import self_affinity
 from scheduler.lifecycle.reports import Report, Topic
 from scheduler.lifecycle.tracked_gangs import State, TrackedGang
 from scheduler.lifecycle.views.binding import scheduler_signs
-from scheduler.lifecycle.views.capacity import node_demand, scale_up_hints
+from scheduler.lifecycle.views.capacity import node_demand, request_quotas, scale_up_hints
 from scheduler.lifecycle.views.planning import occupied_devices, other_devices
 from scheduler.model import gangs, names, reasons
 from scheduler.objects import node_selection, pods
 from scheduler.workloads import well_known
 
 SHOW_S = 30.0
-"""How long a gang waits before its pods are marked unschedulable. Shorter waits usually end when another gang finishes."""
+"""How long a gang waits before its pods are marked unschedulable, if the end of another gang may start it meanwhile."""
 
 RENEW_S = 0.5
 """The minimum interval between updates of the conditions, per pod of the gang. The total is at least `SHOW_S`.
@@ -37,6 +38,7 @@ def note_refusal(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection, 
         helps = ahead.lacks_nodes_since is not None and _is_within_quota(ctx, gang)
     else:
         helps = node_demand.would_end(rejection, ctx.compiled.topology.tree, asked, ctx.cache.live.level_labels)
+    helps = helps or request_quotas.has_quota_for_some(ctx, gang, rejection)
     helps = helps and gang.key not in ctx.machine.notices.postponed
     gang.refused(helps, now)
     gang.scale_up.expected = helps and _expects_nodes(ctx, gang)
@@ -84,30 +86,72 @@ def _ask_for_nodes(
         yield from _show(ctx, gang, [pod for pod in gated if pod.uid in planned], since, now)
     # For a pod confined to its peers' volumes, an autoscaler would add any node, which the peers then could not use.
     if gang.lacks_nodes_since is not None and not self_affinity.is_beside_volumes(gang.workload):
-        # A service lacks capacity for its requests now, so its replica does not wait for another gang to finish.
-        since = gang.lacks_nodes_since - (SHOW_S if gang.workload.gang and gang.workload.gang.serves else 0.0)
+        if unplanned and gang.scale_up.delay_s is None:
+            gang.scale_up.delay_s = _delay_s(ctx, gang, now)
+        since = gang.lacks_nodes_since + (gang.scale_up.delay_s or 0.0) - SHOW_S
         if unplanned and now < since + SHOW_S:
             yield WakeAt(gang, since + SHOW_S)  # also if a previous leader has marked the pods
         elif unplanned:
             yield from _follow(ctx, gang, len(unplanned), now)
         if gang.scale_up.held is None and not gang.scale_up.over_quota:
-            yield from _show(ctx, gang, unplanned, since, now)
-            return
+            if (allotted := _allotted(ctx, gang)) is None:
+                yield WakeAt(gang, now + patience.LOOK_S)
+                return
+            shown, unplanned = _split(unplanned, allotted)
+            yield from _show(ctx, gang, shown, since, now)
     if marked := [pod for pod in unplanned if pod.unbound]:
         yield SetCondition(marked, Condition.GATED, gang.status.message)
+
+
+def _delay_s(ctx: Context, gang: TrackedGang, now: float) -> float:
+    """Return `SHOW_S`, or 0 if nodes can be added and too little can become free in that time.
+
+    A service lacks capacity for its requests now, so its replica never waits for another gang to finish.
+    """
+    machine, asked = ctx.machine, gang.workload.gang
+    if asked is not None and asked.serves:
+        return 0.0
+    if not ctx.cache.admission.autoscaler or (asked is not None and not added_nodes.are_possible(machine, asked)):
+        return SHOW_S
+    if asked is None or gang.state is State.REJECTED:
+        return 0.0
+    ranked = set(gang.ranked if gang.placement is not None else ())
+    ranks = {rank for rank, uid in enumerate(gang.uids[: asked.size]) if uid not in ranked}
+    ends = ctx.once(node_demand.freed_within, now, lambda: node_demand.freed_within(machine, SHOW_S, now))
+    ends = [ctx.machine.held[each.gang.name] for each in ends if each.gang.name in machine.held]
+    return SHOW_S if not ranks or node_demand.may_fit_after(machine, gangs.subset(asked, ranks), ends) else 0.0
+
+
+def _allotted(ctx: Context, gang: TrackedGang) -> float | None:
+    """Return for how many pods the gang may request nodes, or None until `node_allotments` has decided."""
+    return gang.scale_up.allotted if request_quotas.is_limited(ctx, gang) else math.inf
+
+
+def _split(pending: list[pods.Pod], allotted: float) -> tuple[list[pods.Pod], list[pods.Pod]]:
+    """Return the pods that request nodes, and those beyond the first `allotted` with devices."""
+    if allotted >= len(pending):
+        return pending, []
+    beyond = [pod for pod in pending if pod.has_devices][int(allotted) :]
+    uids = {pod.uid for pod in beyond}
+    return [pod for pod in pending if pod.uid not in uids], beyond
 
 
 def _follow(ctx: Context, gang: TrackedGang, pending: int, now: float) -> Step[None]:
     """Check the progress of the gang's request for nodes, and report when it stalls, is paused or resumes."""
     asked, autoscaled, before = gang.workload.gang, bool(ctx.cache.admission.autoscaler), gang.scale_up.reported
     is_rejected = gang.state is State.REJECTED  # outside the queue, nothing wakes it when capacity or quota is freed
-    if is_rejected and not _is_within_quota(ctx, gang):
-        gang.scale_up, next_at = scale_ups.ScaleUp(over_quota=True), now + patience.RENEW_S
+    allotted = _allotted(ctx, gang)
+    if allotted is None and gang.scale_up.held is None:
+        return
+    if allotted == 0 or (is_rejected and not autoscaled and not _is_within_quota(ctx, gang)):
+        gang.scale_up, next_at = gang.scale_up.withheld(), math.inf if autoscaled else now + patience.RENEW_S
     else:
         # A standalone pod takes the first node that suits it, and so leaves none empty.
         supply = node_demand.supply(ctx.machine, asked) if asked and not gang.lone else node_demand.Supply()
         gang.scale_up.over_quota = False
-        next_at = gang.scale_up.advance(supply, pending, autoscaled, ctx.patience.scale_up_s, now)
+        next_at = gang.scale_up.advance(
+            supply, int(min(pending, allotted or pending)), autoscaled, ctx.patience.scale_up_s, now
+        )
         if is_rejected and supply.nodes and next_at < math.inf:
             next_at = min(next_at, now + patience.RENEW_S)
     gang.scale_up.expected = _expects_nodes(ctx, gang)
@@ -125,7 +169,9 @@ def _follow(ctx: Context, gang: TrackedGang, pending: int, now: float) -> Step[N
 
 def _hints(ctx: Context, gang: TrackedGang) -> Mapping[str, node_selection.Terms]:
     """Choose where the gang's pods request their nodes. Pods that are not in the result keep their hints."""
-    if ctx.cache.admission.autoscaler != well_known.KARPENTER or gang.lone or gang.scale_up.settles:
+    if ctx.cache.admission.autoscaler != well_known.KARPENTER or gang.scale_up.settles:
+        return {}
+    if gang.lone and not ctx.machine.ledger.tree.by_model:
         return {}
     if any(pod.binds_directly for pod in gang.pods):  # without a real gate, the affinity is immutable
         return {}

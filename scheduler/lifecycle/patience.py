@@ -75,3 +75,8 @@ class Patience:
     respawn_s: float
     missing_s: float = 120.0
     scale_up_s: float = NODE_S
+
+    @property
+    def first_node_s(self) -> float:
+        """The time within which a requested node at least registers, if it comes at all."""
+        return self.scale_up_s / 2

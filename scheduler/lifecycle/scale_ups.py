@@ -6,8 +6,10 @@ as long as the pods are marked unschedulable.
 
 import math
 from collections import Counter
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
+from scheduler.gang.parts.node_supplies import NodeGroup
 from scheduler.lifecycle.views.capacity.node_demand import Supply
 
 SETTLE_S = 30.0
@@ -37,6 +39,16 @@ class ScaleUp:
         Where each group of pods requests its nodes. A change while nodes are starting would order them twice.
     tried : Counter of domain
         How often a request has been paused there.
+    delay_s : float or None
+        How long the gang waits for other gangs to end before it requests nodes, once that is decided.
+    allotted : float or None
+        For how many pods its tenant's limits allow nodes, beside other requests. None until that is decided.
+    since : float
+        Since when they have allowed any.
+    timeouts : int
+        How often the request has made no progress within the timeout.
+    check_at : float
+        When to look again whether the request has failed.
     """
 
     expected: bool = False
@@ -46,6 +58,12 @@ class ScaleUp:
     due_at: float = math.inf
     domains: dict[str, str] = field(default_factory=dict)
     tried: Counter[str] = field(default_factory=Counter)
+    delay_s: float | None = None
+    allotted: float | None = None
+    since: float = math.inf
+    timeouts: int = 0
+    check_at: float = -math.inf
+    _unmet: dict[NodeGroup, float] = field(default_factory=dict)
     _pauses: int = 0
     _most_usable: int = -1
     _nodes: float = math.inf
@@ -67,6 +85,22 @@ class ScaleUp:
         """Whether a node that suits the gang has joined during the request."""
         return self._grew_at > -math.inf
 
+    def allot(self, pods: float | None, now: float) -> bool:
+        """Set `allotted`, and return whether it has changed."""
+        before, self.allotted = self.allotted, pods
+        if pods is not None:
+            self.since = min(self.since, now) if pods else math.inf
+        return pods != before
+
+    def withheld(self) -> "ScaleUp":
+        """Return the request of a gang that lacks quota. It begins again later, but keeps its place among the others."""
+        return ScaleUp(over_quota=True, delay_s=self.delay_s, allotted=self.allotted, timeouts=self.timeouts)
+
+    def note_unmet(self, groups: Iterable[NodeGroup], now: float) -> Mapping[NodeGroup, float]:
+        """Record in which groups the pods request nodes now, and return since when they have in each."""
+        self._unmet = {group: self._unmet.get(group, now) for group in groups}
+        return self._unmet
+
     def advance(self, supply: Supply, pods: int, autoscaled: bool, timeout_s: float, now: float) -> float:
         """Take note of the nodes for a gang's `pods` pending pods, and return when to do so again."""
         usable = min(supply.usable, 2 * pods)  # so that nodes in the wrong domains can't count as progress forever
@@ -85,7 +119,7 @@ class ScaleUp:
         if not autoscaled and not self.has_grown:
             return math.inf
         if now >= self.due_at:
-            self.stalled, self.due_at = True, now + timeout_s
+            self.stalled, self.due_at, self.timeouts = True, now + timeout_s, self.timeouts + 1
             if supply.empty:
                 self._pause(supply, timeout_s, now)
         return min(self.due_at, self._settled_at, now + timeout_s)

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from scheduler.common.apiserver import timestamps
+from scheduler.gang.parts import run_times
 from scheduler.lifecycle.scale_ups import ScaleUp
 from scheduler.messages import refusal_messages
 from scheduler.model import gangs, reasons
@@ -12,6 +13,11 @@ REMEDY = "check the limits of the node pool, the cloud's quota and the autoscale
 
 IGNORES_TOPOLOGY = "cluster-autoscaler does not see required topology, and may add nodes in the wrong domains or none"
 SELECT_A_DOMAIN = "select one domain or node group with a nodeSelector; for a spread, use pod anti-affinity"
+
+BEYOND_LIMIT = (
+    "it requests no nodes, because running gangs and earlier requests use up the limit of tenant {tenant} or of a parent; "
+    "wait, or have an administrator raise that limit"
+)
 
 OF_TOPOLOGY = (reasons.Reason.DOMAIN, reasons.Reason.SEGMENT, reasons.Reason.SPREAD, reasons.Reason.NO_SUCH_LEVEL)
 
@@ -24,6 +30,13 @@ def waiting(scale_up: ScaleUp, rejection: reasons.Rejection, autoscaler: str) ->
     if rejection.reason is reasons.Reason.NO_SUCH_LEVEL:
         return f"waiting for {awaited}: no node has the label of the level {rejection.level} yet"
     return f"waiting for {awaited}: {refusal_messages.message(replace(rejection, permanent=False))}"
+
+
+def before_reclaim(autoscaler: str, wait_s: float) -> str:
+    return (
+        f"it waits for {autoscaler} to add nodes, and reclaims its tenant's quota if none comes within "
+        f"{run_times.span(wait_s)}; no action is needed"
+    )
 
 
 def requires_topology(gang: gangs.Gang | None) -> bool:

@@ -10,7 +10,7 @@ from functools import lru_cache
 import numpy as np
 
 from scheduler.cluster import fleet
-from scheduler.messages import device_holders, waits, wording
+from scheduler.messages import device_holders, unschedulable_nodes, waits, wording
 from scheduler.model import gangs, names, reasons, requests
 from scheduler.model.causes import Cause
 from scheduler.snapshot import node_masks, topologies
@@ -57,7 +57,8 @@ def without_devices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         yield from () if plugged else itertools.islice(_selected_in_vain(live, topology, gang), 1)
     elif not wait.refusal.fact("SelectedWithoutDevices", "names"):  # else the refusal names them
         nodes = (live.node(topology.nodes[row].name) for row in _rows(live, topology) if selected[row])
-        if silent := tuple(node.name for node in nodes if node and not node.away):
+        silent = tuple(node.name for node in nodes if node and not node.away)
+        if silent and not unschedulable_nodes.are_starting(wait, silent):
             yield Cause.of("InstanceTypeWithGPUs", nodes=silent)
 
 

@@ -56,6 +56,8 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
         f"the cluster has no GPU model {model}, so it counts as 0 until such nodes join: "
         + (f"its models are {some(known, NAMED)}" if known else "it has no GPUs yet")
     ),
+    PercentOfPresentNodes="percentages refer to the present nodes, so the tenant's limit may keep the autoscaler from "
+    "adding any: write spec.quotas as numbers of GPUs",
     OverPromised=lambda parent, model, has, promised: (
         f"the children of {parent} have nominal quotas of {promised} {_gpus(model)} and it has {has}, so theirs are "
         "lowered in proportion: raise the parent's, or lower the children's"

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 
 from scheduler.gang.preemption import eviction_offers
+from scheduler.gang.queries import added_nodes
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import faulty_pods
@@ -20,6 +21,7 @@ from scheduler.model.causes import Cause
 wording.define(
     Offer="{text}", ScaleUpStalled="{text}", UnseenTopology="{text}", OlderPods="{text}", PodUnhealthy="{text}"
 )
+wording.define(NodesBeforeReclaim=scale_up_messages.before_reclaim, NodesBeyondLimit=scale_up_messages.BEYOND_LIMIT)
 
 
 def find(ctx: Context, gang: TrackedGang, wait: waits.Wait) -> Iterator[Cause]:
@@ -30,10 +32,23 @@ def find(ctx: Context, gang: TrackedGang, wait: waits.Wait) -> Iterator[Cause]:
         yield Cause.of("ScaleUpStalled", text=wording.clause(stalled))
     if unseen := scale_up_messages.unseen_topology(gang.scale_up, gang.workload.gang, ctx.cache.admission.autoscaler):
         yield Cause.of("UnseenTopology", text=wording.clause(unseen))
+    if gang.scale_up.over_quota and not wait.refusal.permanent and wait.gang is not None:
+        yield Cause.of("NodesBeyondLimit", tenant=wait.gang.tenant)
+    elif _would_reclaim(ctx, gang, wait):
+        autoscaler, wait_s = ctx.cache.admission.autoscaler, ctx.patience.first_node_s
+        yield Cause.of("NodesBeforeReclaim", autoscaler=autoscaler, wait_s=wait_s)
     if older := gang_messages.older_pods(gang):
         yield Cause.of("OlderPods", text=wording.clause(older))
     if gang.plan and (unhealthy := faulty_pods.report(ctx, gang)):
         yield Cause.of("PodUnhealthy", text=health_messages.unhealthy(ctx, unhealthy))
+
+
+def _would_reclaim(ctx: Context, gang: TrackedGang, wait: waits.Wait) -> bool:
+    """Return whether a gang could start on what other tenants have borrowed, and waits for new nodes instead."""
+    asked, is_lent = wait.gang, any(cause.reason == "QuotaLent" for cause in wait.further)
+    if asked is None or not (is_lent and asked.preempts and ctx.machine.config.preempt):
+        return False
+    return gang.lacks_nodes_since is not None and added_nodes.are_awaited(ctx.machine, asked)
 
 
 def offered(offer: eviction_offers.Offer, lookup: workload_names.Lookup) -> Cause:

@@ -10,6 +10,8 @@ from scheduler.cluster.fleet import Exclusion
 from scheduler.gang import state_views
 from scheduler.gang.diagnosis import probes
 from scheduler.gang.queries import placing
+from scheduler.lifecycle import patience
+from scheduler.lifecycle.views.capacity import starting_nodes
 from scheduler.messages import gang_messages, health_messages, unavailable_nodes, waits, wording
 from scheduler.model import causes, gangs, node_constraints, reasons
 from scheduler.model.causes import Cause
@@ -33,6 +35,16 @@ REMEDIES = {
     Exclusion.NO_DEVICES: "check the GPU driver there",
     Exclusion.UNHEALTHY: "repair it, or run {overrule}",
 }
+
+
+STARTING = "new nodes take some minutes to start, so wait for that"
+
+
+def are_starting(wait: waits.Wait, nodes: Iterable[str]) -> bool:
+    """Return whether an autoscaler has only just added all of some nodes."""
+    since_s, live = wait.epoch_s + wait.machine.now - patience.NODE_S, wait.cache.live
+    is_new = (starting_nodes.is_new(live.node(name), since_s) for name in nodes)
+    return bool(wait.cache.admission.autoscaler) and all(is_new)
 
 
 def state(nodes: Sequence[str], why: str, kind: Exclusion, only: str = "") -> str:
@@ -133,6 +145,8 @@ def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iter
         kind = live.exclusion(nodes[0])
         own = tuple(node for node in nodes if node in needed)
         cure = remedy(own or nodes, kind, wait.machine, live)
+        if kind in (Exclusion.NOT_READY, Exclusion.NO_DEVICES) and are_starting(wait, own or nodes):
+            cure = STARTING
         if kind is Exclusion.CORDONED and all(map(_has_only_wildcard, node_masks.asked_by(gang))):
             cure += f", or tolerate {node_constraints.CORDON} by its key"
         if not own:

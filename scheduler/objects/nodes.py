@@ -85,6 +85,7 @@ class Node:
     faults_cleared: str = ""
     image_names: frozenset[str] = frozenset()
     ignored_signals: tuple[str, ...] = ()
+    created: str = field(default="", compare=False)
 
     @property
     def away(self) -> bool:
@@ -127,6 +128,7 @@ def read(item: JsonObject) -> Node:
             conditions=tuple(sorted(conditions.values())),
             faults_cleared=notes.get(names.FAULTS_CLEARED, ""),
             ignored_signals=tuple(notes.get(names.IGNORE_SIGNALS, "").replace(",", " ").split()),
+            created=metadata.get("creationTimestamp") or "",
             image_names=images.of_node(status),
             features=tuple(status.get("declaredFeatures") or ()),
         )

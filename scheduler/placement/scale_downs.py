@@ -54,6 +54,7 @@ def order(
         keys = [*(crowded + packing if spread == "even" else packing + crowded), nodes[left]]
         first = int(np.lexsort(keys[::-1])[0])
         removed.append(int(left[first]))
+        used[nodes == nodes[left[first]]] -= gpus[left[first]] * snapshots.FULL
         left = np.delete(left, first)
     return removed
 

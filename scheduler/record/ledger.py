@@ -90,6 +90,7 @@ class _Ledger:
     limits: tuple[queue_config.Quota, ...]
     first_release: bool
     tenants: tuple[tenant_specs.Tenant, ...] = ()
+    bounded_models: tuple[str, ...] | None = None
     _tree: tenant_trees.Tree | None = None
     accounts: dict[str, _Account] = field(default_factory=dict)
     hidden: set[str] = field(default_factory=set)
@@ -145,6 +146,8 @@ class _Ledger:
                     yield from self._hold(gang.name, (gang,), grants)
             case events.TopologyChanged(scoring):
                 self.fleet, self._tree = scoring.topology, None
+            case events.NodeSupplyChanged(supply):
+                self.bounded_models, self._tree = supply.bounded_models, None
             case events.QuotasChanged(limits):
                 self.limits, self._tree = limits, None
             case events.TenantsChanged(tenants):
@@ -215,7 +218,9 @@ class _Ledger:
 
     def _beyond_tree(self, name: str, tenant: str) -> _Broken:
         """Yield a violation for the tenant and each ancestor whose GPU usage, over all models, exceeds its limit."""
-        tree = self._tree = self._tree or tenant_trees.resolve(self.limits, self.tenants, cluster_models.of(self.fleet))
+        tree = self._tree = self._tree or tenant_trees.resolve(
+            self.limits, self.tenants, cluster_models.of(self.fleet), self.bounded_models
+        )
         for node in (node for node in tree[tenant].path if node != tenant_trees.FILE):
             most = tree[node].limit().ceiling
             if most < tenant_trees.UNLIMITED:

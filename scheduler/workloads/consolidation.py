@@ -13,6 +13,11 @@ def protection(annotations: Mapping[str, str]) -> dict[str, str]:
     return {well_known.DO_NOT_DISRUPT: "true", names.ADDED_DO_NOT_DISRUPT: "true"}
 
 
+def end_of_protection(annotations: Mapping[str, str]) -> dict[str, None]:
+    """Return the annotations to remove from a pod whose node is being deleted: only those that Muster has added."""
+    return dict.fromkeys(protection({})) if names.ADDED_DO_NOT_DISRUPT in annotations else {}
+
+
 def is_refused_by_user(annotations: Mapping[str, str]) -> bool:
     """Return whether a pod opts out of disruption by an annotation that Muster did not add."""
     refused = annotations.get(well_known.DO_NOT_DISRUPT, "false") != "false"

@@ -37,6 +37,8 @@ CLUSTER_AUTOSCALER = "cluster-autoscaler"
 
 SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"
 DO_NOT_DISRUPT = "karpenter.sh/do-not-disrupt"
+KARPENTER_POOL = "karpenter.sh/nodepool"
+"""The label of the nodes that Karpenter has added."""
 
 # Kueue.
 KUEUE_POD_GROUP = "KueuePodGroup"

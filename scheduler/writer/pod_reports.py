@@ -86,8 +86,8 @@ class PodReports:
         reason = kubernetes_events.Reason.GANG_WAITING if needs_node else kubernetes_events.Reason.GANG_INVALID
         self.recorder.record(kubernetes_events.Subject.pod(pod), reason, why)
 
-    def annotate(self, pod: pods.Pod, annotations: Mapping[str, str]) -> None:
-        """Add annotations to a pod, retrying while it exists."""
+    def annotate(self, pod: pods.Pod, annotations: Mapping[str, str | None]) -> None:
+        """Add annotations to a pod, or remove them with None, retrying while it exists."""
         self.tasks.until_written(
             f"annotate {pod.key}",
             lambda: self.writer.pods.annotate(pod, annotations),

@@ -78,7 +78,7 @@ class PodWriter:
         """Write the annotation in which a pod keeps a copy of its PodGroup's settings."""
         await self.annotate(pod, {names.PLANNED_GROUP: terms})
 
-    async def annotate(self, pod: pods.Pod, annotations: Mapping[str, str]) -> None:
+    async def annotate(self, pod: pods.Pod, annotations: Mapping[str, str | None]) -> None:
         await self._try_patch(pod, {"metadata": {"uid": pod.uid, "annotations": dict(annotations)}})
 
     async def annotate_unchanged(self, pod: pods.Pod, annotations: Mapping[str, str | None]) -> None:

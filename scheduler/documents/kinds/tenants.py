@@ -73,7 +73,8 @@ def admit(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> list
     """Return admission warnings for a Tenant's problems, except a missing parent, which may be applied next."""
     machine = loop.machine
     tenants = [tenant, *(other for other in machine.config.tenants if other.name != name)]
-    tree = tenant_trees.resolve(machine.config.quotas, tenants, cluster_models.of(machine.scoring.topology))
+    models = cluster_models.of(machine.scoring.topology)
+    tree = tenant_trees.resolve(machine.config.quotas, tenants, models, machine.supply.bounded_models)
     first = [tenant_messages.FIRST_TENANT] if machine.config.preempt and not machine.ledger.quotas else []
     return first + [
         tenant_messages.describe([problem])
@@ -96,9 +97,8 @@ def status(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> dic
         (*ledger.tree.problems.get(name, ()), *_without_effect(loop, tenant)),
         summaries.of(loop.machine, name, loop.clock()),
     )
-    models = (
-        (model, node.limit(model).nominal // WHOLE, ledger.use.of(name, model)) for model in ledger.tree.models.gpus
-    )
+    named = sorted({*ledger.tree.models.gpus, *node.stated} - {tenant_specs.ANY})
+    models = ((model, node.limit(model).nominal // WHOLE, ledger.use.of(name, model)) for model in named)
     return {
         "nominal": own.nominal,
         "used": _number(own.used),

@@ -5,7 +5,7 @@ from dataclasses import replace
 from scheduler.gang import effects, machine_state
 from scheduler.gang.capacity import fleet_changes, node_health
 from scheduler.gang.handlers import gang_repairs
-from scheduler.gang.parts import holdings
+from scheduler.gang.parts import holdings, node_supplies
 from scheduler.gang.reservations import calendars, reserved_nodes
 from scheduler.placement import scorings
 
@@ -55,6 +55,13 @@ def device_repaired(state: machine_state.MachineState, node: str, gpu: int) -> b
     state.capacity.set_gpu_failed(node, gpu, False)
     state.queue.forget_prospects()
     return True
+
+
+def supply_changed(state: machine_state.MachineState, supply: node_supplies.NodeSupply) -> bool:
+    before, state.supply = state.supply, supply
+    if state.config.tenants and before.bounded_models != supply.bounded_models:
+        state.count_tenants()
+    return before != supply
 
 
 def topology_changed(state: machine_state.MachineState, compiled: scorings.Scoring, now: float) -> bool:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from scheduler.gang import machine_state
 from scheduler.gang.parts import deadlines, queues
-from scheduler.gang.queries import demands, gang_times, placing
+from scheduler.gang.queries import added_nodes, demands, gang_times, placing
 from scheduler.gang.queries.trials import Trial
 from scheduler.model import gangs
 from scheduler.model.causes import Cause
@@ -56,7 +56,7 @@ def wait_for(
     """Return the faster placement that a gang should wait for, or None if it should start on `placement` now."""
     config, gang = state.config, entry.gang
     is_exempt = gang.serves or not gang.communicates or gang.gpus < 2
-    if is_exempt or not config.waits_for_better:
+    if is_exempt or not config.waits_for_better or added_nodes.are_in(state, placement):
         return None
     free = paces.of(placement, state.scoring, state.tiers)
     by_hardware, by_crossing = _losses(state, gang, free, state.best_pace(gang))

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from scheduler.gang import state_views
 from scheduler.gang.parts import queues, run_limits
 from scheduler.gang.passes import pass_reservations
-from scheduler.gang.queries import queue_order
+from scheduler.gang.queries import added_nodes, queue_order
 from scheduler.model import reasons
 
 
@@ -147,11 +147,12 @@ class Walk:
 
 
 def bars(state: state_views.StateView, entry: queues.Waiting) -> int:
-    """Return a bit for each right to preempt that a gang has lost. Its failure says nothing about equals that have it."""
+    """Return a bit for each right to preempt in which a gang may differ from its equals, whose turns then differ too."""
     gang, limits = entry.gang, state.disruptions
     has_overrun = bool(limits.overran) and run_limits.workload(gang) in limits.overran
     is_paused = bool(run_limits.paused_for(gang, limits.paused))
-    return has_overrun + 2 * is_paused + 4 * (gang.name in state.records.claimed_share)
+    has_claimed = gang.name in state.records.claimed_share
+    return has_overrun + 2 * is_paused + 4 * has_claimed + 8 * added_nodes.is_exempt(state, gang.name)
 
 
 def _is_unreported(entry: queues.Waiting) -> bool:

@@ -138,7 +138,7 @@ class Shortcuts:
         state, gang, holders = self.state, search.request, search.holders
         by_workload = gang.name if state.held.past_soft_or_idle_limit or holders.paused else ""
         for_share = gang.name in holders.claimed_share, holders.has_waited, competing_pods.has_waited(state, entry)
-        standing = gang.tenant, gang.priority, for_share, by_workload, holders.backfillers
+        standing = gang.tenant, gang.priority, for_share, by_workload, holders.backfillers, search.awaits_nodes
         against = exclusions.against(state, entry.gang, entry.key).reservations
         limits = (
             *((each.purpose, each.owner.name) for each in against),

@@ -37,7 +37,7 @@ class EvictionContext:
     hidden : Mapping of str to Hidden
         The running gangs that are charged, but whose devices are not tracked.
     is_oversubscribed : callable
-        Returns whether the nominal quotas exceed the usable GPUs, in total or for one of some GPU models.
+        Returns whether the nominal quotas exceed the GPUs that a gang can expect, in total or for one of some GPU models.
     overran, paused
         See `DisruptionLimits`.
     claimed_share : collection of str
@@ -59,7 +59,7 @@ class EvictionContext:
     shared: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
     held_back: gangs.Gang | None = None
     hidden: Mapping[str, gang_memory.Hidden] = field(default_factory=dict)
-    is_oversubscribed: Callable[[Iterable[str]], bool] = field(default=lambda _: False)
+    is_oversubscribed: Callable[[gangs.Gang, Iterable[str]], bool] = field(default=lambda *_: False)
     overran: Collection[str] = ()
     paused: Mapping[str, str] = field(default_factory=dict)
     claimed_share: Collection[str] = ()

@@ -111,7 +111,7 @@ class Standing:
 
     @cached_property
     def is_oversubscribed(self) -> bool:
-        return self.context.is_oversubscribed(self.claims)
+        return self.context.is_oversubscribed(self.gang, self.claims)
 
     @cached_property
     def _asked(self) -> gangs.Gang:

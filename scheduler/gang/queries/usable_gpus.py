@@ -5,13 +5,19 @@ from collections.abc import Iterable
 
 from scheduler.gang import state_views
 from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.queries import added_nodes
 from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import cluster_models, quotas
-from scheduler.model import requests
+from scheduler.model import gangs, requests
 
 
-def are_oversubscribed(state: state_views.StateView, models: Iterable[str]) -> bool:
-    """Return whether the nominal quotas exceed the usable GPUs, in total or for one of `models`."""
+def are_oversubscribed(state: state_views.StateView, gang: gangs.Gang, models: Iterable[str]) -> bool:
+    """Return whether the nominal quotas exceed the usable GPUs, in total or for one of `models`.
+
+    They do not for a gang for which nodes can be added.
+    """
+    if added_nodes.are_possible(state, gang):
+        return False
     usable, top = _usable_milli(state), [node for node in state.ledger.tree.nodes.values() if len(node.path) == 1]
     usable[ANY] = usable.total()
     return any(sum(node.limit(model).nominal for node in top) > usable[model] for model in (ANY, *models))

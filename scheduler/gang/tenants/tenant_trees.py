@@ -3,7 +3,7 @@
 The tenants of the file are the children of one group, which has the sum of their quotas and borrows nothing.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
@@ -12,6 +12,7 @@ from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import cluster_models
 from scheduler.model import devices, time_limits
 from scheduler.model.causes import Cause
+from scheduler.model.machine_models import gpu_products
 
 WHOLE = devices.WHOLE_GPU_MILLI
 
@@ -94,7 +95,7 @@ class Tree:
     idle_load : Mapping of (tenant, model) to int
         The quota that each tenant's children do not lend, even when nothing runs.
     withheld_models : tuple of str
-        The GPU models, or `ANY`, for which some nominal quota is not lent.
+        The GPU models, or `ANY`, for which some nominal quota is not lent, and no nodes can be added.
     limited : bool
         Whether any tenant has `bounds`.
     """
@@ -159,18 +160,24 @@ def resolve(
     quotas: Iterable[queue_config.Quota],
     tenants: Sequence[tenant_specs.Tenant] = (),
     models: cluster_models.ClusterModels | None = None,
+    bounded: Collection[str] | None = None,
 ) -> Tree:
-    """Build the tenant tree from the quota file and the Tenant objects. An object overrides a file entry of its name."""
-    builder = _Builder(models or cluster_models.ClusterModels(), {tenant.name: tenant for tenant in tenants})
+    """Build the tenant tree from the quota file and the Tenant objects. An object overrides a file entry of its name.
+
+    With a node autoscaler, `bounded` has the GPU models, or `ANY`, whose present GPUs are all that the tenants share.
+    """
+    by_name = {tenant.name: tenant for tenant in tenants}
+    builder = _Builder(models or cluster_models.ClusterModels(), by_name, autoscaled=bounded is not None)
     builder.add_objects()
     builder.add_file(list(quotas))
     nodes = builder.nodes
     if tenants:
         counts = {ANY: sum(builder.models.gpus.values()), **builder.models.gpus}
-        nodes[ROOT] = Node((), {model: Limit(ceiling=gpus * WHOLE) for model, gpus in counts.items()})
+        fixed = (model for model in counts if bounded is None or model in bounded)
+        nodes[ROOT] = Node((), {model: Limit(ceiling=counts[model] * WHOLE) for model in fixed})
     by_model = any(quota.model for tenant in tenants for quota in tenant.quotas)
     idle = _idle_load(nodes)
-    withheld = tuple(model for name, model in idle if name == ROOT)
+    withheld = tuple(model for name, model in idle if name == ROOT and (bounded is None or model in bounded))
     limited = any(node.bounded for node in nodes.values() if node.path)
     problems, children = builder.problems, builder.children
     return Tree(nodes, builder.models, bool(tenants), by_model, idle, problems, children, withheld, limited)
@@ -194,6 +201,7 @@ def lineage(name: str, parents: Mapping[str, str]) -> tuple[str, ...] | Cause:
 class _Builder:
     models: cluster_models.ClusterModels
     tenants: dict[str, tenant_specs.Tenant]
+    autoscaled: bool = False
     nodes: dict[str, Node] = field(default_factory=dict)
     problems: dict[str, tuple[Cause, ...]] = field(default_factory=dict)
     children: dict[str, list[str]] = field(default_factory=dict)
@@ -234,9 +242,16 @@ class _Builder:
 
     def _model(self, tenant: str, name: str) -> str | None:
         model = self.models.named(name)
-        if model is None:
+        if model is None and not (self.autoscaled and gpu_products.model(name)):
             self._report(tenant, Cause.of("UnknownGpuModel", model=name, known=tuple(self.models.gpus)))
         return model
+
+    def _quota_model(self, tenant: str, name: str) -> str | None:
+        """Return the model of a quota. Where nodes can be added, a quota counts before its first node exists."""
+        if (model := self._model(tenant, name)) is not None or not self.autoscaled:
+            return model
+        known = gpu_products.model(name)
+        return known.name if known else name
 
     def _node(self, path: tuple[str, ...]) -> Node:
         tenant = self.tenants[path[0]]
@@ -257,6 +272,8 @@ class _Builder:
         """Set a tenant's limits from its spec. Its children's limits must already be set."""
         tenant = self.tenants[name]
         limits = dict(self._limits(tenant))
+        if self.autoscaled and any(map(_is_limited_by_percent, tenant.quotas)):
+            self._report(name, Cause("PercentOfPresentNodes"))
         if tenant.quotas and ANY not in limits:  # The tenant may use only the models that it lists.
             limits = dict.fromkeys(self.models.gpus, SHUT) | limits
             stated = frozenset(limits)
@@ -268,10 +285,10 @@ class _Builder:
 
     def _limits(self, tenant: tenant_specs.Tenant) -> Iterator[tuple[str, Limit]]:
         for quota in tenant.quotas:
-            model = self._model(tenant.name, quota.model) if quota.model else ANY
+            model = self._quota_model(tenant.name, quota.model) if quota.model else ANY
             if model is None:
                 continue
-            there = self.models.gpus[model] if model else sum(self.models.gpus.values())
+            there = self.models.gpus.get(model, 0) if model else sum(self.models.gpus.values())
             nominal = self._promised(tenant.name, model) if quota.nominal is None else quota.nominal.gpus(there) * WHOLE
             borrow, lend = (
                 UNLIMITED if limit is None else limit.gpus(there) * WHOLE
@@ -304,6 +321,12 @@ class _Builder:
                 if nominal := self.nodes[child].limit(model).nominal:
                     self.nodes[child] = _lowered(self.nodes[child], model, nominal * has // promised // WHOLE * WHOLE)
                     self._report(child, problem)
+
+
+def _is_limited_by_percent(quota: tenant_specs.GpuQuota) -> bool:
+    return quota.borrowing_limit is not None and any(
+        amount and amount.percent and amount.value for amount in (quota.nominal, quota.borrowing_limit)
+    )
 
 
 def _lowered(node: Node, model: str, nominal: int) -> Node:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from scheduler.gang.constraints import followed_gangs, mixed_gangs, one_model, separate_roles
 from scheduler.gang.parts import queues
 from scheduler.gang.preemption import candidates
-from scheduler.gang.queries import competing_pods, demands, exclusions, placing, preferences
+from scheduler.gang.queries import added_nodes, competing_pods, demands, exclusions, placing, preferences
 from scheduler.gang.queries.trials import Trial
 from scheduler.gang.reservations import endless_gangs, node_choice
 from scheduler.gang.state_views import StateView
@@ -62,6 +62,8 @@ def _one_model(trial: Trial, proposal: Proposal) -> Objection | None:
 def declines_mix(state: StateView, entry: queues.Waiting, placement: placements.Placement) -> bool:
     """Return whether a placement mixes GPU models, and its gang fits on one once the gangs that end in time are gone."""
     if not one_model.unwanted(state, placement) or one_model.waits_until(state, entry) <= state.now:
+        return False
+    if added_nodes.are_in(state, placement):
         return False
     staying = endless_gangs.outlasting(state, entry)
     freed = [grant for other, grants in node_choice.running(state) if other.name not in staying for grant in grants]

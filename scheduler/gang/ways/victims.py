@@ -9,7 +9,7 @@ from scheduler.gang.constraints import blocking_gangs, one_model, replacements, 
 from scheduler.gang.constraints.label_values import Answer
 from scheduler.gang.parts import holdings
 from scheduler.gang.preemption import candidates, eviction_search, partial_victims
-from scheduler.gang.queries import competing_pods, demands, placing, preferences
+from scheduler.gang.queries import added_nodes, competing_pods, demands, placing, preferences
 from scheduler.gang.queries.demands import Demand
 from scheduler.gang.queries.trials import Trial
 from scheduler.gang.reservations import unlent_nodes
@@ -58,7 +58,8 @@ class VictimSearch:
 
     def candidate_sets(self) -> Iterator[tuple[effects.Eviction, Candidates]]:
         config = self.state.config
-        return candidates.victim_sets(self.request, self.holders, shrink=config.shrink, only_first=not config.preempt)
+        sets = candidates.victim_sets(self.request, self.holders, shrink=config.shrink, only_first=not config.preempt)
+        return (each for each in sets if each[0] is effects.Eviction.PREEMPTED) if self.awaits_nodes else sets
 
     def _as_preferred(self, reason: effects.Eviction, weaker: Candidates, request: gangs.Gang) -> drafts.Result:
         """Choose victims among `weaker`. Of those that lose exactly as much, take the ones on preferred nodes."""
@@ -236,6 +237,16 @@ class VictimSearch:
         """Add the terminating pods to those that count as gone, unless the gang only lacks quota, or has followers."""
         ending = self.state.foreign.ending
         return pods if not ending or self.has_followers or self.fits(self.free(pods)) else pods | ending
+
+    @cached_property
+    def awaits_nodes(self) -> bool:
+        """Whether the demand takes nothing from other tenants yet, because new nodes may serve it. They add no quota."""
+        state = self.state
+        if not (state.supply.autoscaled and state.ledger.quotas):
+            return False
+        if self.holders.held_back and (not self.lacks_unlent or self.fits(self.free(self.pods))):
+            return False
+        return added_nodes.are_awaited(state, self.new_pods(self.request))
 
     @cached_property
     def lacks_unlent(self) -> bool:

@@ -1,6 +1,8 @@
-"""Protects from consolidation those pods of a running gang that were not protected when they were ungated.
+"""Protects the pods of a running gang from consolidation, and ends that protection on a node that is being deleted.
 
-These are pods without devices, pods that started before their peers, and pods that an earlier release placed.
+Most pods are protected when they are ungated. The others are pods without devices, pods that started before their
+peers, and pods that an earlier release placed. Karpenter does not drain a protected pod even if the cloud is about to
+take its node away, so that pod would get no time to write a checkpoint.
 """
 
 from scheduler.lifecycle import actions
@@ -10,10 +12,15 @@ from scheduler.workloads import consolidation, well_known
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> actions.Step[None]:
-    if ctx.cache.admission.autoscaler != well_known.KARPENTER or gang.state is not State.RUNNING:
+    protects = ctx.cache.admission.autoscaler == well_known.KARPENTER and gang.state is State.RUNNING
+    if not (protects or ctx.compiled.closed):
         return
     alive = [pod for pod in ctx.all_stages(gang) if not (pod.gone or pod.deleting)]
-    if len(alive) > 1 and any(pod.ungated for pod in alive):
-        for pod in alive:
-            if pod.node and (annotations := consolidation.protection(pod.annotations)):
+    protects = protects and len(alive) > 1 and any(pod.ungated for pod in alive)
+    for pod in (pod for pod in alive if pod.node):
+        node = ctx.cache.live.node(pod.node)
+        if node is not None and node.deleting:
+            if annotations := consolidation.end_of_protection(pod.annotations):
                 yield actions.Annotate(pod, annotations)
+        elif protects and (added := consolidation.protection(pod.annotations)):
+            yield actions.Annotate(pod, added)

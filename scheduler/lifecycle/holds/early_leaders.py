@@ -44,7 +44,7 @@ def _early_request(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: floa
         return None
     # Otherwise the pool may have a fixed size. The gang then gets time to start whole, and avoids dead ends.
     counts_on_growth = refusal.permanent or gang.scale_up.has_grown
-    wait_s = scale_ups.SETTLE_S if counts_on_growth else ctx.patience.scale_up_s / 2
+    wait_s = scale_ups.SETTLE_S if counts_on_growth else ctx.patience.first_node_s
     on_one_node = any(_level(asked, role) == fabrics.NODE_LEVEL for role in asked.roles)
     if now < since + wait_s or on_one_node or not machine.ledger.allows(asked):
         return None

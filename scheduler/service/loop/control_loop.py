@@ -26,6 +26,7 @@ from scheduler.gang.parts import drain_debts, run_times
 from scheduler.gang.tenants import fair_shares
 from scheduler.lifecycle import (
     gang_registry,
+    node_limits,
     node_shortages,
     patience,
     tracked_gangs,
@@ -54,6 +55,7 @@ from scheduler.service.loop import (
     reservation_requests,
     service_updates,
     standbys,
+    supply_updates,
     usage_updates,
     verifiers,
 )
@@ -145,6 +147,8 @@ class ControlLoop:
         The reservations and debts of previous leaders in Unix time, which `begin` restores.
     past_mix : Record
         The pod mix that previous leaders learned, which `begin` restores.
+    past_limits : Record
+        What previous leaders learned about the node autoscaler, which `begin` restores.
     account : Account
         The leader's account of GPU-hours, which is kept outside the loop. `account_problem` is why it is not saved.
     packed : PackedFleet or None
@@ -171,7 +175,9 @@ class ControlLoop:
     past_faults: dict[str, monitors.Record] = field(default_factory=dict, kw_only=True)
     past_drains: tuple[drain_debts.Drain, ...] = field(default=(), kw_only=True)
     past_mix: mix_updates.Record = field(default=mix_updates.Record(), kw_only=True)
+    past_limits: node_limits.Record = field(default=node_limits.Record(), kw_only=True)
     health: health_updates.HealthUpdates = field(init=False)
+    supply: supply_updates.SupplyUpdates = field(init=False)
     packed: journals.PackedFleet | None = field(default=None, init=False)
     account: accounts.Account = field(default_factory=accounts.Account, init=False)
     account_problem: str = field(default="", init=False)
@@ -270,6 +276,7 @@ class ControlLoop:
         if restored := self.core.mixes.restore(self.past_mix, self.core.wall_clock()):
             self.core.decide(restored, now)
         self._usage.begin(now)
+        self.supply.update_nodes(now)
         self.documents.update(self, now)
         self._controls.update(now)
         if self.leads:
@@ -379,6 +386,7 @@ class ControlLoop:
 
     def _follow_up(self, now: float) -> None:
         """Answer and report, once all gangs of a batch have had their chance."""
+        self._holders_changed |= self.supply.review(now)
         self._reservations.answer(now)
         if self.turns == 1 and self.executor.unbegun:  # write the first plans before searching for offers
             self.offer_search.pause(self.clock())
@@ -399,6 +407,7 @@ class ControlLoop:
             reservations.apply(self, self.documents, now)
         self._usage.update_fleet(now)
         self._usage.update_closed_nodes(now)
+        self._holders_changed |= self.supply.update_nodes(now)
 
     def notices(self) -> list[advance_reservations.AdvanceReservation]:
         """Return the maintenance that clouds have announced on nodes."""
@@ -538,6 +547,7 @@ class ControlLoop:
         self._reservations = reservation_requests.ReservationRequests(self.core, self._gangs, self._asked)
         self._services = service_updates.ServiceUpdates(core)
         self._competitors = competitor_updates.CompetitorUpdates(core)
+        self.supply = supply_updates.SupplyUpdates(core, self.past_limits)
         self._podless = podless_groups.PodlessGroups(self.cache, self.executor.recorder.record, PATIENCE_S)
         if self.leads:
             self.cache.listen(self._reservations.changed, self._podless.take, self._note_holders, self._controls.take)
@@ -570,7 +580,7 @@ class ControlLoop:
         due = min(self.machine.next_tick(), search, self.core.registry.next_due(), self._usage.next_due)
         due = min(due, self.core.overdue.next_due, self._podless.next_due, self._ages_at()) if self.leads else due
         due = min(due, self.health.next_due(self.clock()) if self.leads else self._preparation.next_due)
-        due = min(due, self._services.next_due)
+        due = min(due, self._services.next_due, self.supply.next_due)
         timeout = None if due == math.inf else max(0.0, due - self.clock())
         try:
             async with asyncio.timeout(timeout):

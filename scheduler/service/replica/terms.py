@@ -43,6 +43,7 @@ from scheduler.service.replica import (
     pod_mixes,
     prometheus_queries,
     run_time_records,
+    supply_records,
     webhook_probes,
 )
 from scheduler.service.replica.activity import monitor, pauses, trends
@@ -245,6 +246,7 @@ class Term:
         if remembers:
             loop.past_drains = await debt_records.restore(hasty, self.config.namespace)
             loop.past_mix = await pod_mixes.restore(hasty, self.config.namespace)
+            loop.past_limits = await supply_records.restore(hasty, self.config.namespace)
         monitors = bool(self.number and self.config.prometheus)
         paused = await pauses.restore(hasty, self.config.namespace, loop) if monitors else {}
         make_check = functools.partial(check_controller.Controller, hasty, self.cache.store.served)
@@ -294,6 +296,7 @@ class Term:
             jobs["run times and past use"] = lambda: run_time_records.keep(hasty, space, loop)
             jobs["debts"] = lambda: debt_records.keep(hasty, space, loop)
             jobs["pod mix"] = lambda: pod_mixes.keep(hasty, space, loop)
+            jobs["limits of node groups"] = lambda: supply_records.keep(hasty, space, loop)
         if monitors:
             jobs["GPU activity"] = lambda: self._monitor(loop, accountant)
             jobs["pauses"] = lambda: pauses.keep(hasty, space, loop, paused)

@@ -151,6 +151,17 @@ class Autoscaler:
         self._booting: list[tuple[float, Item]] = []
         self._needed_at: dict[str, float] = {}
 
+    @property
+    def bought(self) -> int:
+        return self._made
+
+    def count_paid(self) -> int:
+        """Count the GPU nodes that are present or booting."""
+        return len(self._booting) + sum(allocatable(node) > 0 for node in self._cluster.of("nodes"))
+
+    def set_limit(self, limit: int) -> None:
+        self._limit = limit
+
     def step(self, now: float) -> None:
         cluster = self._cluster
         while self._booting and self._booting[0][0] <= now:

@@ -1,5 +1,6 @@
 """Whether more nodes would let a gang start, and what the present nodes offer to its pods."""
 
+import math
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
@@ -7,6 +8,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import decision_machine
+from scheduler.gang.parts import holdings
+from scheduler.gang.queries import added_nodes, gang_times
 from scheduler.model import gangs, levels, reasons, requests
 from scheduler.placement.feasibility import node_capacity
 from scheduler.snapshot import trees
@@ -64,6 +67,23 @@ def _gpus_together(gang: gangs.Gang, level: str) -> Iterator[int]:
         sizes = [segment.size for segment in role.segments if segment.level == level]
         sizes += [role.count] if role.constraint.required == level else []
         yield from (size * role.request.gpus for size in sizes if size > 1)
+
+
+def freed_within(machine: decision_machine.MachineView, seconds: float, now: float) -> list[holdings.Holding]:
+    """Return the gangs that may end within some `seconds`. Without an estimate, a job runs as long again as it has."""
+
+    def left_s(each: holdings.Holding) -> float:
+        ran_s = each.ran_s(now)
+        is_unknown = ran_s < gang_times.endless_after_s(each.gang) and not machine.runs.own_s(each.gang)
+        return min(gang_times.left_s(machine, each.gang, ran_s), ran_s if is_unknown else math.inf)
+
+    return [each for each in machine.held if each.ending or left_s(each) <= seconds]
+
+
+def may_fit_after(machine: decision_machine.MachineView, pending: gangs.Gang, ends: Iterable[holdings.Holding]) -> bool:
+    """Return whether each of some pods would have a node, once the terminating pods and the gangs in `ends` are gone."""
+    freed = [grant for each in ends if each.gang.name != pending.name for grant in each.placement.grants]
+    return not any(added_nodes.lacking_pods(machine, machine.capacity.open_soon(pending, freed), pending))
 
 
 def capacity(

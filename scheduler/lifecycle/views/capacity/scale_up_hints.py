@@ -1,4 +1,4 @@
-"""Translates a gang's topology constraints into a preferred node affinity for each pod that requests a node.
+"""Translates a gang's topology constraints and quotas by GPU model into a preferred node affinity for each pending pod.
 
 Autoscalers see single pods. The pod affinity of an existing pod is immutable, and its required node affinity can only
 be narrowed, which would tie the gang to a zone that may have no capacity. The preferred node affinity of a gated pod
@@ -14,8 +14,8 @@ import numpy as np
 
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
-from scheduler.lifecycle.views.capacity import node_demand
-from scheduler.model import fabrics, gangs, levels
+from scheduler.lifecycle.views.capacity import node_demand, request_quotas
+from scheduler.model import fabrics, gangs, levels, plugin_resources
 from scheduler.model.node_constraints import Requirement
 from scheduler.objects import node_selection
 from scheduler.snapshot import trees
@@ -62,6 +62,8 @@ class _Choice:
         self._ctx, self._fleet, self._tree, self._scale_up = ctx, fleet, fleet.tree, gang.scale_up
         self._requests = {role.name: role.request for role in asked.roles}
         self._capacity = functools.cache(lambda role: node_demand.capacity(ctx.machine, self._requests[role]))
+        types = tuple(sorted(set(request_quotas.types_without_quota(ctx, asked))))
+        self._with_quota = (Requirement(plugin_resources.INSTANCE_TYPE, "NotIn", types),) if types else ()
         self._labels = functools.cache(self._read_labels)
         places = {pod.uid: pod.place for pod in gang.pods} | {pod.uid: pod.node for pod in gang.planned_pods}
         self._rows = {uid: fleet.row[node] for uid, node in places.items() if node in fleet.row}
@@ -132,7 +134,8 @@ class _Choice:
         exact = (*inside, *self._outside(self._avoided.get(member.pod.uid, ())))
         coarse = tuple(each for each in exact if each.key in SELECTABLE)
         own = [each for _, term in member.pod.nodes.preferred[-1:] for each in term if not each.field]
-        terms = (both for term in (exact, coarse) if term for both in ((*term, *own), term))
+        every = ((*term, *self._with_quota) for term in (exact, coarse, ()))
+        terms = (both for term in every if term for both in ((*term, *own), term))
         return tuple(dict.fromkeys(terms))
 
     def _outside(self, domains: Sequence[int]) -> Iterator[Requirement]:

@@ -1,0 +1,129 @@
+"""Follows the requests for nodes, and reports to the decision machine where an autoscaler can add some."""
+
+import asyncio
+import math
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+
+from scheduler.gang import events
+from scheduler.gang.parts import queues
+from scheduler.gang.parts.node_supplies import NodeSupply
+from scheduler.gang.passes import scheduling_pass
+from scheduler.gang.queries import added_nodes
+from scheduler.lifecycle import node_allotments, node_limits, node_shortages, patience
+from scheduler.lifecycle.holds import self_affinity
+from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.model import gangs
+from scheduler.service.loop import decisions
+
+REST_GANG_S = 0.0005
+"""The minimum interval between two reviews, for each tracked gang. A review takes up to a twentieth of that."""
+
+
+@dataclass(slots=True, eq=False)
+class SupplyUpdates:
+    """Reviews all requests for nodes together, at most once in a turn of the loop.
+
+    Attributes
+    ----------
+    record : Record
+        What the next leader should know. `has_learned` is set whenever it changes.
+    """
+
+    core: decisions.Decisions
+    record: node_limits.Record = field(default_factory=node_limits.Record)
+    has_learned: asyncio.Event = field(default_factory=asyncio.Event)
+    next_due: float = math.inf
+    _limits: node_limits.NodeLimits = field(init=False)
+    _unserved: tuple[str, ...] = ()
+    _expects_nodes: bool = False
+    _rests_until: float = -math.inf
+
+    def __post_init__(self) -> None:
+        self._limits = node_limits.NodeLimits(self.core)
+        self._limits.restore(self.record)
+
+    def update_nodes(self, now: float) -> bool:
+        """Report what follows from the present nodes, and return whether that has changed.
+
+        Call this after the nodes themselves were reported. A gang then takes those that were added for it before their
+        group counts as full.
+        """
+        core, before, supply = self.core, self.core.machine.supply, NodeSupply()
+        if core.cache.admission.autoscaler:
+            self._limits.look(self._expects_nodes, now)
+            supply = replace(self._limits.supply(), unserved=self._unserved)
+            if (record := self._limits.record()) != self.record:
+                self.record = record
+                self.has_learned.set()
+        if supply == before:
+            return False
+        core.decide(events.NodeSupplyChanged(supply), now)
+        core.capacity_appeared = True  # Running gangs may now reclaim for their missing pods.
+        if supply.bounded_models != before.bounded_models:
+            core.registry.fleet_changed()
+        return True
+
+    def review(self, now: float) -> bool:
+        """Share out the tenants' limits, find the requests that have failed, and return whether the supply has changed.
+
+        Kueue's admission check gets no refusal before its gang has had the chance to reclaim.
+        """
+        core, self.next_due = self.core, math.inf
+        if not core.cache.admission.autoscaler:
+            return False
+        if now < self._rests_until and not core.reporter.answers:
+            self.next_due = self._rests_until
+            return False
+        self._rests_until = now + REST_GANG_S * len(core.registry.gangs)
+        for gang in node_allotments.update(core, now):
+            if not gang.workload.evicted:
+                core.run(node_shortages.update_conditions(core, gang, now), now)
+        requests = [gang for gang in core.registry.gangs.values() if gang.scale_up.since < math.inf]
+        self._expects_nodes = any(gang.workload.gang is None or self._may_get_nodes(gang) for gang in requests)
+        self._unserved = tuple(self._follow(requests, now)) if core.machine.ledger.quotas else ()
+        return self.update_nodes(now)
+
+    def _may_get_nodes(self, gang: TrackedGang) -> bool:
+        asked = gang.workload.gang
+        return asked is not None and added_nodes.are_possible(self.core.machine, asked)
+
+    def _follow(self, requests: list[TrackedGang], now: float) -> Iterator[str]:
+        """Check the requests that may still be met, and yield the gangs that stop waiting for nodes all the same."""
+        core, equals = self.core, Counter[queues.Equals]()
+        for gang in filter(self._may_get_nodes, requests):
+            scale_up, entry = gang.scale_up, core.machine.queue.waiting.get(gang.key)
+            if now >= scale_up.check_at:
+                self._check(gang, now)
+            ends_at = scale_up.since + core.patience.scale_up_s if self._can_request(gang) else now
+            self.next_due = min(self.next_due, scale_up.check_at, ends_at if now < ends_at else math.inf)
+            if now >= ends_at and entry is not None:
+                equals[entry.equals] += 1  # More would not preempt in one pass anyway.
+                yield from [gang.key] * (equals[entry.equals] <= scheduling_pass.PREEMPTORS)
+            elif now >= ends_at and gang.placement is not None:
+                yield gang.key
+
+    def _can_request(self, gang: TrackedGang) -> bool:
+        """Return False if a gang's pods are tied to the present nodes, or Kueue creates none until it has devices."""
+        if gang.reserver:
+            return self.core.executor.may_wait(gang.reserver, False)
+        return not self_affinity.is_beside_volumes(gang.workload)
+
+    def _check(self, gang: TrackedGang, now: float) -> None:
+        """Record a limit for each group that has not changed while the gang's pods requested nodes in it."""
+        core, asked = self.core, gang.workload.gang
+        assert asked is not None
+        planned = gang.planned
+        ranks = {rank for rank, pod in enumerate(gang.pods) if pod.unbound and pod.uid not in planned}
+        ranks &= set(range(asked.size))
+        groups = added_nodes.requested_groups(core.machine, gangs.subset(asked, ranks)) if ranks else []
+        is_about_to_ask = not groups and now < gang.scale_up.since + 2 * node_shortages.SHOW_S
+        check_at = now + (patience.BEHIND_S if is_about_to_ask else patience.RENEW_S)
+        for group, since in gang.scale_up.note_unmet(groups, now).items():
+            due = max(since, self._limits.unchanged_since(group, now)) + core.patience.first_node_s
+            if now >= due:
+                self._limits.add_limit(group)
+            else:
+                check_at = min(check_at, due)
+        gang.scale_up.check_at = check_at

@@ -1,0 +1,26 @@
+"""On a pool that can grow, teams pay and wait about as much as with kube-scheduler alone, and lose no gangs."""
+
+import os
+
+import pytest
+
+from scheduler.gang.queries import added_nodes
+from tests.scenarios.differential import elastic_sites
+from tests.scenarios.differential.elastic_sites import Costs
+
+SEEDS = [int(seed) for seed in os.environ.get("MUSTER_SEEDS", "").split()] or range(8)
+
+pytestmark = pytest.mark.slow
+
+
+def test_teams_pay_and_wait_as_without_muster():
+    without, managed = (sum((elastic_sites.costs(seed, each) for seed in SEEDS), Costs()) for each in (False, True))
+    print(f"kube-scheduler: {without}\nMuster: {managed}")
+    assert managed.node_s <= 1.05 * without.node_s
+    assert managed.waited_s <= 1.2 * without.waited_s
+    assert 100 * managed.evictions <= managed.jobs
+
+
+def test_the_comparison_notices_a_reclaim_before_the_purchase(monkeypatch):
+    monkeypatch.setattr(added_nodes, "are_awaited", lambda *_: False)
+    assert elastic_sites.costs(0, managed=True).evictions > 1
