@@ -217,14 +217,15 @@ class Config(pydantic.BaseModel):
         "auto",
         description=(
             "The cluster's node autoscaler. With one, a gang that is too large for the present nodes is shown as "
-            "waiting, not as rejected. auto detects it."
+            "waiting, not as rejected, and gangs request nodes before they reclaim quota. auto detects it."
         ),
     )
     scale_up_s: Annotated[float, pydantic.Field(gt=0, le=86_400)] = pydantic.Field(
         600.0,
         description=(
             "Time in seconds that a gang waits for its next node. After it, a gang that keeps empty nodes from being "
-            "removed pauses its request for nodes, at first for twice this time."
+            "removed pauses its request for nodes, at first for twice this time. If no node registers within half of "
+            "it, the pool counts as full, and owners reclaim their quota."
         ),
     )
     extended_resources: Annotated[

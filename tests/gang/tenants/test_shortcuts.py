@@ -13,6 +13,7 @@ import pytest
 from benchmarks.busy import clusters
 from scheduler.gang import effects, events, queue_config, tenant_specs
 from scheduler.gang.parts import run_limits
+from scheduler.gang.parts.node_supplies import NodeSupply
 from scheduler.gang.passes import pass_reservations
 from scheduler.gang.preemption import candidates, rights
 from scheduler.gang.queries import gang_times, queue_order
@@ -74,6 +75,16 @@ class Unequal(Resumable):
         return replace(gang, **self.dice.choice([*settings, *[{}] * 4]))
 
 
+class Autoscaled(Varied):
+    """Nodes can be added, but not for a changing choice of the waiting gangs."""
+
+    def next_event(self):
+        if self.dice.random() < 0.15 or not self.machine.supply.autoscaled:
+            unserved = tuple(name for name in self.machine.queue.waiting if self.dice.random() < 0.3)
+            return events.NodeSupplyChanged(NodeSupply(True, unserved=unserved)), self.machine.now
+        return super().next_event()
+
+
 def with_teams(change):
     return {
         "tenants": tuple(change(row, each) if each.parent else each for row, each in enumerate(clusters.tenants(SIZE)))
@@ -97,6 +108,7 @@ CASES = {
     "unequal rights": (Unequal, {}),
     "unequal rights without tenants": (Unequal, {"tenants": ()}),
     "defragment": (Resumable, {"defragment": True}),
+    "autoscaled": (Autoscaled, with_quotas(lending_limit=tenant_specs.Amount(6))),
     "easy": (Unequal, {"mode": "easy"}),
     "quota file": (Varied, {"tenants": (), "quotas": tuple(queue_config.Quota(f"team-{n}", 18, 8) for n in range(6))}),
 }

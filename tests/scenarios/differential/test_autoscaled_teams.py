@@ -23,4 +23,6 @@ def test_teams_pay_and_wait_as_without_muster():
 
 def test_the_comparison_notices_a_reclaim_before_the_purchase(monkeypatch):
     monkeypatch.setattr(added_nodes, "are_awaited", lambda *_: False)
-    assert elastic_sites.costs(0, managed=True).evictions > 1
+    managed = sum((elastic_sites.costs(seed, managed=True) for seed in SEEDS), Costs())
+    print(f"Muster without the wait: {managed}")
+    assert 100 * managed.evictions > managed.jobs

@@ -8,16 +8,24 @@ from scheduler.model import names, plugin_resources
 from scheduler.objects import pods
 from scheduler.workloads import well_known
 from tests.scenarios.device_plugin.plugin_clusters import gang
-from tests.scenarios.scaling.test_scale_ups import add_nodes, requests, run, submit  # noqa: F401
+from tests.scenarios.differential import cases, job_controllers
+from tests.scenarios.scaling.pools import add_nodes, requests, submit
 from tests.support import scenarios
 from tests.support.scenarios import count_running, message
 
 pytestmark = pytest.mark.regression
-# ruff: noqa: F811
 
 TYPE, TENANTS = plugin_resources.INSTANCE_TYPE, "tenants.muster.dev"
 H100, A100 = "NVIDIA-H100-80GB-HBM3", "NVIDIA-A100-SXM4-80GB"
 BOUGHT = {well_known.KARPENTER_POOL: "gpus"}
+
+
+@pytest.fixture
+def run(tmp_path, monkeypatch):
+    def run(play, nodes="", node_autoscaler="karpenter", **settings):
+        scenarios.run(tmp_path, monkeypatch, play, nodes, node_autoscaler=node_autoscaler, **settings)
+
+    return run
 
 
 def of_model(product, labels=BOUGHT):
@@ -63,7 +71,21 @@ def test_a_quota_for_one_model_gets_nodes_of_that_model_from_zero(run):
         assert [requests(cluster, name) for name in "abc"] == [[f"{TYPE} not in (a100)"]] * 2 + [[]]
         add_nodes(cluster, "a3", "a4", labels=of_model(H100))
         await asyncio.sleep(10)
-        assert sorted(scenarios.nodes(cluster)) == ["a3", "a4"] and not requests(cluster, "c")
+        assert sorted(scenarios.nodes_of(cluster, "a") + scenarios.nodes_of(cluster, "b")) == ["a3", "a4"]
+        assert not requests(cluster, "c")
+
+    run(play)
+
+
+def test_requests_from_zero_count_against_the_model_that_they_select(run):
+    async def play(cluster):
+        tenant(cluster, *({"gpuModel": model, "nominal": 8, "borrowingLimit": 0} for model in ("h100", "a100")))
+        await asyncio.sleep(10)
+        types = {"h1": "p5.48xlarge", "h2": "p5.48xlarge", "unlisted": "p5e.48xlarge", "a1": "p4de.24xlarge"}
+        for name, kind in types.items():
+            submit(cluster, name, 1, spec={"nodeSelector": {TYPE: kind}})
+            await asyncio.sleep(3)
+        assert [name for name in types if requests(cluster, name)] == ["h1", "a1"]
 
     run(play)
 
@@ -99,15 +121,15 @@ def test_a_gang_takes_the_mix_of_models_that_was_bought_for_it(run, labels, star
         add_nodes(cluster, "a0", gpus=0, labels=BOUGHT)
         add_nodes(cluster, "a1", "a2", "a3", labels=of_model(H100, labels))
         await asyncio.sleep(5)
-        submit(cluster, "long", 2, expected_seconds="14400")
-        await asyncio.sleep(60)
-        submit(cluster, "train", 3, expected_seconds="14400")
-        await asyncio.sleep(40)
+        for name, size in ("long", 2), ("train", 3):
+            workload = cases.Workload(name, (size,), annotations={names.EXPECTED_S: "14400"})
+            job_controllers.Submission(cluster, workload, gated=True).step(0, 0)
+            await asyncio.sleep(60)
         add_nodes(cluster, "a4", "a5", labels=of_model(A100, labels))
         await asyncio.sleep(20)
         assert count_running(cluster, "train") == 3 * starts
 
-    run(play)
+    run(play, queue="quick", least_bandwidth=60)
 
 
 def test_a_starting_node_needs_no_repair_and_postpones_the_reclaim(run):

@@ -11,7 +11,8 @@ from scheduler.objects import pods
 from scheduler.service.replica import node_autoscalers
 from scheduler.workloads import well_known
 from scheduler.writer import pod_writer
-from tests.scenarios.device_plugin.plugin_clusters import GPU, fleet, gang
+from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
+from tests.scenarios.scaling.pools import add_nodes, remove_nodes, requests, submit
 from tests.support import custom_resources, invariants, live, scenarios
 from tests.support.cluster_nodes import ZONE
 from tests.support.scenarios import count_running, last_event, message
@@ -25,37 +26,6 @@ def run(tmp_path, monkeypatch):
         scenarios.run(tmp_path, monkeypatch, play, nodes, node_autoscaler=node_autoscaler, **settings)
 
     return run
-
-
-def add_nodes(cluster, *nodes, gpus=8, labels=None):
-    """Add nodes. The first letter of a name is the zone."""
-    for name in nodes:
-        own = {ZONE: name[0], levels.HOSTNAME: name} | (labels or {})
-        cluster.create("nodes", {"metadata": {"name": name, "labels": own}, "spec": {}})
-        amounts = {"cpu": "192", "memory": "2048Gi", "pods": "110"} | ({GPU: str(gpus)} if gpus else {})
-        status = {"allocatable": amounts, "capacity": amounts, "conditions": [{"type": "Ready", "status": "True"}]}
-        cluster.patch("nodes", name, {"status": status}, "status")
-
-
-def remove_nodes(cluster, *nodes):
-    for name in nodes:
-        cluster.ready(name, False)
-        cluster.delete("nodes", name)
-
-
-def submit(cluster, name, size, gpus=8, spec=None, annotations=None, **notes):
-    for index in range(size):
-        pod = live.on_plugin(live.pod(f"{name}-{index}", name, size, **notes), gpus)
-        pod["metadata"]["labels"] = {"gang": name}
-        pod["metadata"]["annotations"] |= annotations or {}
-        pod["spec"] |= spec or {}
-        cluster.create("pods", pod)
-
-
-def requests(cluster, name):
-    """Return the hints of each pod that requests a node, as text."""
-    pending = (pod for pod in map(pods.read, cluster.pods(name)) if pod.unbound)
-    return sorted(" or ".join(", ".join(map(str, term)) for term in pod.hints) for pod in pending)
 
 
 def state(cluster, name):

@@ -1,10 +1,11 @@
-"""Karpenter with its kwok provider, which offers one instance type of eight GPUs in three zones at the same price."""
+"""Karpenter with its kwok provider, which offers instance types of eight GPUs at the same price in three zones."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import urllib.request
+from collections.abc import Sequence
 
 import yaml
 
@@ -19,6 +20,8 @@ NAME, VERSION = "karpenter", "karpenter.sh/v1"
 ZONE, ZONES = "topology.kubernetes.io/zone", ("zone-a", "zone-b", "zone-c")
 POOL = "karpenter.sh/nodepool"
 NODE_CLASS = {"group": "karpenter.kwok.sh", "kind": "KWOKNodeClass", "name": "default"}
+H100, A100 = "p5.48xlarge", "p4de.24xlarge"
+PRICES = {H100: 98.0, A100: 41.0}
 READY_S = patient(30)
 
 
@@ -26,16 +29,17 @@ def start(home: controller.Cluster) -> process.Process:
     """Install the CRDs, start Karpenter as the cluster's administrator, and wait until it is ready. kwok must run."""
     asyncio.run(_install(home))
     types, health = home.folder / "instance-types.json", ports.one()
-    types.write_text(json.dumps([_instance_type()]))
+    types.write_text(json.dumps(list(map(_instance_type, PRICES))))
     argv = [str(build.karpenter_program()), "--disable-leader-election", "--disable-cluster-state-observability"]
     argv += [f"--instance-types-file-path={types}", f"--health-probe-port={health}"]
     return home.parts.start(NAME, argv, {"KUBECONFIG": str(home.kubeconfig)}, lambda: _is_ready(health), READY_S)
 
 
-def node_pool(name: str) -> JsonDict:
-    """Return a NodePool that may consolidate all its nodes at once."""
-    template = {"spec": {"nodeClassRef": NODE_CLASS, "requirements": [_among(ZONE, *ZONES)]}}
-    spec = {"template": template, "disruption": {"consolidateAfter": "0s", "budgets": [{"nodes": "100%"}]}}
+def node_pool(name: str, types: Sequence[str] = (H100,), idle: str = "0s") -> JsonDict:
+    """Return a NodePool that may consolidate all its nodes at once, after they have been `idle`."""
+    requirements = [_among(ZONE, *ZONES), _among("node.kubernetes.io/instance-type", *types)]
+    template = {"spec": {"nodeClassRef": NODE_CLASS, "requirements": requirements}}
+    spec = {"template": template, "disruption": {"consolidateAfter": idle, "budgets": [{"nodes": "100%"}]}}
     return {"apiVersion": VERSION, "kind": "NodePool", "metadata": {"name": name}, "spec": spec}
 
 
@@ -50,15 +54,16 @@ async def _install(home: controller.Cluster) -> None:
         await manifests.apply(api, [node_class])
 
 
-def _instance_type() -> JsonDict:
+def _instance_type(name: str) -> JsonDict:
     on_demand = _among("karpenter.sh/capacity-type", "on-demand")
     return {
-        "name": "p5.48xlarge",
+        "name": name,
         "architecture": "amd64",
         "operatingSystems": ["linux"],
         "resources": {"cpu": "192", "memory": "2048Gi", "ephemeral-storage": "1000Gi", "nvidia.com/gpu": "8"},
         "offerings": [
-            {"Price": 98.0, "Available": True, "Requirements": [on_demand, _among(ZONE, zone)]} for zone in ZONES
+            {"Price": PRICES[name], "Available": True, "Requirements": [on_demand, _among(ZONE, zone)]}
+            for zone in ZONES
         ],
     }
 

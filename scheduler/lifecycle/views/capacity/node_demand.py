@@ -1,6 +1,5 @@
 """Whether more nodes would let a gang start, and what the present nodes offer to its pods."""
 
-import math
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
@@ -70,14 +69,10 @@ def _gpus_together(gang: gangs.Gang, level: str) -> Iterator[int]:
 
 
 def freed_within(machine: decision_machine.MachineView, seconds: float, now: float) -> list[holdings.Holding]:
-    """Return the gangs that may end within some `seconds`. Without an estimate, a job runs as long again as it has."""
-
-    def left_s(each: holdings.Holding) -> float:
-        ran_s = each.ran_s(now)
-        is_unknown = ran_s < gang_times.endless_after_s(each.gang) and not machine.runs.own_s(each.gang)
-        return min(gang_times.left_s(machine, each.gang, ran_s), ran_s if is_unknown else math.inf)
-
-    return [each for each in machine.held if each.ending or left_s(each) <= seconds]
+    """Return the gangs that are terminating, or expected to end within some `seconds`."""
+    return [
+        each for each in machine.held if each.ending or gang_times.expected_end(machine, each, now) <= now + seconds
+    ]
 
 
 def may_fit_after(machine: decision_machine.MachineView, pending: gangs.Gang, ends: Iterable[holdings.Holding]) -> bool:

@@ -21,7 +21,7 @@ def is_limited(ctx: Context, gang: TrackedGang) -> bool:
     asked, ledger = gang.workload.gang, ctx.machine.ledger
     if asked is None or not (ctx.cache.admission.autoscaler and ledger.quotas):
         return False
-    return asked.guaranteed or ledger.tree.has_ceiling(asked.tenant)
+    return asked.guaranteed or ledger.tree.by_model or ledger.tree.has_ceiling(asked.tenant)
 
 
 def count_running(gang: TrackedGang) -> int:
@@ -35,9 +35,19 @@ def charge(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> float:
     if holding is not None:
         ledger.charge(holding.counted(), -1)
     sizes = range(min(max(asked.minimum, runs + 1), asked.size), asked.size + 1)
-    count = bisect.bisect_left(sizes, True, key=lambda size: not ledger.is_within_limits(_part(asked, size)))
-    if count:
-        ledger.charge(_part(asked, sizes[count - 1]), +1)
+    # The ledger knows the models of a gang only from the nodes that it may use.
+    selected = _selected_model(asked) if ledger.tree.by_model and not ledger.usable(asked) else ""
+
+    def is_beyond(size: int) -> bool:
+        part = _part(asked, size)
+        return not ledger.is_within_limits(part) or bool(
+            selected and _exceeds(ledger, part, selected, ledger.need(part))
+        )
+
+    if count := bisect.bisect_left(sizes, True, key=is_beyond):
+        ledger.charge(part := _part(asked, sizes[count - 1]), +1)
+        if selected:
+            ledger.use.add(asked.tenant, selected, ledger.need(part))
         return math.inf if count == len(sizes) else sizes[count - 1] - runs
     if holding is not None:
         ledger.charge(holding.counted(), +1)
@@ -50,6 +60,16 @@ def charge(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> float:
 
 def _part(gang: gangs.Gang, size: int) -> gangs.Gang:
     return quotas.minimum(gang if size == gang.minimum else replace(gangs.first(gang, size), min_member=0))
+
+
+def _selected_model(gang: gangs.Gang) -> str:
+    """Return the GPU model that all pods of a gang select by its name or instance type, or ""."""
+    models = set()
+    for nodes in (role.request.nodes for role in gang.roles if role.request.gpus):
+        required = *nodes.selector, *(nodes.terms[0] if len(nodes.terms) == 1 else ())
+        labels = {each.key: each.values[0] for each in required if each.operator == "In" and len(each.values) == 1}
+        models.add(plugin_resources.product(labels).name)
+    return models.pop() if len(models) == 1 and plugin_resources.UNKNOWN not in models else ""
 
 
 def has_quota_for_some(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection) -> bool:
@@ -77,7 +97,7 @@ def _absent_model(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> str
     if not (is_steered or (gang.lacks_nodes_since is not None and not ledger.idle().is_within_limits(asked))):
         return ""
     need, absent = ledger.least(asked), sorted(tree[asked.tenant].stated - {ANY, *tree.models.gpus})
-    if ledger.beyond_guarantee(asked):
+    if ledger.beyond_guarantee(asked) or _selected_model(asked):
         return ""
     return next(
         (model for model in absent if not any(_exceeds(ledger, asked, each, need) for each in (ANY, model))), ""
@@ -85,8 +105,9 @@ def _absent_model(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> str
 
 
 def _exceeds(ledger: quotas.Ledger, gang: gangs.Gang, model: str, milli: int) -> bool:
-    found = ledger.use.excess(gang.tenant, model, milli)
-    return bool(found.milli) and found.node in ledger.tree[gang.tenant].path
+    """Return whether more GPUs of a model exceed a tenant's limit. One that lists only other models may use none."""
+    found, own = ledger.use.excess(gang.tenant, model, milli), ledger.tree[gang.tenant]
+    return (bool(found.milli) and found.node in own.path) or bool(model and own.stated.isdisjoint((ANY, model)))
 
 
 def _models_without_quota(machine: decision_machine.MachineView, gang: gangs.Gang) -> set[str]:
