@@ -96,7 +96,8 @@ class SupplyUpdates:
             scale_up, entry = gang.scale_up, core.machine.queue.waiting.get(gang.key)
             if now >= scale_up.check_at:
                 self._check(gang, now)
-            ends_at = scale_up.since + core.patience.scale_up_s if self._can_request(gang) else now
+            asks_at = scale_up.since + (scale_up.delay_s or 0.0)
+            ends_at = asks_at + core.patience.scale_up_s if self._can_request(gang) else now
             self.next_due = min(self.next_due, scale_up.check_at, ends_at if now < ends_at else math.inf)
             if now >= ends_at and entry is not None:
                 equals[entry.equals] += 1  # More would not preempt in one pass anyway.
