@@ -26,20 +26,19 @@ MOST_GROUPS, MOST_SIZES = 64, 8
 """How many groups have limits on record, and how many each. The oldest groups and the smallest sizes are dropped."""
 
 
-@dataclass(frozen=True, slots=True)
-class Record:
-    """What a leader passes on: `NodeSupply.elastic_models`, and the numbers of devices at which groups did not grow."""
-
-    elastic_models: tuple[str, ...] = ()
-    limits: tuple[tuple[NodeGroup, tuple[int, ...]], ...] = ()
-
-
-class _Size(NamedTuple):
-    """A group's devices, since when it has had so many, and when that was last needed."""
+class Limit(NamedTuple):
+    """A group with so many `devices` got no node for a pod that needs `more`. Smaller nodes may still come."""
 
     devices: int
-    since: float
-    read_at: float
+    more: int
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """What a leader passes on: `NodeSupply.elastic_models`, and the limits of groups."""
+
+    elastic_models: tuple[str, ...] = ()
+    limits: tuple[tuple[NodeGroup, tuple[Limit, ...]], ...] = ()
 
 
 @dataclass(slots=True, eq=False)
@@ -48,8 +47,8 @@ class NodeLimits:
 
     ctx: Context
     _elastic: set[str] = field(default_factory=set)
-    _limits: dict[NodeGroup, tuple[int, ...]] = field(default_factory=dict)
-    _sizes: dict[NodeGroup, _Size] = field(default_factory=dict)
+    _limits: dict[NodeGroup, tuple[Limit, ...]] = field(default_factory=dict)
+    _sizes: dict[NodeGroup, int] = field(default_factory=dict)
     _models: dict[str, frozenset[str]] | None = None
     _compiled: fleet.Compiled | None = None
     _counted: NDArray[np.bool_] = field(default_factory=lambda: np.zeros(0, dtype=np.bool_))
@@ -74,37 +73,37 @@ class NodeLimits:
         self._counted = np.array([bool(node and not (node.deleting or node.absent)) for node in every], dtype=np.bool_)
         self._counted[self._starting] = False
         self._note_added(were_requested)
-        self._sizes = {group: size for group, size in self._sizes.items() if now < size.read_at + timeout_s}
-        for group in {*self._sizes, *self._limits}:
-            devices, before = self._count(group), self._sizes.get(group)
-            if before is None or before.devices != devices:
-                self._sizes[group] = _Size(devices, now, before.read_at if before else now)
+        self._sizes = {}
         kept = ((group, self._not_outgrown(group)) for group in self._limits)
-        self._limits = {group: sizes for group, sizes in kept if sizes}
+        self._limits = {group: limits for group, limits in kept if limits}
 
-    def unchanged_since(self, group: NodeGroup, now: float) -> float:
-        """Return since when a group is known to have had its size, or `now` while one of its nodes is starting."""
-        size = self._sizes.get(group) or _Size(self._count(group), now, now)
-        self._sizes[group] = size._replace(read_at=now)
-        selected = node_masks.admitted(self.ctx.compiled.topology, group.nodes).selected
-        return now if selected[self._starting].any() else size.since
+    def size(self, group: NodeGroup) -> int:
+        """Return the number of devices in a group, without those of nodes that are starting or being deleted."""
+        if group not in self._sizes:
+            self._sizes[group] = self._count(group)
+        return self._sizes[group]
 
-    def add_limit(self, group: NodeGroup) -> None:
+    def has_starting_nodes(self, group: NodeGroup) -> bool:
+        return bool(node_masks.admitted(self.ctx.compiled.topology, group.nodes).selected[self._starting].any())
+
+    def add_limit(self, group: NodeGroup, more: int) -> None:
         """Record that a group does not grow. An empty one has nothing to reclaim, and its pods may just be wrong."""
-        if devices := self._sizes[group].devices:
-            self._limits[group] = tuple(sorted({devices, *self._limits.pop(group, ())}))[-MOST_SIZES:]
+        if devices := self.size(group):
+            self._limits[group] = tuple(sorted({Limit(devices, more), *self._limits.pop(group, ())}))[-MOST_SIZES:]
             self._limits, self._supply = dict(list(self._limits.items())[-MOST_GROUPS:]), None
 
     def supply(self) -> NodeSupply:
         """Return what holds for all gangs."""
         if self._supply is None:
-            full = tuple(sorted(group for group, sizes in self._limits.items() if self._sizes[group].devices in sizes))
+            full = tuple(
+                sorted(group for group, limits in self._limits.items() if limits[0].devices <= self.size(group))
+            )
             fixed = self._fixed_models(group for group in full if not group.fits)
             self._supply = NodeSupply(True, tuple(sorted(self._elastic)), fixed, full)
         return self._supply
 
-    def _not_outgrown(self, group: NodeGroup) -> tuple[int, ...]:
-        return tuple(devices for devices in self._limits[group] if devices >= self._sizes[group].devices)
+    def _not_outgrown(self, group: NodeGroup) -> tuple[Limit, ...]:
+        return tuple(each for each in self._limits[group] if self.size(group) < each.devices + each.more)
 
     def _note_added(self, were_requested: bool) -> None:
         """Add the models of the nodes that Karpenter has labelled or, without such labels, that have come on request."""

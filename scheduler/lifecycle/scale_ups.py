@@ -6,8 +6,9 @@ as long as the pods are marked unschedulable.
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from scheduler.gang.parts.node_supplies import NodeGroup
 from scheduler.lifecycle.views.capacity.node_demand import Supply
@@ -17,6 +18,14 @@ SETTLE_S = 30.0
 
 PAUSES = (2, 4, 8, 16)
 """The lengths of successive pauses, in timeouts. By default cluster-autoscaler removes a node after ten idle minutes."""
+
+
+class Unmet(NamedTuple):
+    """Pods that need `more` devices each have requested nodes in a group of so many `devices`."""
+
+    devices: int
+    more: int
+    since: float
 
 
 @dataclass(slots=True, eq=False)
@@ -63,7 +72,7 @@ class ScaleUp:
     since: float = math.inf
     timeouts: int = 0
     check_at: float = -math.inf
-    _unmet: dict[NodeGroup, float] = field(default_factory=dict)
+    _unmet: dict[NodeGroup, Unmet] = field(default_factory=dict)
     _pauses: int = 0
     _most_usable: int = -1
     _nodes: float = math.inf
@@ -96,9 +105,12 @@ class ScaleUp:
         """Return the request of a gang that lacks quota. It begins again later, but keeps its place among the others."""
         return ScaleUp(over_quota=True, delay_s=self.delay_s, allotted=self.allotted, timeouts=self.timeouts)
 
-    def note_unmet(self, groups: Iterable[NodeGroup], now: float) -> Mapping[NodeGroup, float]:
-        """Record in which groups the pods request nodes now, and return since when they have in each."""
-        self._unmet = {group: self._unmet.get(group, now) for group in groups}
+    def note_unmet(self, present: Mapping[NodeGroup, Unmet]) -> Mapping[NodeGroup, Unmet]:
+        """Record where the pods request nodes now. Return that with the times since which no such node has come or gone."""
+        before, self._unmet = self._unmet, dict(present)
+        for group in before.keys() & present.keys():
+            if abs(before[group].devices - present[group].devices) < present[group].more:
+                self._unmet[group] = before[group]
         return self._unmet
 
     def advance(self, supply: Supply, pods: int, autoscaled: bool, timeout_s: float, now: float) -> float:

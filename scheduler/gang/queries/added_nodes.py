@@ -38,10 +38,14 @@ def is_exempt(state: StateView, name: str) -> bool:
     )
 
 
-def requested_groups(state: StateView, pending: gangs.Gang) -> list[NodeGroup]:
-    """Return the groups in which some pods lack nodes, or else all their groups with `NodeGroup.fits`."""
-    lacking = [NodeGroup.of(pod) for pod in lacking_pods(state, state.snapshot, pending)]
-    return lacking or [replace(NodeGroup.of(pod), fits=True) for pod in _pods(pending)]
+def requested_groups(state: StateView, pending: gangs.Gang) -> dict[NodeGroup, int]:
+    """Return the groups in which some pods lack nodes, or else all their groups with `NodeGroup.fits`.
+
+    Each comes with the devices that a new node must have at least.
+    """
+    lacking = list(lacking_pods(state, state.snapshot, pending))
+    pods = sorted(lacking or _pods(pending), key=lambda pod: -pod.gpus)
+    return {replace(NodeGroup.of(pod), fits=not lacking): max(1, pod.gpus) for pod in pods}
 
 
 def lacking_pods(state: StateView, free: snapshots.Snapshot, pending: gangs.Gang) -> Iterator[requests.PodRequest]:

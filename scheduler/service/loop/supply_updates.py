@@ -11,7 +11,7 @@ from scheduler.gang.parts import queues
 from scheduler.gang.parts.node_supplies import NodeSupply
 from scheduler.gang.passes import scheduling_pass
 from scheduler.gang.queries import added_nodes
-from scheduler.lifecycle import node_allotments, node_limits, node_shortages, patience
+from scheduler.lifecycle import node_allotments, node_limits, node_shortages, patience, scale_ups
 from scheduler.lifecycle.holds import self_affinity
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.model import gangs
@@ -118,13 +118,13 @@ class SupplyUpdates:
         planned = gang.planned
         ranks = {rank for rank, pod in enumerate(gang.pods) if pod.unbound and pod.uid not in planned}
         ranks &= set(range(asked.size))
-        groups = added_nodes.requested_groups(core.machine, gangs.subset(asked, ranks)) if ranks else []
+        groups = added_nodes.requested_groups(core.machine, gangs.subset(asked, ranks)) if ranks else {}
         is_about_to_ask = not groups and now < gang.scale_up.since + 2 * node_shortages.SHOW_S
         check_at = now + (patience.BEHIND_S if is_about_to_ask else patience.RENEW_S)
-        for group, since in gang.scale_up.note_unmet(groups, now).items():
-            due = max(since, self._limits.unchanged_since(group, now)) + core.patience.first_node_s
-            if now >= due:
-                self._limits.add_limit(group)
-            else:
+        present = {group: scale_ups.Unmet(self._limits.size(group), more, now) for group, more in groups.items()}
+        for group, unmet in gang.scale_up.note_unmet(present).items():
+            if now < (due := unmet.since + core.patience.first_node_s):
                 check_at = min(check_at, due)
+            elif not self._limits.has_starting_nodes(group):
+                self._limits.add_limit(group, unmet.more)
         gang.scale_up.check_at = check_at

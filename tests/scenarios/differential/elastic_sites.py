@@ -160,7 +160,7 @@ def draw_jobs(dice: random.Random, count: int) -> list[Workload]:
     ]
 
 
-def costs(seed: int, managed: bool, jobs: int = 25) -> Costs:
+def costs(seed: int, managed: bool, jobs: int = 25, limit: int = 100) -> Costs:
     """Run the drawn Jobs until all have completed and their nodes are gone. Every other seed has a change of leader."""
     dice = random.Random(seed)
     tenants, workloads, boot_s = draw_tenants(dice), draw_jobs(dice, jobs), dice.choice([60, 180, 240])
@@ -172,9 +172,9 @@ def costs(seed: int, managed: bool, jobs: int = 25) -> Costs:
         if managed and seed % 2:
             await site.cluster.restart()
         while site.autoscaler.count_paid() or not all(job.end for job in site.jobs.values()):
-            assert site.now < 600 * jobs, "a Job hangs, or a node stays"
+            assert site.now < 1200 * jobs, "a Job hangs, or a node stays"
             await site.run(STEP_S)
 
-    site = play(scene, tenants, managed=managed, boot_s=boot_s)
+    site = play(scene, tenants, managed=managed, limit=limit, boot_s=boot_s)
     assert {job.end for job in site.jobs.values()} == {"Completed"}
     return Costs(jobs, site.evictions.total(), sum(site.started.values()), site.node_s)

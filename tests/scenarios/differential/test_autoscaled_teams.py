@@ -21,6 +21,11 @@ def test_teams_pay_and_wait_as_without_muster():
     assert 100 * managed.evictions <= managed.jobs
 
 
+@pytest.mark.parametrize("seed", SEEDS[:4])
+def test_all_jobs_finish_in_a_pool_that_is_often_at_its_limit(seed):
+    assert elastic_sites.costs(seed, managed=True, limit=5).jobs == 25
+
+
 def test_the_comparison_notices_a_reclaim_before_the_purchase(monkeypatch):
     monkeypatch.setattr(added_nodes, "are_awaited", lambda *_: False)
     managed = sum((elastic_sites.costs(seed, managed=True) for seed in SEEDS), Costs())

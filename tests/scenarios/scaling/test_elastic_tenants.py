@@ -88,6 +88,27 @@ def test_a_limit_outlasts_a_smaller_pool_but_not_a_larger_one():
     play(scene, LENDER, limit=2)
 
 
+def test_small_nodes_that_come_and_go_hide_no_limit():
+    async def scene(site: Site):
+        async def churn(minutes):
+            for _ in range(minutes // 2):
+                node_pools.join(site.cluster, node_pools.new_node(name := f"small-{site.now}", "a", gpus=1))
+                await site.run(60)
+                site.cluster.ready(name, False)
+                site.cluster.delete("nodes", name)
+                await site.run(60)
+
+        for number in range(2):
+            await site.start(f"loan-{number}", "borrower")
+        site.submit("first", "owner")
+        await churn(8)
+        site.submit("second", "owner")
+        await churn(2)
+
+    site = play(scene, LENDER, fixed=2, limit=2)
+    assert site.started["first"] <= 340 + AT_ONCE_S and site.started["second"] <= AT_ONCE_S
+
+
 def test_an_owner_takes_the_last_node_of_the_limit_and_reclaims_the_rest():
     async def scene(site: Site):
         await site.start("loan-0", "borrower")
