@@ -8,7 +8,7 @@ from numpy.typing import NDArray
 
 from scheduler.model import gangs, requests
 from scheduler.placement import expected_pods, placements, scoring_policies
-from scheduler.placement.pricing import speed_prices, targets
+from scheduler.placement.pricing import machine_demand, speed_prices, targets
 from scheduler.placement.score import broken_domains, cost_rows, kubernetes, openings, opportunity, published, tables
 from scheduler.snapshot import demands, snapshots, topologies
 
@@ -195,15 +195,24 @@ class Scoring:
         return broken_domains.keys(row.snapshot, nodes) if self._prices_gpus(row.wanted) else np.zeros_like(nodes)
 
     def _speed_terms(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> dict[str, NDArray[np.int64]]:
-        if not self.speeds_differ or not self._prices_gpus(wanted):
+        one_gpu = wanted.gpus == 1 and wanted.kind is not requests.RequestKind.MIG
+        if not (self.depends_on_use(one_gpu) and self._prices_gpus(wanted)):
             return {}
-        return {name: each * wanted.total_gpu_milli for name, each in self.at_use(speed_prices.use(snapshot)).items()}
+        terms = self.at_use(speed_prices.use(snapshot), one_gpu)
+        return {name: each * wanted.total_gpu_milli for name, each in terms.items()}
 
-    def at_use(self, steps: NDArray[np.int64]) -> dict[str, NDArray[np.int64]]:
-        """Return by term what the speeds of GPUs add to the cost of a milli-GPU on each node, at some steps of use."""
+    def depends_on_use(self, one_gpu: bool) -> bool:
+        """Return whether `at_use` adds anything."""
+        return self.speeds_differ or (one_gpu and self.tables.prices.machines_differ)
+
+    def at_use(self, steps: NDArray[np.int64], one_gpu: bool = False) -> dict[str, NDArray[np.int64]]:
+        """Return by term what the kind of machine adds to the cost of a milli-GPU on each node, at some steps of use."""
         speed, pressure = (self.tables.weights.get(name, 0) for name in ("bandwidth", "pressure"))
         constant = self.tables.prices.pod_pressure
         current = speed_prices.pressure_at(self.protected(steps), constant, self.slower, speed, pressure)
+        if one_gpu:
+            blocked = machine_demand.blocked_by_one_gpu(self.topology, self.tables.prices.unselected)
+            current = current + speed_prices.in_force(self.protected(steps), blocked, self.slower)
         return {"speed": speed * self.slower, "pressure": pressure * (current - constant)}
 
     def protected(self, steps: NDArray[np.int64]) -> NDArray[np.int64]:

@@ -79,7 +79,7 @@ class Rule(NamedTuple):
     """Tables of the pod rule; `weight` in the order of `WEIGHT_NAMES`, `whole` per machine size (per 1024).
 
     `measured` is the workload for which a replay reports fragmentation. No decision reads it. `by_use` is the sum of
-    ``Scoring.at_use`` by step and node number, or empty if all GPUs are equally fast.
+    ``Scoring.at_use`` by step and node number, or empty if that adds nothing. `by_use_of_one` is for a pod of one GPU.
     """
 
     number: int
@@ -97,6 +97,7 @@ class Rule(NamedTuple):
     seed: int
     measured: Target = _NO_TARGET
     by_use: Ints = NO_TABLE
+    by_use_of_one: Ints = NO_TABLE
 
 
 def nodes_of(snapshot: snapshots.Snapshot) -> Nodes:
@@ -173,8 +174,13 @@ def rule_of(scored: scorings.Scoring, measured: fragmentation.Fragmentation | No
         weight=np.array([tables.weights.get(name, 0) for name in WEIGHT_NAMES], dtype=np.int64),
         seed=scored.seed,
         measured=_target(fleet, measured or tables.whole),
-        by_use=np.add(*scored.at_use(EVERY_STEP).values()) if scored.speeds_differ else NO_TABLE,
+        by_use=_by_use(scored, one_gpu=False),
+        by_use_of_one=_by_use(scored, one_gpu=True),
     )
+
+
+def _by_use(scored: scorings.Scoring, one_gpu: bool) -> Ints:
+    return np.add(*scored.at_use(EVERY_STEP, one_gpu).values()) if scored.depends_on_use(one_gpu) else NO_TABLE
 
 
 def gpu_models(fleet: topologies.Topology) -> list[int]:

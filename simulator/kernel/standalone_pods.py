@@ -9,7 +9,7 @@ def improve(scored, nodes, pods, rule, fabric, counts, prices, p, row):  # type:
     """Return the best row for pod p, given the `row` that is best without regard to speeds and racks."""
     if row < 0 or rule.number != rules.OPPORTUNITY or pods.kind[p] == rules.CPU:
         return row
-    differ, racks = len(rule.by_use) > 0, len(fabric.run_above)
+    differ, racks = len(rule.by_use_of_one if pods.gpus[p] == 1 else rule.by_use) > 0, len(fabric.run_above)
     if not differ and (racks < 2 or not scored.opens[row]):
         return row
     best = _better(scored, nodes, pods, rule, fabric, counts, prices, p, row, (rows.NONE + row, row, row))
@@ -36,7 +36,9 @@ def _better(scored, nodes, pods, rule, fabric, counts, prices, p, n, best):  # t
         return best
     if scored.opens[n] and (pods.kind[p] == rules.SHARE or pods.gpus[p] < nodes.gpus[n]):
         cost += prices[nodes.gpus[n]]
-    if len(rule.by_use):
+    if pods.gpus[p] == 1 and len(rule.by_use_of_one):
+        cost += rule.by_use_of_one[tree.use(fabric, counts, node), node] * pods.milli[p]
+    elif len(rule.by_use):
         cost += rule.by_use[tree.use(fabric, counts, node), node] * pods.milli[p] * pods.gpus[p]
     if cost > best[0]:
         return best

@@ -34,6 +34,15 @@ def combined(required: Ints, unselected: Ints | int) -> Ints:
     return (required + unselected) * MAX_SPREAD // int(np.max(unselected, initial=MAX_SPREAD))
 
 
+def blocked_by_one_gpu(fleet: topologies.Topology, unselected: Ints | int) -> Ints:
+    """Return the pressure that a pod of one GPU pays beyond `combined`: that of the node's other GPUs.
+
+    It keeps the node from a pod that needs all of it, and loses nothing on slow links. At the pressure of a single GPU,
+    it would rather fill a gap on a machine with NVLink than open an empty PCIe machine, which large pods should avoid.
+    """
+    return combined(np.zeros(len(fleet.nodes), dtype=np.int64), unselected) * np.maximum(fleet.gpus - 1, 0)
+
+
 def for_partitions(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
     """Return the demand of MIG pods for the nodes that have a GPU in MIG mode, in thousandths of their capacity.
 

@@ -51,6 +51,8 @@ class Prices:
     pod_pressure : ndarray of int64, shape (N,)
         The pressure for a standalone pod, which combines the two. Gangs pay only `pressure`, because one slow machine
         would slow all their pods.
+    machines_differ : bool
+        Whether any node has `unselected` demand.
     """
 
     residual: NDArray[np.int64]
@@ -59,9 +61,11 @@ class Prices:
     whole: dict[int, int]
     unselected: NDArray[np.int64] | int = 0
     pod_pressure: NDArray[np.int64] = field(init=False)
+    machines_differ: bool = field(init=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "pod_pressure", machine_demand.combined(self.pressure, self.unselected))
+        object.__setattr__(self, "machines_differ", bool(np.any(self.unselected)))
 
 
 def compile_prices(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Prices:

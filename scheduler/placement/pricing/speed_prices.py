@@ -58,4 +58,9 @@ def pressure_at(steps: Ints, pressure: Ints, slow: Ints, speed_weight: int, pres
     """
     lead = speed_weight * (slow.max(initial=0) - slow)
     full = pressure + np.minimum(lead // max(1, pressure_weight), LEVERAGE * pressure)
-    return np.where(lead > 0, full * PROTECTION[steps] // 1000, pressure)
+    return in_force(steps, full, slow * bool(speed_weight))
+
+
+def in_force(steps: Ints, pressure: Ints, slow: Ints) -> Ints:
+    """Return the part of each node's `pressure` that applies at some steps of use. The slowest model has all of it."""
+    return np.where(slow < slow.max(initial=0), pressure * PROTECTION[steps] // 1000, pressure)

@@ -14,7 +14,8 @@ bandwidth      a multi-GPU pod's GPUs, times the fraction of its speed that it l
 scarcity       grows as empty nodes run short (`opening_prices`)
 speed          the pod's GPUs, times how much longer it runs on their model (`speed_prices`)
 
-`Scoring` adds the last two, and adjusts `pressure` to the use of each model, as these depend on the whole cluster.
+`Scoring` adds the last two, and adjusts `pressure` to the use of each model, as these depend on the whole cluster. It also
+adds `machine_demand.blocked_by_one_gpu`.
 
 FGD measures what a node can no longer run, whereas the prices measure what else the capacity could have been used for.
 The scarcity price makes the weights robust. Without it the weight `open` must be exact, and with it any weight can vary

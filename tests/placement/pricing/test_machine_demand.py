@@ -54,6 +54,11 @@ def test_a_single_gpu_comes_from_the_slow_machine_but_pairs_do_not_follow_it():
     assert [started_on(machine, gang(f"of-{gpus}", 1, gpus)) for gpus in (1, 2, 8)] == [PCIE, HGX, HGX]
 
 
+def test_a_single_gpu_opens_the_slow_machine_rather_than_fill_a_gap_on_a_fast_one():
+    machine = scheduler(fleet(HGX, HGX, HGX, PCIE), mix(NODE, SINGLE, SINGLE, SINGLE, PodRequest(gpus=2)))
+    assert [started_on(machine, gang(f"of-{gpus}", 1, gpus)) for gpus in (2, 1)] == [HGX, PCIE]
+
+
 def test_nothing_is_charged_without_demand_or_known_differences():
     counted = of_machines(*(catalog.plain(f"n{gpus}", gpus, "G2", 1000, 1000) for gpus in (2, 8)))
     cases = (fleet(HGX, TRAY, TRAY), SINGLE), (fleet(HGX, HGX), NODE), (counted, NODE), (of_machines(), NODE)
