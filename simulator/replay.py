@@ -386,8 +386,8 @@ class Replay:
         self.jobs.reference_s[row] = self.trace.duration_s[row]
         if gang.name in self.withdrawn_s:
             self._clock.add(max(self.withdrawn_s[gang.name], self._clock.now), clock.Rank.TICK, Withdrawal(row))
-        # As in a live scheduler, runs of its template that end later do not change the deadline of an evicted job.
-        self._handle(events.GangSubmitted(gang, lasts_s=self.machine.runs.own_s(gang) if gang.template else None))
+        # As in a live scheduler, runs that end later do not change the deadline of an evicted job.
+        self._handle(events.GangSubmitted(gang, lasts_s=self.machine.runs.own_s(gang)))
         counts = self.learns and gang.name not in self.unmanaged
         if counts and (mix := self._learner.observe(gang, self.scored.topology)):
             self._decide(events.PodMixChanged(mix))

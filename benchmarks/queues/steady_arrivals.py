@@ -29,6 +29,9 @@ WORKLOADS = (
 )
 """Sources of jobs, each with the GPUs of the largest gang that is kept."""
 
+TEAMS = ("philly-teams/philly-teams.csv", 32)
+"""A source whose jobs keep their tenants, without quotas. Nothing else tells them apart."""
+
 LOADS = (0.7, 0.85, 0.95)
 NODES = range(4, 129)
 NODE_GPUS = 8
@@ -61,9 +64,9 @@ class Cell(NamedTuple):
         return f"{Path(self.source).stem}, {self.largest} of {self.gpus} GPUs, load {self.load:g}"
 
 
-def cells(percents: Sequence[int]) -> Iterator[Cell]:
+def cells(percents: Sequence[int], workloads: Sequence[tuple[str, int]] = WORKLOADS) -> Iterator[Cell]:
     """Yield the cells whose largest gang is one of these percentages of the cluster."""
-    every = (Cell(*workload, percent, load) for workload in WORKLOADS for percent in percents for load in LOADS)
+    every = (Cell(*workload, percent, load) for workload in workloads for percent in percents for load in LOADS)
     return (cell for cell in every if cell.gpus // NODE_GPUS in NODES)
 
 
@@ -85,7 +88,8 @@ def source(folder: Path, name: str) -> jobs.Trace:
 def draw(trace: jobs.Trace, cell: Cell, seed: int) -> jobs.Trace:
     """Shuffle the whole weeks of a trace, overlay them until they exceed the cell's load, and thin them to that load.
 
-    Jobs keep their size, run time and time of the week. They have no tenant, priority or declared run time.
+    Jobs keep their size, run time and time of the week. They have no priority or declared run time. Only those of
+    `TEAMS` have tenants, and each overlaid layer has its own.
     """
     random = np.random.default_rng([seed, zlib.crc32(str(cell).encode())])
     gpus = np.ceil(trace.gpus()).astype(int)
@@ -95,16 +99,19 @@ def draw(trace: jobs.Trace, cell: Cell, seed: int) -> jobs.Trace:
     weeks = math.ceil(JOBS * work_s[np.concatenate(by_week)].mean() / weekly_s)
     weeks = min(max(weeks, cell.least_weeks), MOST_WEEKS)
 
-    rows, submit_s = np.zeros(0, dtype=int), np.zeros(0)
+    rows, submit_s, layers = np.zeros(0, dtype=int), np.zeros(0), []
     while work_s[rows].sum() < weeks * weekly_s:
         order = np.concatenate([random.permutation(len(by_week)) for _ in range(0, weeks, len(by_week))])
         layer = [by_week[number] for number in order[:weeks]]
         rows = np.concatenate([rows, *layer])
+        layers.append(len(rows))
         submit_s = np.concatenate([submit_s, *(turn * WEEK_S + within_s[own] for turn, own in enumerate(layer))])
     shuffled = random.permutation(len(rows))
     kept = shuffled[np.cumsum(work_s[rows[shuffled]]) <= weeks * weekly_s]
 
     sizes, shape = np.unique(gpus[rows[kept]], return_inverse=True)
+    teams = np.searchsorted(layers, kept, side="right") * len(trace.tenants) + trace.tenant[rows[kept]]
+    has_teams = cell.source == TEAMS[0]
     return jobs.build(
         str(cell),
         [pods.training(size, pods.PodSize(NODE_GPUS)) for size in sizes.tolist()],
@@ -112,4 +119,6 @@ def draw(trace: jobs.Trace, cell: Cell, seed: int) -> jobs.Trace:
         submit_s=submit_s[kept],
         duration_s=trace.duration_s[rows[kept]],
         shape=shape,
+        tenant=teams if has_teams else None,
+        tenants=[f"team-{each}" for each in range(teams.max() + 1)] if has_teams else ("default",),
     )

@@ -41,6 +41,7 @@ SLACK_H = 0.1
 """Added to both sides of a ratio, so that cells in which hardly anybody waits decide nothing."""
 
 MEAN, WEIGHTED, P99, LARGE = "mean wait", "wait weighted by GPU-hours", "p99 of waits", "mean wait of large gangs"
+COMPLETION = "mean completion time"
 WORST, STUCK, IDLE = "mean wait in the worst cell", "large gangs that never start", "GPU time idle on reserved nodes"
 
 Measures = dict[str, float]
@@ -57,6 +58,7 @@ def measures(outcome: outcomes.Outcome, largest: int) -> Measures:
     counts = (trace.submit_s >= first_s) & (trace.submit_s <= last_s)
     found = {
         MEAN: wait_h[counts].mean(),
+        COMPLETION: (wait_h + trace.duration_s / waits.HOUR)[counts].mean(),
         WEIGHTED: np.average(wait_h, weights=counts * trace.gpus() * trace.duration_s),
         P99: np.percentile(wait_h[counts], 99),
     }

@@ -139,6 +139,8 @@ class Adopted:
         See `GangLacksRetries`. A waiting gang may preempt this one at once.
     hosts : tuple of str
         The starving gangs on whose reserved nodes it has started as a resumable gang.
+    before_moves_s : float
+        How long before its latest start it had first started, if it was moved.
     """
 
     gang: gangs.Gang
@@ -153,6 +155,7 @@ class Adopted:
     crowded: bool = False
     lacks_retries: bool = False
     hosts: tuple[str, ...] = ()
+    before_moves_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)

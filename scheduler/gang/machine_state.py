@@ -18,6 +18,7 @@ from scheduler.gang.parts import (
     disruption_limits,
     drain_debts,
     eviction_notices,
+    gang_endings,
     gang_memory,
     handovers,
     holding_tables,
@@ -90,6 +91,7 @@ class MachineState:
     calendar: reserved_capacity.Calendar = field(default_factory=reserved_capacity.Calendar)
     disruptions: disruption_limits.DisruptionLimits = field(default_factory=disruption_limits.DisruptionLimits)
     drains: drain_debts.DrainDebts = field(default_factory=drain_debts.DrainDebts)
+    endings: gang_endings.GangEndings = field(default_factory=gang_endings.GangEndings)
     faults: node_faults.NodeFaults = field(default_factory=node_faults.NodeFaults)
     supply: node_supplies.NodeSupply = node_supplies.NodeSupply()
     notices: eviction_notices.Notices = field(default_factory=eviction_notices.Notices)
@@ -354,6 +356,8 @@ class MachineState:
             holding = replace(holding, expires=holding.since + self.config.reservation_s)
         if holding.expires == math.inf:
             self.drains.end(holding.number, holding.gang.tenant)
+        if (first_start := self.records.of(holding.gang.name).first_start) != holding.first_start:
+            holding = replace(holding, first_start=first_start)
         self._book(holding)
         if holding.gang.notice_s:
             self.notices.check(holding.gang.name)
@@ -417,6 +421,8 @@ class MachineState:
         lost_gpu_s = self.eviction_context(now).lost_gpu_s(holding.gang.name) if why in effects.CHOSEN else 0
         self.release(holding.gang.name)
         self._queue_again(holding, now)
+        if why is effects.Eviction.MOVED:
+            self.records.set_first_start(holding.gang.name, holding.covered_from)
         evicted = effects.Evict(holding.gang, holding.placement, why, self.outbox.because, detail=detail, by=by)
         self.outbox.emit(replace(evicted, lost_gpu_s=lost_gpu_s, spared=spared) if lost_gpu_s else evicted)
 
@@ -468,6 +474,7 @@ class MachineState:
         self.outbox.emit(effects.Evict(holding.gang, holding.placement, why, self.outbox.because, lost_gpu_s, spared))
 
     def _queue_again(self, holding: holdings.Holding, now: float) -> None:
+        self.records.set_first_start(holding.gang.name, math.inf)
         if holding.resumable:
             self.records.add_run(holding.gang.name, holding.ran_s(now))
         self.enqueue(holding.gang, holding.number, now)

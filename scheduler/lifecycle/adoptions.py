@@ -86,7 +86,8 @@ def _take_over(
         grants = ctx.machine.capacity.on_free_gpus(grants)
     lacks = running.gang.division.is_guess and retry_limits.against_move(ctx, gang) is not None
     hosts = tuple(sorted({name for pod in gang.pods for name in pod.annotations.get(names.BACKFILLS_FOR, "").split()}))
-    yield Decide(events.Adopted(running.gang, grants, True, holders, crippled, *times, *place, crowded, lacks, hosts))
+    adopted = events.Adopted(running.gang, grants, True, holders, crippled, *times, *place, crowded, lacks, hosts)
+    yield Decide(replace(adopted, before_moves_s=_before_moves_s(ctx, running, ctx.epoch_s + now - adopted.ran_s)))
     if (holding := ctx.holding(gang)) is not None:
         gang.placement = holding.placement
         yield Report(gang, Topic.ADOPTED)
@@ -293,3 +294,12 @@ def _ran_s(ctx: Context, workload: ObservedGang, now: float) -> float:
             start = planned if queued - 1 < planned < start + 1 else start
         starts.append(start)
     return starts[0] - min(starts)
+
+
+def _before_moves_s(ctx: Context, workload: ObservedGang, start: float) -> float:
+    """Return how long before the Unix time `start` a moved gang had first started, or 0. See `_ran_s` for the check."""
+    firsts, queued = [start], ctx.places.since_s(workload.identity.key)
+    for pod in (member.pod for member in workload.members if member.pod.ungated):
+        with contextlib.suppress(ValueError):
+            firsts.append(timestamps.seconds(pod.annotations.get(names.FIRST_START, "")))
+    return start - min((each for each in firsts if each > queued - 1), default=start)

@@ -103,7 +103,10 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     plan = ctx.pins.loosened(plan, gang.workload, ctx.machine.foreign.short)
     if (holding := ctx.holding(gang)) is not None:
         hosts = " ".join(ctx.machine.records.of(gang.key).hosts)
-        plan = plan.started(timestamps.micro_timestamp(ctx.epoch_s + holding.started_at), hosts)
+        start, first = (
+            timestamps.micro_timestamp(ctx.epoch_s + at) for at in (holding.started_at, holding.covered_from)
+        )
+        plan = plan.started(start, hosts, first if first != start else "")
         if victims := unplanned_victims.in_the_way(ctx.machine, holding.gang, (pod.node for pod in plan.pods)):
             plan = replace(plan, displaces=frozenset(holder.removeprefix("pod/") for holder in victims))
     before = gang.plan

@@ -165,6 +165,8 @@ def _companions(count: int, cpu_milli: int, memory_mib: int, selector: str, rule
 def _slowly(refusal: Rejection) -> str:
     if refusal.fact("OneModel", "models"):
         return "on different GPU models"
+    if refusal.fact("EndingPods", "wait_s"):
+        return "more devices are about to become free"
     if refusal.fact("FasterPlacement", "crosses"):
         return "split over several topology domains"
     return "on slower GPUs" if refusal.fact("FasterPlacement", "percent") else "on slow links"
@@ -278,6 +280,9 @@ wording.define(
     FasterPlacement=lambda wait_s, percent, crosses: (
         f"it would run {percent} % longer, and waits up to {run_times.span(wait_s)} "
         f"for {'a more compact placement' if crosses else 'faster GPUs'}"
+    ),
+    EndingPods=lambda wait_s: (
+        f"waits up to {run_times.span(wait_s)} for pods that are ending, so that it or a larger gang is placed better"
     ),
     FasterLinks=lambda wait_s, wanted_mb_s, free_mb_s: (
         f"waits up to {run_times.span(wait_s)} "

@@ -85,6 +85,7 @@ WRITTEN = (
     names.PLANNED_DEVICES,
     names.PLANNED_SIZE,
     names.PLANNED_START,
+    names.FIRST_START,
     names.BACKFILLS_FOR,
     names.SUSPENDED_FOR,
     names.QUEUED_AT,

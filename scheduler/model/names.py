@@ -531,6 +531,15 @@ Set by: Muster
 Values: a time in RFC 3339
 """
 
+FIRST_START = "muster.dev/first-start"
+"""When a gang that was moved had started before its moves. This keeps its turn for its tenant's quota.
+
+Kind: annotation
+Object: Pod, GangPlacement
+Set by: Muster
+Values: a time in RFC 3339
+"""
+
 BACKFILLS_FOR = "muster.dev/backfills-for"
 """The starving gangs on whose reserved nodes a resumable gang has started. They evict it when that lets them start.
 

@@ -21,8 +21,8 @@ class PlannedPod:
 
     Unless it is `pinned`, only its claim's allocation ties it to the node.
 
-    `group_terms`, `start` and `hosts` are the values of the annotations `names.PLANNED_GROUP`, `names.PLANNED_START` and
-    `names.BACKFILLS_FOR`, or "". The GangPlacement stores only the last two.
+    `group_terms`, `start`, `hosts` and `first_start` are the values of the annotations `names.PLANNED_GROUP`,
+    `names.PLANNED_START`, `names.BACKFILLS_FOR` and `names.FIRST_START`, or "". The GangPlacement stores the last three.
     """
 
     rank: int
@@ -35,6 +35,7 @@ class PlannedPod:
     group_terms: str = field(default="", compare=False)
     start: str = field(default="", compare=False)
     hosts: str = field(default="", compare=False)
+    first_start: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,5 +72,7 @@ class Plan:
     policy: str = ""
     displaces: frozenset[str] = field(default=frozenset(), compare=False)
 
-    def started(self, start: str, hosts: str = "") -> "Plan":
-        return replace(self, pods=tuple(replace(pod, start=start, hosts=hosts) for pod in self.pods))
+    def started(self, start: str, hosts: str = "", first_start: str = "") -> "Plan":
+        return replace(
+            self, pods=tuple(replace(pod, start=start, hosts=hosts, first_start=first_start) for pod in self.pods)
+        )

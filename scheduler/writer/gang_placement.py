@@ -121,6 +121,8 @@ def body(
             metadata.setdefault("annotations", {})[names.PLANNED_START] = start
         if hosts := next((pod.hosts for pod in planned.pods), ""):
             metadata.setdefault("annotations", {})[names.BACKFILLS_FOR] = hosts
+        if first_start := next((pod.first_start for pod in planned.pods), ""):
+            metadata.setdefault("annotations", {})[names.FIRST_START] = first_start
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": metadata, "spec": spec}
 
 
@@ -316,6 +318,7 @@ def read_plan(item: Mapping[str, Any]) -> plans.Plan | None:
         return None
     metadata = item["metadata"]
     identity = observed_gangs.Identity(metadata["namespace"], metadata["name"], item["spec"].get("kind", ""))
+    notes = metadata.get("annotations") or {}
     return plans.Plan(
         identity,
         tuple(_read_pod(pod) for pod in plan.get("pods") or ()),
@@ -326,7 +329,7 @@ def read_plan(item: Mapping[str, Any]) -> plans.Plan | None:
         plan.get("bandwidthMBs", 0),
         links_assumed=plan.get("linksAssumed", False),
         policy=plan.get("policy", ""),
-    ).started(_start(metadata), (metadata.get("annotations") or {}).get(names.BACKFILLS_FOR, ""))
+    ).started(_start(metadata), notes.get(names.BACKFILLS_FOR, ""), notes.get(names.FIRST_START, ""))
 
 
 def _plan(plan: plans.Plan, term: int) -> JsonDict:

@@ -61,6 +61,7 @@ def _annotations(planned: plans.PlannedPod, size: int, present: Mapping[str, str
     )
     start = {names.PLANNED_START: planned.start} if planned.start else {}
     start |= {names.BACKFILLS_FOR: planned.hosts} if planned.hosts else {}
+    start |= {names.FIRST_START: planned.first_start} if planned.first_start else {}
     return rank | place | group | start | (consolidation.protection(present) if size > 1 else {})
 
 

@@ -137,31 +137,26 @@ def test_a_waiting_gang_reports_what_is_kept_for_it():
     )
 
 
-def test_a_gang_is_due_later_the_longer_it_runs_and_within_a_week():
-    week = 7 * 24 * HOUR
+def test_a_gang_is_due_later_the_longer_it_runs_and_within_two_weeks():
+    longest = 14 * 24 * HOUR
     assert deadlines.deadline(100, gang("g", 1, 1), 50) == 1300
     assert deadlines.deadline(100, gang("g", 4, 4), 50) == 1300
-    assert deadlines.deadline(7, gang("g", 1, 1), 1e9) == deadlines.deadline(7, gang("g", 64, 4), 1e9) == 7 + week
+    assert deadlines.deadline(7, gang("g", 1, 1), 1e9) == deadlines.deadline(7, gang("g", 64, 4), 1e9) == 7 + longest
 
 
 def test_without_a_run_time_of_its_own_the_deadline_grows_with_the_size():
     hours = [
         deadlines.deadline(0, gang("g", *size), None) / HOUR for size in ((1, 0), (1, 1), (1, 4), (64, 1), (64, 4))
     ]
-    assert hours == [24, 24, 96, 7 * 24, 7 * 24]
+    assert hours == [24, 24, 96, 14 * 24, 14 * 24]
     assert deadlines.deadline(0, gang("replica", 4, 4, serves=True), None) == 24 * HOUR
     assert deadlines.deadline(0, gang("g", 8), None, queue_config.QueueConfig("quick", patience_s=HOUR)) == HOUR
 
 
-def test_without_declarations_small_gangs_go_first_and_equal_ones_keep_their_order():
-    """Whatever is learned of other gangs between the submissions."""
+def test_before_anything_is_learned_small_gangs_go_first_and_equal_ones_keep_their_order():
     machine = core(mode="quick")
     submit(machine, 0, *(gang(f"runs-{number}", 1) for number in range(6)))
-    machine.handle(events.GangFinished("runs-0"), 5 * HOUR)
-    submit(machine, 5 * HOUR, gang("brief", 1), gang("large", 2), gang("first", 1))
-    for name, following in (("brief", "next"), ("next", "last")):
-        submit(machine, machine.now, gang(following, 1, priority=1))
-        machine.handle(events.GangFinished(name), machine.now + 1)
+    submit(machine, 5 * HOUR, gang("large", 2), gang("first", 1))
     submit(machine, machine.now, gang("second", 1), gang("small", 1, 1))
     assert [entry.gang.name for entry in machine.queue.in_order()] == ["small", "first", "second", "large"]
 
@@ -178,12 +173,12 @@ def test_a_gang_keeps_the_place_that_its_size_gave_it_when_its_template_becomes_
 
 @pytest.mark.parametrize("quotas", [(), (queue_config.Quota("a", 16),)], ids=["nodes", "quota"])
 @pytest.mark.parametrize(
-    ("hours", "priority", "overtakes"), [(3.9, 0, True), (4.1, 0, False), (4.1, 1, True), (169, 1, False)]
+    ("hours", "priority", "overtakes"), [(3.9, 0, True), (4.1, 0, False), (4.1, 1, True), (337, 1, False)]
 )
 def test_lower_priorities_overtake_an_undeclared_gang_for_hours_and_only_its_equals_for_days(
     quotas: tuple[queue_config.Quota, ...], hours: float, priority: int, overtakes: bool
 ):
-    """The deadlines of 16 GPUs are 4 and 168 hours. Three of the six nodes, or a quarter of the quota, are in use."""
+    """The deadlines of 16 GPUs are 4 and 336 hours. Three of the six nodes, or a quarter of the quota, are in use."""
     machine = core(mode="quick", quotas=quotas)
     submit(machine, 0, gang("runs", 1 if quotas else 3, tenant="a", priority=1, expected_s=(hours + 1) * HOUR))
     submit(machine, 0, gang("large", 4, tenant="a", priority=1))
@@ -195,15 +190,15 @@ def test_lower_priorities_overtake_an_undeclared_gang_for_hours_and_only_its_equ
 def test_nodes_that_are_reserved_against_lower_priorities_close_to_equals_at_the_later_deadline():
     machine = core(mode="quick")
     submit(machine, 0, gang("runs", 3, expected_s=500 * HOUR), gang("large", 4, priority=1))
-    assert machine.ages_at(0) == 168 * HOUR
+    assert machine.ages_at(0) == 336 * HOUR
     submit(machine, 1, gang("low", 6, expected_s=900 * HOUR))
     assert machine.ages_at(1) == 4 * HOUR
     machine.handle(events.QueueAged(), 4 * HOUR)
     assert machine.reservations.starving[0].owner.name == "large"
     equal = gang("equal", 3, priority=1, expected_s=900 * HOUR)
     assert submit(machine.copy(), 5 * HOUR, equal) == ["equal"]
-    assert submit(machine, 169 * HOUR, equal) == []
-    assert starts(machine.handle(events.GangFinished("runs"), 170 * HOUR)) == ["large"]
+    assert submit(machine, 337 * HOUR, equal) == []
+    assert starts(machine.handle(events.GangFinished("runs"), 338 * HOUR)) == ["large"]
 
 
 QUOTAS = queue_config.Quota("a", 12, 12), queue_config.Quota("b", 12, 12)

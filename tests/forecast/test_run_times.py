@@ -38,12 +38,36 @@ def test_the_nearest_likes_speak():
     known.learn(training(template="Job/other", size=3), 300)
     known.learn(training(tenant="web", template="Job/other", size=8), 800)
     assert known.expected_s(training(expected_s=5.0)) == 100
-    assert known.expected_s(training(size=4, expected_s=5.0)) == 200
+    assert known.expected_s(training(size=4)) == 200
+    assert known.expected_s(training(size=4, expected_s=5.0)) == 5, "only runs of its size lengthen a declaration"
     assert known.expected_s(training(template="", size=4, expected_s=5.0)) == 5
     assert known.expected_s(training(template="", size=3)) == 300
     assert known.expected_s(training(template="Job/new", size=9)) == 800, "nobody of its tenant was as large"
     assert known.expected_s(training(tenant="new", template="", size=32)) == 300, "nobody at all was"
     assert run_times.RunTimes().expected_s(training()) is None
+
+
+def test_the_queue_goes_by_the_mean_of_the_latest_runs():
+    known = learned(10**6, *[60] * 14, 9060)
+    assert (known.own_s(training()), known.expected_s(training())) == (660, 60)
+    assert known.own_s(training(expected_s=100.0)) == 100
+
+
+@pytest.mark.parametrize(
+    ("fields", "own_s"),
+    [
+        ({}, 100),
+        ({"tenant": "new"}, 500),
+        ({"size": 32}, 500),
+        ({"template": "Pod/notebook"}, 0),
+        ({"serves": True}, 0),
+        ({"resident": True}, 0),
+    ],
+)
+def test_a_new_name_is_queued_by_the_runs_of_its_tenant_and_then_of_everybody(fields, own_s):
+    known = learned(100)
+    known.learn(training(tenant="web"), 900)
+    assert known.own_s(training(**{"template": "Job/new"} | fields)) == own_s
 
 
 @pytest.mark.parametrize(("tests", "pods", "apart_s"), [(3, 1, 30), (3, 6, 30), (6, 1, 7200)])

@@ -85,7 +85,7 @@ def test_a_starving_gang_goes_before_a_large_one_and_that_before_a_short_one():
     why = {name: "; ".join(grounds.position(teams.machine, name, teams.now)().why) for name in listed(teams)}
     assert list(why) == [starving, large, short] == starts_after(teams, blocker)
     assert "deadline passed 36 min ago" in why[starving] and "2 nodes are reserved" in why[starving]
-    assert "half of the GPUs" in why[large] and "7 days after its submission, which is the maximum" in why[large]
+    assert "half of the GPUs" in why[large] and "14 days after its submission, which is the maximum" in why[large]
     assert "24 min after its submission, 24 times the run time assumed then (60 s)" in why[short]
 
 

@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 
 from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.gang.preemption import move_search
+from scheduler.gang.preemption import covered_gangs, move_search
 from scheduler.model import node_constraints, time_limits
 from scheduler.snapshot import snapshots
 from tests.gang.tenants import teams
@@ -44,6 +44,7 @@ def under_new_leader(core, now):
     for each in core.held:
         hosts = core.records.of(each.gang.name).hosts
         times = {"ran_s": each.ran_s(now), "waited_s": now - core.records.submitted(each.gang.name, now)}
+        times["before_moves_s"] = each.started_at - each.covered_from
         other.handle(events.Adopted(each.gang, each.placement.grants, queued_us=each.number, hosts=hosts, **times), now)
     for each in core.queue.in_order():
         other.handle(events.GangSubmitted(each.gang, now - each.since, each.number), now)
@@ -134,10 +135,25 @@ def test_a_tenant_sets_the_default_for_its_children():
     assert evicted(core.handle(events.TenantsChanged(family), 500)) == [("small", MOVED)]
 
 
-@pytest.mark.parametrize(("nominal", "theirs", "moves"), [(2, 4, True), (1, 4, False), (0, 0, True), (2, 0, False)])
-def test_a_covered_gang_moves_only_for_an_owner_and_if_it_stays_covered(nominal, theirs, moves):
+@pytest.mark.parametrize(("nominal", "theirs"), [(2, 4), (1, 4), (0, 0), (2, 0)])
+def test_a_gang_moves_whoever_covers_it(nominal, theirs):
     core = scattered(tenants=(teams.tenant("default", teams.quota(nominal)), teams.tenant("web", teams.quota(theirs))))
-    assert bool(submit(core, gang("node", 1, tenant="web"), 400)) == moves
+    assert submit(core, gang("node", 1, tenant="web"), 400) == [("small", MOVED)]
+
+
+def covered(core):
+    cover = covered_gangs.CoveredGangs(core.held, core.ledger, core.records.hidden)
+    return {each.gang.name for each in core.held if cover.pods(each.gang)}
+
+
+def test_a_moved_gang_keeps_its_cover_until_another_eviction():
+    core = scattered(tenants=(teams.tenant("default", teams.quota(1)), teams.tenant("web", teams.quota(0))))
+    assert covered(core) == {"small"}
+    assert submit(core, gang("node", 1, tenant="web"), 400) == [("small", MOVED)]
+    assert covered(core) == covered(under_new_leader(core, 500)) == {"small"}
+    core.handle(events.EvictionRequested("small", effects.Eviction.PREEMPTED), 600)
+    core.handle(events.Tick(), 700)
+    assert "small" in core.held and covered(core) == {"fixed"}
 
 
 @pytest.mark.parametrize("mode", ["quick", "skip"])
@@ -229,16 +245,16 @@ def test_nobody_backfills_where_the_starving_gang_could_not_evict(fields):
     assert "guest" not in core.held
 
 
-@pytest.mark.parametrize(("nominal", "victims"), [(0, [("guest", BACKFILL)]), (4, [])])
-def test_another_tenant_evicts_a_backfiller_only_while_it_borrows(nominal, victims):
+@pytest.mark.parametrize("nominal", [0, 4])
+def test_another_tenant_evicts_a_backfiller_even_if_that_has_got_cover(nominal):
     core = reserved(tenants=LOANS)
     submit(core, guest(tenant="web"), 2000)
     core.handle(events.TenantsChanged((LOANS[0], teams.tenant("web", teams.quota(nominal)))), 2500)
-    assert "guest" in core.held and evicted(core.handle(events.GangFinished("blocker"), 3000)) == victims
+    assert "guest" in core.held and evicted(core.handle(events.GangFinished("blocker"), 3000)) == [("guest", BACKFILL)]
 
 
-def test_a_borrower_that_could_get_cover_does_not_backfill_for_another_tenant():
+def test_a_borrower_that_could_get_cover_backfills_for_another_tenant():
     core = reserved(blocker={"tenant": "web"}, tenants=(LOANS[0], teams.tenant("web", teams.quota(4))))
     submit(core, guest(tenant="web"), 2000)
-    core.handle(events.QueueAged(), 2001)
-    assert "guest" not in core.held
+    assert "guest" in core.held
+    assert evicted(core.handle(events.GangFinished("blocker"), 3000)) == [("guest", BACKFILL)]

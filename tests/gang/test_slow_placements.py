@@ -57,7 +57,7 @@ def racks(machine, name="train"):
 @pytest.mark.parametrize(
     ("kinds", "percent", "words"),
     [
-        (LEAVES, {"rack": 10}, "10 % longer, and waits up to 17 h"),
+        (LEAVES, {"rack": 10}, "10 % longer, and waits up to 34 h"),
         (LEAVES, {"example.com/rack": 10}, "10 % longer"),
         (TRAYS, {}, "30 % longer"),
         (TRAYS, {"nvidia.com/gpu.clique": 50}, "50 % longer"),
@@ -78,8 +78,8 @@ def test_a_day_long_gang_waits_ten_minutes(kinds, percent, words, counts):
         (LEAVES, {}, {}, {}),
         (TRAYS, {"rack": 0}, {}, {}),
         (TRAYS, {}, {"communicates": False}, {}),
-        (TRAYS, {}, {"expected_s": 1800.0}, {}),
-        (TRAYS, {}, {"waited_s": 3 * DAY}, {}),
+        (TRAYS, {}, {"expected_s": 20.0, "waited_s": 480.0}, {}),
+        (TRAYS, {}, {"waited_s": 5 * DAY}, {}),
         (TRAYS, {}, {}, {"serves": True}),
         (TRAYS, {}, {"serves": True}, {}),
         (MODELS, {}, {"communicates": False}, {}),
@@ -199,7 +199,7 @@ def test_an_offer_names_victims_whose_end_starts_the_gang(pods):
 
 def test_a_resumable_gang_does_not_backfill_on_a_mix():
     machine = crowded(cluster(MODELS))
-    submit(machine, "starving", 4, waited_s=8 * DAY)
+    submit(machine, "starving", 4, waited_s=15 * DAY)
     machine.handle(events.QueueAged(), 1)
     assert machine.reservations.starving
     submit(machine, "train", 2, resumable=True)

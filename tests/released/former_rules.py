@@ -5,8 +5,11 @@ import dataclasses
 import numpy as np
 import pytest
 
+from scheduler.gang.parts import deadlines, run_times
+from scheduler.gang.passes import ending_pods
 from scheduler.gang.ways import drafts
 from scheduler.placement import bandwidths
+from scheduler.placement.pricing import machine_demand
 from scheduler.placement.score import broken_domains
 from scheduler.snapshot import wiring
 
@@ -26,3 +29,16 @@ def use_former_ties(monkeypatch: pytest.MonkeyPatch) -> None:
 def use_former_preemptors(monkeypatch: pytest.MonkeyPatch) -> None:
     """A preemptor took the nodes that the search for victims had found, even one that had just been repaired."""
     monkeypatch.setattr(drafts, "_placed_again", lambda *_: None)
+
+
+def use_former_queue(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Gangs were queued by the median of their template alone, for up to a week, and took devices as pods ended."""
+
+    def own_s(runs, gang):
+        return (runs.expected_s(gang) or 1.0) if runs.knows_itself(gang) else 0.0
+
+    monkeypatch.setattr(run_times.RunTimes, "own_s", own_s)
+    monkeypatch.setattr(deadlines, "BOUNDS", dataclasses.replace(deadlines.BOUNDS, longest_s=168 * 3600.0))
+    monkeypatch.setattr(ending_pods.Prospect, "__init__", lambda soon, _: setattr(soon, "gangs", {}))
+    monkeypatch.setattr(ending_pods.Prospect, "__bool__", lambda _: False)
+    monkeypatch.setattr(machine_demand, "blocked_by_one_gpu", lambda fleet, _: np.zeros_like(fleet.gpus))

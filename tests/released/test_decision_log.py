@@ -120,6 +120,7 @@ def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     monkeypatch.setattr("scheduler.model.gangs.Gang.is_raised", False)
     # A gang whose workload had overrun kept its equals from preempting (g51 in events-idle).
     monkeypatch.setattr(queue_walks, "bars", lambda *_: 0)
+    former_rules.use_former_queue(monkeypatch)
     if folder == SIXTH:
         return
     former_rules.use_former_links(monkeypatch)

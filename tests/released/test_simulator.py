@@ -76,6 +76,7 @@ def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeyp
     options = list(OPTIONS)
     if release in stored.RELEASES[:6]:
         former_rules.use_former_preemptors(monkeypatch)
+        former_rules.use_former_queue(monkeypatch)
     if release in stored.RELEASES[:5]:
         former_rules.use_former_links(monkeypatch)
         former_rules.use_former_ties(monkeypatch)

@@ -72,14 +72,16 @@ def unwanted(state: View, placement: placements.Placement) -> tuple[str, ...]:
 def waits_until(state: View, entry: queues.Waiting) -> float:
     """Return until when a gang may wait for one GPU model: for a few times its run time, so that no notebook strands it.
 
-    Without a run time its size decides, but not for an owner, which other tenants' jobs must not keep from its quota.
+    Learned runs may be smoke tests, so without a declaration its size sets a minimum. That is lower for an owner, which
+    other tenants' jobs must not keep from its quota. The gang's deadline ends the wait.
     """
     gang = entry.gang
     if not is_required(state.config, state.scoring.topology, gang):
         return math.inf
-    if (own_s := state.runs.own_s(gang)) or state.ledger.entitled(gang):
-        return deadlines.priority_deadline(entry.since, gang, state.config, own_s)
-    return min(deadlines.deadline(entry.since, gang, None, state.config), entry.since + deadlines.equivalent_s(gang))
+    own_s, for_owner_s = state.runs.own_s(gang), deadlines.PRIORITY_STRETCH * deadlines.UNKNOWN_S
+    least_s = 0.0 if gang.expected_s else for_owner_s if state.ledger.entitled(gang) else deadlines.equivalent_s(gang)
+    wait_s = max(deadlines.PRIORITY_STRETCH * own_s, least_s)
+    return min(deadlines.deadline(entry.since, gang, own_s, state.config), entry.since + wait_s)
 
 
 def refusal(state: View, entry: queues.Waiting, placement: placements.Placement) -> reasons.Rejection:

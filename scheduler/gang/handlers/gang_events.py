@@ -84,7 +84,7 @@ def forget(state: machine_state.MachineState, name: str) -> bool:
     if was_hidden:
         return True
     if name in state.held:
-        state.release(name)
+        state.endings.note_ended_gang(state.release(name), state.held)
         return True
     # The head of a strict queue may have been the one that held the others back.
     return state.queue.remove(name) is not None
@@ -117,6 +117,7 @@ def evict_on_request(state: machine_state.MachineState, event: events.EvictionRe
         state.outbox.emit(
             effects.Evict(gang, placement, reason, state.outbox.because, requested=True, detail=detail, by=event.by)
         )
+        state.records.set_first_start(name, math.inf)
     return back_off(state, name, now)
 
 
@@ -257,6 +258,8 @@ def adopt(state: machine_state.MachineState, event: events.Adopted, now: float) 
         earlier_s=event.ran_s,
         lacks_retries=event.lacks_retries,
     )
+    if event.before_moves_s:
+        state.records.set_first_start(gang.name, holding.started_at - event.before_moves_s)
     state.keep(holding, event.confirmed)
     state.records.set_hosts(gang.name, event.hosts)
     record = state.records.of(gang.name)

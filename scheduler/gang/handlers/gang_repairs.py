@@ -48,6 +48,8 @@ def change(state: machine_state.MachineState, event: events.GangChanged, now: fl
         state.held.set_division(gang.name, gang.division)
         return opened
     demand = demands.of_running(state, gang, stays)
+    if gang.size == len(demand.kept) < len(grants):
+        state.endings.note_ended_pods(gang.name, now)
     found = repairs.on_free_capacity(state, demand, event)
     proposal = (
         found if isinstance(found, Proposal) else repairs.by_preemption(state, demand, _may_evict(state, demand, event))

@@ -3,10 +3,9 @@
 A gang's deadline is its submission time plus a delay that grows with its expected run time. The queue is sorted by
 deadline, except that gangs which need half of the cluster are tried first, so that one drain serves several of them.
 
-This needs the gang's own run time, declared or learned from its template. Without one, the delay grows with the GPU
-count, so small gangs go first and gangs of one size keep their order. Estimates from other gangs are too poor to order
-the queue: those of the same size gain nothing, and those submitted in the same batch about 2 % of the mean wait. All of
-this applies within one priority. For lower-priority gangs, see `priority_deadline`.
+The run time is declared or learned; see `RunTimes.own_s`. Without one, the delay grows with the GPU count, so small
+gangs go first and gangs of one size keep their order. All of this applies within one priority. For lower-priority
+gangs, see `priority_deadline`.
 """
 
 import math
@@ -37,11 +36,11 @@ class Bounds:
     longest_s: float
 
 
-BOUNDS = Bounds(24.0, 168 * 3600.0)
+BOUNDS = Bounds(24.0, 336 * 3600.0)
 """The default limits, tuned on public traces at 70 to 95 % load.
 
-With four days instead of seven, most of a long queue is past its deadline after a busy week, and short gangs no longer
-go first. Gangs of 8 GPUs then wait longer than with unrestricted overtaking.
+With one week instead of two, most of a long queue is past its deadline after a busy week, and short gangs no longer
+go first.
 """
 
 
@@ -58,7 +57,7 @@ def deadline(
 ) -> float:
     """Return a gang's starvation deadline: the time after which new gangs may no longer overtake it.
 
-    `expected_s` comes from `RunTimes.own_s`, and is 0 or None if the gang has no estimate of its own.
+    `expected_s` comes from `RunTimes.own_s`, and is 0 or None if the gang has no estimate.
     """
     if gang.keeps_order:
         return submitted
@@ -87,8 +86,6 @@ def priority_deadline(
 
     One deadline cannot serve both purposes: delays of hours lose nearly all that ordering by size gains, and delays of
     days would let lower priorities overtake for that long.
-
-    It ignores the run times of other gangs, because the next leader would have more of them and compute another time.
     """
     return min(deadline(submitted, gang, expected_s, config), submitted + PRIORITY_STRETCH * (expected_s or UNKNOWN_S))
 

@@ -57,6 +57,8 @@ class Record(NamedTuple):
         How long a resumable gang has run before its evictions.
     hosts : tuple of str
         The starving gangs on whose reserved nodes a resumable gang has last started.
+    first_start : float
+        When a gang that was moved had started before its moves, or infinity. Any other eviction resets it.
     """
 
     submitted: float | None = None
@@ -70,6 +72,7 @@ class Record(NamedTuple):
     restarts_on: node_constraints.NodeConstraints | None = None
     resumed_s: float = 0.0
     hosts: tuple[str, ...] = ()
+    first_start: float = math.inf
 
 
 EMPTY = Record()
@@ -221,6 +224,9 @@ class GangMemory:
 
     def set_hosts(self, name: str, hosts: tuple[str, ...]) -> None:
         self._set(name, "hosts", hosts)
+
+    def set_first_start(self, name: str, at: float) -> None:
+        self._set(name, "first_start", at)
 
     def add_run(self, name: str, ran_s: float) -> None:
         self._set(name, "resumed_s", self.of(name).resumed_s + ran_s)

@@ -47,6 +47,8 @@ class Holding:
         When one of those flags next changes, or the hard time limit is reached.
     resumable : bool
         See `resumable_gangs.is_resumable`.
+    first_start : float
+        See `gang_memory.Record`.
     """
 
     gang: gangs.Gang
@@ -71,6 +73,7 @@ class Holding:
     past_idle_limit: bool = False
     activity_fresh_until: float = math.inf
     resumable: bool = False
+    first_start: float = math.inf
     _counted: gangs.Gang | None = field(default=None, init=False, repr=False)
     _least_loss: int | None = field(default=None, init=False, repr=False, compare=False)
 
@@ -78,6 +81,11 @@ class Holding:
     def started_at(self) -> float:
         """The gang's original start time, from which its time limits count."""
         return self.since - self.earlier_s
+
+    @property
+    def covered_from(self) -> float:
+        """The start that decides its turn for its tenant's quota. A move does not change it."""
+        return min(self.started_at, self.first_start)
 
     @property
     def reclaimable(self) -> bool:

@@ -1,8 +1,11 @@
-"""Estimates a gang's run time as the median of the latest runs of similar gangs.
+"""Estimates a gang's run time from the latest runs of similar gangs.
 
-The first available source is used: the tenant's gangs of the same template and size, that template at any size, the
-declared run time, the tenant's gangs of similar size, and the gangs of all tenants. History replaces a
-declaration only where `prevails` says so.
+A declared run time comes first, unless `prevails` says that the template's runs of the same size replace it. Otherwise
+the first available source is used: the tenant's gangs of the same template and size, that template at any size, the
+tenant's gangs of similar size, and the gangs of all tenants.
+
+The queue goes by the mean of those runs, because a few long ones hold most of the GPU time. Predicted ends go by the
+median.
 """
 
 import statistics
@@ -11,6 +14,7 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 
+from scheduler.gang.parts import run_limits
 from scheduler.model import gangs
 
 LATEST = 15
@@ -90,10 +94,19 @@ class RunTimes:
         return float(statistics.median_high(longer)) if longer else 2 * ran_s
 
     def own_s(self, gang: gangs.Gang) -> float:
-        """Return the run time that a gang's template or declaration predicts, 0 if neither does."""
-        if gang.expected_s or any(kind in self._runs for kind in own_kinds(gang)):
+        """Return the run time by which a gang is queued, or 0 if nothing predicts it.
+
+        A standalone pod may be a notebook, and a resident gang has no end, so other templates say nothing of them.
+        """
+        if gang.expected_s:
             return self.expected_s(gang) or 1.0
-        return 0.0
+        is_unlike_others = gang.resident or gang.template.startswith(run_limits.OF_POD)
+        runs = self._first(own_kinds(gang) if is_unlike_others else kinds(gang))
+        return float(max(1, sum(runs) // len(runs))) if runs else 0.0
+
+    def knows_itself(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang's estimate rests on its declaration or its template, and not on other gangs."""
+        return bool(gang.expected_s or self._first(own_kinds(gang)))
 
     def drawn_s(self, gang: gangs.Gang, ran_s: float, share: float) -> float | None:
         """Return the `share` quantile (0 < share < 1) of the total run time of a gang that has run for `ran_s`, or None."""
@@ -122,8 +135,11 @@ class RunTimes:
 
     def _sample(self, gang: gangs.Gang) -> Collection[float]:
         """Return the run times on which every estimate for a gang rests. Its declaration counts as one run."""
-        runs = next(filter(None, map(self._runs.get, kinds(gang))), ())
+        runs = self._first(kinds(gang))
         return runs if prevails(runs, gang) else (gang.expected_s,)
+
+    def _first(self, among: Iterable[Kind]) -> Collection[int]:
+        return next(filter(None, map(self._runs.get, among)), ())
 
     def _latest(self, kind: Kind) -> deque[int]:
         """Return a category's run buffer, creating it if necessary, and mark the category as most recently used."""
@@ -163,8 +179,11 @@ def quantile(runs: Sequence[float], ran_s: float, share: float) -> float:
 
 
 def kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
-    """Return the histories that may predict a gang, the best first. A declaration is a better guide than other templates."""
-    return own_kinds(gang) if gang.expected_s else own_kinds(gang) + other_kinds(gang)
+    """Return the histories that may predict a gang, the best first.
+
+    A declaration is a better guide than other templates, and than the same template at another size.
+    """
+    return own_kinds(gang)[:1] if gang.expected_s else own_kinds(gang) + other_kinds(gang)
 
 
 def own_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:

@@ -2,7 +2,8 @@
 
 It waits for a faster one only while expected run times show that one becomes free before the slow one would have cost
 as much time. For faster hardware, the time already waited counts, since somebody has to use the slow machines. For a
-crossing it does not, since every split gang wastes GPU time. ADR 18 has the alternatives.
+crossing it does not, since every split gang wastes GPU time, and the gang counts as running at least an hour for each
+GPU, since a smoke test has the name of the real run. Its deadline ends the wait. ADR 18 has the alternatives.
 """
 
 import math
@@ -65,8 +66,8 @@ def wait_for(
     since, own_s = entry.since, state.runs.own_s(gang)
     deadline = deadlines.deadline(since, gang, own_s, config)
     for_hardware = since + by_hardware * expected_s
-    until = min(deadline, max(for_hardware, since + by_crossing * (deadline - since)))
-    horizon = min(until, max(for_hardware, state.now + by_crossing * (own_s or deadlines.equivalent_s(gang))))
+    until = min(deadline, max(for_hardware, since + by_crossing * deadlines.bounds_of(config).longest_s))
+    horizon = min(until, max(for_hardware, state.now + by_crossing * max(own_s, deadlines.equivalent_s(gang))))
     if horizon <= state.now or (later := _placement_at(state, entry, horizon)) is None:
         return None
     then = paces.of(later, state.scoring, state.tiers)

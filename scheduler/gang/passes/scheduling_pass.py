@@ -17,8 +17,8 @@ from collections.abc import Iterator, Set
 from scheduler.gang import machine_state, queue_config
 from scheduler.gang.constraints import one_model
 from scheduler.gang.handlers import commits, gang_starts, notice_periods
-from scheduler.gang.parts import holdings, queues
-from scheduler.gang.passes import absent_gangs, better_placements, pass_reservations, shortcuts, timetables
+from scheduler.gang.parts import gang_endings, holdings, queues
+from scheduler.gang.passes import absent_gangs, better_placements, ending_pods, pass_reservations, shortcuts, timetables
 from scheduler.gang.preemption import candidates, partial_victims, rights
 from scheduler.gang.queries import backfill, demands, exclusions, lending, placing, queue_order, resumable_gangs
 from scheduler.gang.state_views import StateView
@@ -64,7 +64,9 @@ class SchedulingPass:
             # 5. Repeat if a reservation has ended, or if a waiting gang may preempt one that has just started.
             has_started = state.decisions != decisions and number < ROUNDS
             if not (self.reservations.have_opened() or (has_started and self._are_starts_contested())):
-                return
+                break
+        state.endings.expire(state.held, self.now)
+        self._retry_at(state.endings.next_change())
 
     def _walk(self, may_evict: bool) -> bool:
         """Give the waiting gangs their turns, and return whether any has evicted others."""
@@ -77,7 +79,7 @@ class SchedulingPass:
                 # A borrower at the head does not block the owners, for which it may be waiting itself.
                 for owner in lending.owners_behind(state, entry.gang):
                     self._take_turn(owner, may_evict)
-                if not rules.is_strict:
+                if not (rules.is_strict or self._awaits_ending_pods(entry)):
                     self._backfill_behind(entry, in_turn)
                 break
             if state.held.removed != removed:
@@ -167,10 +169,20 @@ class SchedulingPass:
     def _too_slow(self, entry: queues.Waiting, placement: placements.Placement) -> reasons.Rejection | None:
         """Return a rejection, and schedule a retry, if the gang should wait for a faster placement."""
         better = better_placements.wait_for(self.state, entry, placement)
-        if better is None:
+        if better is not None:
+            self._retry_at(better.check_at)
+            cause = better.cause
+        elif self._awaits_ending_pods(entry, placement):
+            cause = causes.Cause.of("EndingPods", wait_s=gang_endings.WAIT_S)
+        else:
             return None
-        self._retry_at(better.check_at)
-        return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(better.cause,))
+        return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
+
+    def _awaits_ending_pods(self, entry: queues.Waiting, placement: placements.Placement | None = None) -> bool:
+        """Return whether a gang waits for pods to end, instead of starting on `placement` or, without one, at all."""
+        soon = ending_pods.Prospect(self.state)
+        gains = soon.is_worth_waiting(entry, placement) if placement else soon.fits(entry)
+        return gains and self.now < self.state.endings.wait_until(entry.shape, self.now)
 
     def _retry_at(self, time: float) -> None:
         if time > self.now:
@@ -216,6 +228,10 @@ class SchedulingPass:
 
     def _may_search(self, entry: queues.Waiting) -> bool:
         if not entry.gang.preempts or self.shortcuts.cannot_evict(entry):
+            return False
+        # The search itself knows the pods that are terminating already.
+        has_ending_gangs = self.state.endings.expected(self.state.held, self.now)
+        if has_ending_gangs and entry.gang.name not in self.state.notices.earlier and self._awaits_ending_pods(entry):
             return False
         # While its wait for faster links pays, a gang does not evict those that have taken the placement it declined.
         return not ((entry.shape.declined and self._too_slow(entry, entry.shape.declined)) or self._defers(entry))
@@ -295,7 +311,8 @@ class SchedulingPass:
                 continue
             demand = demands.of_waiting(entry, hosts)
             fits = placing.has_capacity(state, state.capacity.open_to(entry.gang), placing.request_of(state, demand))
-            if fits and (proposal := free_capacity.propose(state, Way.BACKFILL, demand)):
+            proposal = free_capacity.propose(state, Way.BACKFILL, demand) if fits else None
+            if proposal and not self._awaits_ending_pods(entry, proposal.placement):
                 self._start(proposal)
             else:
                 failed.add(same)

@@ -109,7 +109,8 @@ class CoveredGangs:
 
 
 def _start(holding: holdings.Holding) -> tuple[float, int]:
-    return round(holding.started_at, 3), holding.number  # Rounding errors must not reorder gangs that started together.
+    # Rounding errors must not reorder gangs that started together.
+    return round(holding.covered_from, 3), holding.number
 
 
 def _sizes(gang: gangs.Gang) -> list[tuple[int, int]]:

@@ -121,13 +121,13 @@ class Rights:
         """Return whether a running gang may be restarted elsewhere for the gang.
 
         Moves never violate a disruption budget because, unlike a preemption, they can wait. A gang that must borrow
-        moves none that another tenant's quota covers.
+        moves none that another tenant's quota covers, unless that job has opted in.
         """
         other = victim.gang
         if other.victim_priority > self.gang.priority or not self._is_movable(victim):
             return False
         is_own = not self.context.ledger.quotas or other.tenant == self.gang.tenant
-        return is_own or self.standing.is_entitled or not self.cover.pods(other)
+        return victim.resumable or is_own or self.standing.is_entitled or not self.cover.pods(other)
 
     def may_move_replica(self, victim: holdings.Holding) -> bool:
         """Return whether a replica yields its nodes to a larger, covered gang. Priority counts only within a tenant.
@@ -155,14 +155,6 @@ class Rights:
         # A move must keep the GPU model, which cannot be enforced for a gang on several models.
         is_mixed = ledger.tree.by_model and len(ledger.on_models.get(other.name, ())) > 1
         return not (is_mixed or other.name in self._warm)
-
-    def keeps_cover(self, victim: holdings.Holding) -> bool:
-        """Return whether a move costs a gang no cover. Cover goes by start time, so a borrower of its tenant would get it."""
-        other, ledger = victim.gang, self.context.ledger
-        if not ledger.quotas:
-            return True
-        will_borrow = other.tenant == self.gang.tenant and not self.standing.is_within_unused
-        return not ((will_borrow or ledger.borrows(other.tenant)) and self.cover.pods(other))
 
     def _may_lose(self, tenant: str) -> bool:
         """Return False if `over` finds no right over any gang of a tenant that is within its time limits."""

@@ -31,10 +31,6 @@ class Standing:
         return self.context.ledger.entitled(self.gang)
 
     @cached_property
-    def is_within_unused(self) -> bool:
-        return self.context.ledger.is_within_unused(replace(self.gang, min_member=0))
-
-    @cached_property
     def claims(self) -> list[str]:
         """The GPU models whose nominal quota the gang may reclaim, with `ANY` for a quota that names none."""
         if self.gang.name in self.context.claimed_share and self.displaces_higher:

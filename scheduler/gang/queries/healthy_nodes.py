@@ -84,7 +84,8 @@ def _healthiest(
 def _goes_first(state: state_views.StateView, placed: Placed) -> bool:
     """Return whether a gang should take a repaired node, in a busy cluster: it has little to lose, and no preferences."""
     gang, answer = placed
-    if len(answer.nodes) > 1 or gang.serves or state.runs.own_s(gang) > SHORT_S:
+    is_long = gang.serves or (state.runs.knows_itself(gang) and state.runs.own_s(gang) > SHORT_S)
+    if len(answer.nodes) > 1 or is_long:
         return False
     fleet = state.scoring.topology
     is_busy = state.snapshot.free_gpus <= (1 - BUSY) * int(fleet.gpus.sum())

@@ -3,7 +3,6 @@
 from scheduler.gang import state_views
 from scheduler.gang.parts import holdings, queues
 from scheduler.gang.parts.reserved_capacity import Purpose
-from scheduler.gang.preemption import covered_gangs
 from scheduler.gang.queries import exclusions, gang_times
 from scheduler.model import gangs
 from scheduler.placement import placements
@@ -46,8 +45,7 @@ def hosts(state: state_views.StateView, entry: queues.Waiting) -> list[str]:
     if entry.absent or not survives_restart(state, gang.name) or gang_times.limits(state, gang).min_runtime_s:
         return []
     owners = filter(None, map(state.queue.waiting.get, state.reservations.of(Purpose.STARVING)))
-    able = (each.gang for each in owners if _yields(state, gang, each.gang))
-    return [each.name for each in able if _leaves_cover(state, gang, each)]
+    return [each.gang.name for each in owners if _yields(state, gang, each.gang)]
 
 
 def hosts_at(state: state_views.StateView, entry: queues.Waiting, placement: placements.Placement) -> tuple[str, ...]:
@@ -64,31 +62,12 @@ def backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
     entry = state.queue.waiting.get(name) if state.held.resumable else None
     if entry is None:
         return frozenset()
-    cover = covered_gangs.CoveredGangs(state.held, state.ledger, state.records.hidden)
-
-    def gives_way(holding: holdings.Holding) -> bool:
-        gang = holding.gang
-        is_covered = state.ledger.quotas and gang.tenant != entry.gang.tenant and cover.pods(gang)
-        return not is_covered and may_restart(state, holding) and _yields(state, gang, entry.gang)
-
-    there = (other for other, own in state.records.hosts.items() if name in own and other in state.held)
-    return frozenset(other for other in there if gives_way(state.held[other]))
+    there = (state.held[other] for other, own in state.records.hosts.items() if name in own and other in state.held)
+    able = (each.gang for each in there if may_restart(state, each))
+    return frozenset(gang.name for gang in able if _yields(state, gang, entry.gang))
 
 
 def _yields(state: state_views.StateView, gang: gangs.Gang, owner: gangs.Gang) -> bool:
     if state.config.rules.head_blocks or owner.keeps_order or not owner.preempts:
         return False
     return gang.victim_priority <= owner.priority and gang.name not in state.records.covers
-
-
-def _leaves_cover(state: state_views.StateView, gang: gangs.Gang, owner: gangs.Gang) -> bool:
-    """Return whether a gang can backfill without taking the starving gang's cover, or being evicted despite its own."""
-    ledger = state.ledger
-    if gang.tenant != owner.tenant:
-        # A borrower gets cover when others of its tenant end. A succession of those would never give way.
-        return not (ledger.entitled(owner) or (ledger.quotas and ledger.idle().entitled(gang)))
-    if not ledger.entitled(owner):
-        return True
-    trial = ledger.trial()
-    trial.charge(gang, +1)
-    return trial.entitled(owner)

@@ -129,7 +129,7 @@ class Mover:
             if each.expires == math.inf and not (each.ending or each.crippled or each.gang.roles_apart)
         )
         able = (each for each in settled if resumable_gangs.may_restart(state, each) and each.gang.name not in taken)
-        found = in_the_way([each for each in able if own.may_move(each) and own.keeps_cover(each)])
+        found = in_the_way([each for each in able if own.may_move(each)])
         times = {each: resumable_gangs.movable_at(state, each) for each in found}
         self.again_at = min([self.again_at, *(time for time in times.values() if time > state.now)])
         return in_the_way([each for each in found if times[each] <= state.now and each.started_at < state.now])

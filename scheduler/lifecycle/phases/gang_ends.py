@@ -1,7 +1,6 @@
 """The steps of the Terminating and Vanished phases. A gang ends unless its owner is about to recreate all its pods."""
 
 from scheduler.gang import events
-from scheduler.gang.parts import deadlines
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.reservations import short_gangs
 from scheduler.lifecycle import gang_phases, patience, transitions
@@ -55,7 +54,7 @@ def end(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False) 
 
     Claims that are still allocated count as foreign usage until they are deallocated.
     """
-    event = events.GangFinished if _has_typical_run_time(ctx, gang, now) else events.GangCancelled
+    event = events.GangFinished if _has_run_to_its_end(ctx, gang) else events.GangCancelled
     ctx.registry.forget(gang)
     vacancies.release(ctx, gang.key)
     yield Do(Task.STOP_TRACKING, gang)
@@ -190,21 +189,16 @@ def _parents(gang: TrackedGang) -> tuple[str, ...]:
     return asked.parents if asked else identities.parents(gang.workload.identity)
 
 
-def _has_typical_run_time(ctx: Context, gang: TrackedGang, now: float) -> bool:
-    """Return whether the run time of an ending gang is a valid sample for forecasts.
+def _has_run_to_its_end(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether the run time of an ending gang is learned.
 
     It is not if the pods continue in another gang, belong to a service (similar ones may run forever), never started,
-    were suspended, or failed early. Deleted pods count as finished, because many users end their work that way.
+    or were suspended. Failed and deleted pods count, as they do in every trace: the queue needs to know for how long
+    such gangs hold their devices.
     """
     there = list(filter(None, map(ctx.cache.pod_of, gang.ranked)))
     if gang.plan is None or any(not (pod.finished or pod.deleting) for pod in there):
         return False
     if any(pod.owner.kind in well_known.SERVICES for pod in gang.pods):
         return False
-    if operators.of(gang.workload.identity).is_suspended(gang.workload.identity, ctx.objects):
-        return False
-    holding = ctx.holding(gang)
-    if holding is None or not any(pod.phase == "Failed" and not pod.deleting for pod in (*there, *gang.pods)):
-        return True
-    expected_s = ctx.machine.runs.expected_s(holding.gang)
-    return holding.ran_s(now) >= (deadlines.UNKNOWN_S if expected_s is None else expected_s)
+    return not operators.of(gang.workload.identity).is_suspended(gang.workload.identity, ctx.objects)

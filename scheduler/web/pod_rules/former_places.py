@@ -11,6 +11,7 @@ PLANNED = (
     names.PLANNED_RANK,
     names.PLANNED_SIZE,
     names.PLANNED_START,
+    names.FIRST_START,
     names.BACKFILLS_FOR,
     names.PLANNED_DEVICES,
     names.PLANNED_NODE,

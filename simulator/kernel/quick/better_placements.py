@@ -58,8 +58,8 @@ def waits_until(s, job, speed):  # type: ignore[no-untyped-def]
     since, own_s = s.jobs.submit[job], run_times.own_s(s.known, job)
     deadline = states.deadline_for(rules, s.jobs, job, own_s)
     for_hardware = since + by_hardware * lasts_s
-    until = min(deadline, max(for_hardware, since + by_crossing * (deadline - since)))
-    horizon = min(until, max(for_hardware, now + by_crossing * (own_s or rules.equivalent_s[kind])))
+    until = min(deadline, max(for_hardware, since + by_crossing * rules.longest_s))
+    horizon = min(until, max(for_hardware, now + by_crossing * max(own_s, rules.equivalent_s[kind])))
     if horizon <= now:
         return 0.0
     count = states.list_running(s)
@@ -81,7 +81,8 @@ def waits_until(s, job, speed):  # type: ignore[no-untyped-def]
 def one_model_until(s, job):  # type: ignore[no-untyped-def]
     """Return until when a job may wait for one GPU model."""
     own_s = run_times.own_s(s.known, job)
-    wait_s = s.rules.priority_stretch * own_s or s.rules.equivalent_s[s.jobs.kind[job]]
+    least_s = 0.0 if s.known.declared[job] else s.rules.equivalent_s[s.jobs.kind[job]]
+    wait_s = max(s.rules.priority_stretch * own_s, least_s)
     return min(states.deadline_for(s.rules, s.jobs, job, own_s), s.jobs.submit[job] + wait_s)
 
 

@@ -56,9 +56,7 @@ def _note(s, happens, job):  # type: ignore[no-untyped-def]
 @jit.inner
 def _enqueue(s, job):  # type: ignore[no-untyped-def]
     own_s = s.known.queued_s[job] = run_times.own_s(s.known, job)
-    lasts_s = own_s or s.known.fallback_s[s.known.row[job]] or run_times.expected_s(s.known, job, 0.0)
-    if lasts_s == run_times.UNKNOWN:
-        lasts_s = s.known.unknown_s
+    lasts_s = own_s or s.known.fallback_s[s.known.row[job]] or s.known.unknown_s
     queues.add(s.queue, job, s.jobs.kind[job], states.deadline(s.rules, s.jobs, s.known, job), lasts_s)
     s.queue.priority_due[job] = s.jobs.submit[job] + s.rules.priority_stretch * (own_s or s.known.unknown_s)
     if s.plans.kept[JOB] != NOBODY and not states.is_behind_reservation(s, job):

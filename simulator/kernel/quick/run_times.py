@@ -29,7 +29,7 @@ class RunTimes(NamedTuple):
     numbers the last use of each. A job that has run for `endless_s`, and for what it declared, has no end.
 
     `queued_s` is each job's `own_s` at its arrival. By row, `fallback_s` replaces the runs of other templates in
-    backfill, unless it is 0.
+    the queue, unless it is 0.
     """
 
     declared: Floats
@@ -121,7 +121,7 @@ def _store(known, kind):  # type: ignore[no-untyped-def]
 def expected_s(known, job, ran_s):  # type: ignore[no-untyped-def]
     """Return for how long a job that has run for some time is expected to run in all, or `UNKNOWN`."""
     declared = known.declared[job]
-    for i in range(OWN if declared else known.likes.shape[1]):
+    for i in range(1 if declared else known.likes.shape[1]):
         kind = known.likes[known.row[job], i]
         if kind != NO_KIND and known.learned[kind]:
             if declared and 2 * _count_longer(known, kind, declared) < min(known.runs.shape[1], known.learned[kind]):
@@ -134,12 +134,17 @@ def expected_s(known, job, ran_s):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def own_s(known, job):  # type: ignore[no-untyped-def]
-    """Return the run time that a job's template or declaration predicts, 0 if neither does."""
-    for i in range(OWN):
+    """Return the run time by which a job is queued, or 0 if nothing predicts it."""
+    if known.declared[job]:
+        return expected_s(known, job, 0.0)
+    for i in range(OWN if known.fallback_s[known.row[job]] else known.likes.shape[1]):
         kind = known.likes[known.row[job], i]
         if kind != NO_KIND and known.learned[kind]:
-            return expected_s(known, job, 0.0) or 1.0
-    return known.declared[job]
+            count, total = min(known.runs.shape[1], known.learned[kind]), 0.0
+            for run in range(count):
+                total += known.runs[kind, run]
+            return max(1.0, total // count)
+    return 0.0
 
 
 @jit.inner

@@ -2,6 +2,7 @@
 
 import pytest
 
+from scheduler.gang.preemption import covered_gangs
 from scheduler.lifecycle.detectors import resumable_jobs
 from scheduler.model import names
 from tests.scenarios.differential import cases, sites
@@ -89,6 +90,29 @@ def test_a_job_with_a_deadline_is_not_moved():
 def test_a_job_keeps_the_retries_for_a_crash_of_all_its_pods(retries, ignores, takes_part):
     is_early, evictions = play(backfill, pods=2, retries=retries, ignores_disruptions=ignores)
     assert is_early == bool(evictions) == takes_part
+
+
+@pytest.mark.regression
+@pytest.mark.slow
+def test_a_moved_job_keeps_its_cover_under_a_new_leader():
+    """The quota covers `small` or `fixed`, whichever started first."""
+
+    def covered(site):
+        machine = site.cluster.home.scheduler.loop.machine
+        cover = covered_gangs.CoveredGangs(machine.held, machine.ledger, machine.records.hidden)
+        return {each.gang.name for each in machine.held if cover.pods(each.gang)}
+
+    def with_quota(site):
+        spec = {"quotas": [{"nominal": 2}]}
+        site.cluster.create("tenants.muster.dev", {"metadata": {"name": "default"}, "spec": spec})
+
+    async def story(site):
+        started, _ = await move(site, with_quota)
+        assert started and covered(site) == {"default/job-small"}
+        await wait(site, 10, restart_s=0)
+        assert covered(site) == {"default/job-small"}
+
+    play(story)
 
 
 @pytest.mark.proof

@@ -11,10 +11,10 @@ from tests.support.mock_clusters import Gang
 from tests.support.scenarios import machine, run, running
 
 
-def test_runs_that_failed_early_say_nothing_of_later_ones(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_and_deleted_runs_are_learned_as_in_a_replay(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def play(cluster: mock_clusters.MockCluster) -> None:
         for number, (word, ran_s, learned) in enumerate(
-            [("fail", 10, 0), ("succeed", 180, 1), ("fail", 10, 1), ("fail", 900, 2), ("end", 60, 3)]
+            [("fail", 10, 1), ("succeed", 180, 2), ("fail", 900, 3), ("end", 60, 4)]
         ):
             name = f"run-{number}"
             cluster.submit(Gang(name, "bare", 1, 8))
