@@ -4,8 +4,9 @@ When a Workload has quota and Muster's check is Pending, the planner is requeste
 `Start`, `Wait` and `Reject` set the check to Ready, Retry and Rejected. Reserved devices are held until the pods exist,
 and are freed if the Workload loses its quota, finishes or times out.
 
-A gang that only lacks capacity is Ready too, unless the administrator prefers Retry (`admits_waiting`). Autoscalers
-see only pods, and Kueue requeues a Workload after a Retry, so that it may never get its quota again.
+After the answer `Queued` the check stays Pending, and the gang waits in Muster's queue until `Start` follows. The request
+is repeated meanwhile, because no pods exist whose changes would update the gang. `waiting_workloads` chooses between
+the answers for a gang that lacks capacity.
 
 Retry makes Kueue evict the Workload and reset all its checks, which would discard the nodes that a ProvisioningRequest
 is creating. So while another check is Pending, Muster's stays Pending too, and planning is retried when that check
@@ -29,7 +30,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.common.apiserver.timestamps import timestamp
-from scheduler.kueue import quota_releases
+from scheduler.kueue import quota_releases, waiting_workloads
 from scheduler.messages import reservation_answer
 from scheduler.model import names
 from scheduler.objects import kueue
@@ -104,6 +105,13 @@ class Reset:
 
 
 @dataclass(frozen=True, slots=True)
+class FreeQuota:
+    """A write that takes the quota from an evicted Workload without a job, conditional on its resourceVersion."""
+
+    workload: kueue.Workload
+
+
+@dataclass(frozen=True, slots=True)
 class Activate:
     """A write of an AdmissionCheck's Active condition."""
 
@@ -113,7 +121,7 @@ class Activate:
     message: str
 
 
-Write = Report | Reset | Activate
+Write = Report | Reset | FreeQuota | Activate
 Effect = Reserve | Cancel | Write
 
 
@@ -140,6 +148,8 @@ class _Case:
         Whether the job had running pods at the time of the last request.
     reworded : bool
         Whether the answer's message was replaced by an update about the reserved devices.
+    queued : bool
+        Whether the gang waits in Muster's queue while the check is Pending, and so may get devices at any time.
     """
 
     workload: kueue.Workload
@@ -152,6 +162,7 @@ class _Case:
     noted: bool = False
     runs: bool = False
     reworded: bool = False
+    queued: bool = False
 
 
 class CheckedWorkloads:
@@ -201,7 +212,8 @@ class CheckedWorkloads:
         case = self._cases.get(uid)
         self._track_lost_quota(workload, case, states)
         if not states or not workload.reserved:
-            return self._close(uid, _ended(workload))
+            is_stranded = states and quota_releases.is_stranded(workload)
+            return [*self._close(uid, _ended(workload)), *([FreeQuota(workload)] if is_stranded else [])]
         if case is None:
             return self._open(workload, now) if states & {"Pending", "Ready"} else []
         return self._update_case(case, workload, states, now)
@@ -226,7 +238,8 @@ class CheckedWorkloads:
             return effects
         scaled = _counts(before) != _counts(workload)
         changed = scaled or (before.priority, before.additions) != (workload.priority, workload.additions)
-        if (_is_kept(case) and changed) or (_is_awaited(case) and _assignments(before) != _assignments(workload)):
+        moved = _assignments(before) != _assignments(workload)
+        if (_is_kept(case) and changed) or (moved and (case.queued or _is_awaited(case))):
             # Do not cancel first: other gangs could take the devices before the new request.
             return self._open(workload, now)
         outdated = _outdated_message(before, workload, scaled)
@@ -243,11 +256,11 @@ class CheckedWorkloads:
         return self._report(case, now)
 
     def flavor_changed(self, name: str, now: float) -> list[Effect]:
-        """Replan the Ready, not yet admitted Workloads that use a ResourceFlavor whose node labels or tolerations changed."""
+        """Replan the Ready or queued Workloads that use a ResourceFlavor whose node labels or tolerations changed."""
         return self.renew(lambda workload: any(name in podset.flavors for podset in workload.podsets), now)
 
     def renew(self, is_outdated: Callable[[kueue.Workload], bool], now: float) -> list[Effect]:
-        """Request a new reservation for each Ready, not yet admitted Workload for which `is_outdated` is true."""
+        """Request a new reservation for each Ready or queued, not yet admitted Workload for which `is_outdated` is true."""
         kept = [case.workload for case in self._cases.values() if _is_kept(case)]
         return [effect for workload in filter(is_outdated, kept) for effect in self._open(workload, now)]
 
@@ -271,9 +284,9 @@ class CheckedWorkloads:
         """
         case = self._cases.get(uid)
         starts = isinstance(answer, reservation_answer.Start)
-        refused = case is not None and isinstance(case.answer, reservation_answer.Wait | reservation_answer.Reject)
-        if case is None or refused or case.again_at is not None:
-            return [Cancel(uid, "", "the answer came too late")] if starts else []
+        stands = starts or isinstance(answer, reservation_answer.Queued)
+        if case is None or not _is_standing(case):
+            return [Cancel(uid, "", "the answer came too late")] if stands else []
         if starts and case.answer:
             return self.reworded(uid, answer.message, now)
         if case.workload.admitted and not starts:
@@ -283,7 +296,11 @@ class CheckedWorkloads:
                 cancel = Cancel(uid, case.workload.key, answer.message)  # frees the previous request's devices
                 return [cancel, *self.reworded(uid, reservation_answer.NOTHING_KEPT, now)]
             return self.reworded(uid, reservation_answer.NOTHING_KEPT, now)
-        return self._take(case, answer, now)
+        if isinstance(answer, reservation_answer.Queued):
+            return self._queue(case, answer, now)
+        leaves_queue = case.queued and not (isinstance(answer, reservation_answer.Start) and answer.gang)
+        withdrawal = [Cancel(uid, case.workload.key, answer.message)] if leaves_queue else []
+        return [*withdrawal, *self._take(case, answer, now)]
 
     def reworded(self, uid: str, message: str, now: float) -> list[Effect]:
         """Replace the message of a Ready check, to report what happened to its reserved devices. The state stays Ready."""
@@ -294,12 +311,15 @@ class CheckedWorkloads:
         return self._report(case, now)
 
     def admits_waiting(self, uid: str) -> bool:
-        """Return whether a Workload's check may be Ready now although its gang has to wait for capacity."""
+        """Return whether the checks of a Workload whose pods exist or come anyway let them wait for capacity."""
         workload = self.workloads.get(uid)
-        if workload is None or self._undecided(workload):
-            return False
-        own = (self.checks[check.name] for check in workload.checks if check.name in self.checks)
-        return all(check.without_capacity != kueue.RETRY for check in own)
+        return workload is not None and waiting_workloads.may_wait_as_pods(self.setting(workload), is_queued=True)
+
+    def setting(self, workload: kueue.Workload) -> waiting_workloads.Setting:
+        """Return what a Workload's checks say about a wait for capacity. Of several settings, the one that admits last holds."""
+        own = {self.checks[check.name].without_capacity for check in workload.checks if check.name in self.checks}
+        value = kueue.RETRY if kueue.RETRY in own else kueue.ADMIT if own == {kueue.ADMIT} else kueue.WAIT
+        return waiting_workloads.Setting(value, self._undecided(workload))
 
     def pods_came(self, uid: str) -> list[Effect]:
         """Record that all of a Workload's pods exist, so that its reservation no longer times out."""
@@ -344,7 +364,8 @@ class CheckedWorkloads:
         return {check.state for check in workload.checks if check.name in self.checks}
 
     def _open(self, workload: kueue.Workload, now: float) -> list[Effect]:
-        self._cases[workload.uid] = _Case(workload, now)
+        before = self._cases.get(workload.uid)
+        self._cases[workload.uid] = _Case(workload, now, queued=before is not None and before.queued)
         return [Reserve(workload)]
 
     def _close(self, uid: str, because: str) -> list[Effect]:
@@ -367,8 +388,15 @@ class CheckedWorkloads:
             return [cancel, *self.reworded(uid, message, now)]
         return [cancel, *self._take(case, reservation_answer.Wait(message), now)]
 
+    def _queue(self, case: _Case, answer: reservation_answer.Queued, now: float) -> list[Effect]:
+        """Keep the check Pending for a gang in Muster's queue, or set it back to Pending if the gang has lost its devices."""
+        case.answer, case.queued, case.pending, case.noted = None, True, answer.message, False
+        case.again_at = waiting_workloads.next_review(case.workload, now)
+        return self._stay_pending(case, now)
+
     def _take(self, case: _Case, answer: reservation_answer.Answer, now: float) -> list[Effect]:
         """Record a reservation's result and return its status write, or schedule a retry if the check must stay Pending."""
+        case.queued, case.again_at = False, None
         if case.runs and isinstance(answer, reservation_answer.Reject):
             answer = reservation_answer.Wait(answer.message)
         if isinstance(answer, reservation_answer.Wait):
@@ -434,8 +462,9 @@ class CheckedWorkloads:
 
 
 def _is_standing(case: _Case) -> bool:
-    """Return whether a Workload's request for devices has succeeded, or is not answered yet."""
-    return (case.answer is None and case.again_at is None) or isinstance(case.answer, reservation_answer.Start)
+    """Return whether a Workload's request for devices has succeeded, or still may."""
+    is_open = case.answer is None and (case.queued or case.again_at is None)
+    return is_open or isinstance(case.answer, reservation_answer.Start)
 
 
 def _is_awaited(case: _Case) -> bool:
@@ -444,8 +473,8 @@ def _is_awaited(case: _Case) -> bool:
 
 
 def _is_kept(case: _Case) -> bool:
-    """Return whether a Workload's check is Ready, but the Workload is not admitted and its pods do not exist yet."""
-    return _is_awaited(case) and not case.workload.admitted
+    """Return whether a gang is queued or has devices, but its Workload is not admitted and its pods do not exist yet."""
+    return (case.queued or _is_awaited(case)) and not case.workload.admitted
 
 
 def _is_stale(check: kueue.Check, answer: reservation_answer.Answer, reworded: bool) -> bool:
@@ -467,8 +496,9 @@ def _entry(check: kueue.Check, check_state: Mapping[str, Any]) -> dict[str, Any]
 def _activation(check: kueue.AdmissionCheck) -> Iterator[Activate]:
     """Yield a write of the AdmissionCheck's Active condition if it is outdated. A check with parameters is inactive."""
     active, reason, message = True, ACTIVE, "Muster plans the gangs of Workloads with this check"
-    if check.without_capacity not in (kueue.ADMIT, kueue.RETRY):
-        message += f"; the annotation {names.WITHOUT_CAPACITY} is ignored: set it to {kueue.ADMIT} or {kueue.RETRY}"
+    if check.without_capacity not in (kueue.WAIT, kueue.ADMIT, kueue.RETRY):
+        values = f"{kueue.WAIT}, {kueue.ADMIT} or {kueue.RETRY}"
+        message += f"; the annotation {names.WITHOUT_CAPACITY} is ignored: set it to {values}"
     if check.parameters:
         active, reason = False, UNKNOWN_PARAMETERS
         message = f"spec.parameters names {check.parameters}, but this check takes none: remove spec.parameters"

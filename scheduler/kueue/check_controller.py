@@ -12,7 +12,7 @@ from scheduler.common import faultpoint
 from scheduler.common.apiserver import errors, paths
 from scheduler.common.apiserver.backoffs import Backoff
 from scheduler.common.apiserver.timestamps import timestamp
-from scheduler.kueue import admission_check
+from scheduler.kueue import admission_check, quota_releases
 from scheduler.messages import reservation_answer
 from scheduler.objects import kueue
 from scheduler.writer import fenced_client
@@ -83,7 +83,7 @@ class Controller:
         self._do(self.workloads.answered(uid, answer, self.clock()))
 
     def renew(self, is_outdated: Callable[[kueue.Workload], bool]) -> None:
-        """Replan each Ready, not yet admitted Workload for which `is_outdated` is true."""
+        """Replan each Ready or queued, not yet admitted Workload for which `is_outdated` is true."""
         self._do(self.workloads.renew(is_outdated, self.clock()))
 
     def reword(self, uid: str, message: str) -> None:
@@ -120,7 +120,7 @@ class Controller:
                 case admission_check.Cancel():
                     log.info("reservation given back", workload=effect.key, uid=effect.uid, because=effect.because)
                     self.planner.cancel(effect.uid)
-                case admission_check.Report() | admission_check.Reset():
+                case admission_check.Report() | admission_check.Reset() | admission_check.FreeQuota():
                     self._queue(f"workload {effect.workload.key}", effect)
                 case admission_check.Activate():
                     self._queue(f"check {effect.check.name}", effect)
@@ -132,7 +132,7 @@ class Controller:
     async def _write(self, key: str) -> None:
         """Perform one queued status write. Retry failures with backoff, unless a newer write has replaced it."""
         effect = self._writes.pop(key)
-        kind = kueue.WORKLOADS if isinstance(effect, admission_check.Report | admission_check.Reset) else kueue.CHECKS
+        kind = kueue.CHECKS if isinstance(effect, admission_check.Activate) else kueue.WORKLOADS
         watched = self.served.get(kind)
         if watched is None:
             return  # Kueue was uninstalled; everything is listed again when it returns
@@ -140,6 +140,8 @@ class Controller:
         try:
             if isinstance(effect, admission_check.Report | admission_check.Reset):
                 await self._report(effect, version)
+            elif isinstance(effect, admission_check.FreeQuota):
+                await self._free_quota(effect.workload, version)
             else:
                 await self._activate(effect, version)
         except (errors.Conflict, errors.NotFound):  # the mirror's next update triggers a new write
@@ -171,6 +173,11 @@ class Controller:
         path = paths.of(version, kueue.WORKLOADS, workload.namespace, workload.name, "status")
         await self.api.apply(path, body, kueue.FIELD_MANAGER)
         faultpoint.reach("check-answered")
+
+    async def _free_quota(self, workload: kueue.Workload, version: str) -> None:
+        status = quota_releases.without_quota(workload, self.clock())
+        path = paths.of(version, kueue.WORKLOADS, workload.namespace, workload.name, "status")
+        await self.api.patch(path, {"metadata": {"resourceVersion": workload.version}, "status": status})
 
     async def _activate(self, effect: admission_check.Activate, version: str) -> None:
         check = effect.check

@@ -12,6 +12,9 @@ after its own evictions.
 
 Kueue immediately resubmits a Workload that cannot be held back in this way. Its check then stays Pending during the
 delay.
+
+A MultiKueue copy or a prebuilt Workload has no job yet, so no controller would free its quota after an eviction, be it
+Muster's or Kueue's. Muster does that in the job's place.
 """
 
 import math
@@ -110,7 +113,10 @@ class QuotaReleases:
             for check in own
         )
         evicted = {"type": "Evicted", "status": "True", "reason": BY_CHECK, "message": RELEASED}
-        return tuple(entries), () if keeps else (evicted | {"lastTransitionTime": timestamp(now)},)
+        # A job's controller would write this. Without it, the Workload would block a StrictFIFO queue during the delay.
+        held_back = [evicted | {"type": "Requeued", "status": "False"}] if _is_jobless(workload) else []
+        conditions = (each | {"lastTransitionTime": timestamp(now)} for each in (evicted, *held_back))
+        return tuple(entries), () if keeps else tuple(conditions)
 
     def take_due(self, now: float, present: Mapping[str, kueue.Workload]) -> list[kueue.Workload]:
         """Return the Workloads whose Retry delay has ended, once per update, and forget Workloads that are not in `present`."""
@@ -164,6 +170,27 @@ def ended(workload: kueue.Workload, ours: Container[str], now: float) -> tuple[I
     requeued = {"type": "Requeued", "status": "True", "reason": "BackoffFinished", "message": ASKS_AGAIN}
     requeued |= {"lastTransitionTime": timestamp(now)}
     return entries, (evicted, requeued) if workload.eviction.get("message") == RELEASED else (requeued,)
+
+
+def is_stranded(workload: kueue.Workload) -> bool:
+    """Return whether an evicted Workload holds quota that no job's controller will free. No pods can exist for it."""
+    has_started = workload.deleting or not workload.true.isdisjoint(("Admitted", "Finished"))
+    return _is_jobless(workload) and {"Evicted", "QuotaReserved"} <= workload.true and not has_started
+
+
+def _is_jobless(workload: kueue.Workload) -> bool:
+    return workload.is_copy or workload.unclaimed
+
+
+def without_quota(workload: kueue.Workload, now: float) -> dict[str, Any]:
+    """Return the merge patch of the status that frees the quota of a stranded Workload.
+
+    Server-side apply cannot remove the admission, which Kueue owns.
+    """
+    unreserved = {"status": "False", "reason": "Pending", "message": workload.eviction.get("message") or ""}
+    unreserved["lastTransitionTime"] = timestamp(now)
+    conditions = [{**each, **unreserved} if each["type"] == "QuotaReserved" else each for each in workload.conditions]
+    return {"admission": None, "conditions": conditions}
 
 
 def _gives_up_requeued(workload: kueue.Workload) -> bool:

@@ -1,13 +1,14 @@
 """Connects the admission check to the control loop, which reserves devices for a Workload as a gang without pods."""
 
 import asyncio
+import functools
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from scheduler.claims import needs
 from scheduler.cluster import caches, fleet, gaps, mirror
-from scheduler.kueue import check_controller, workload_gang
+from scheduler.kueue import check_controller, waiting_workloads, workload_gang
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.views import gang_views
 from scheduler.messages import reservation_answer, step_messages
@@ -79,8 +80,8 @@ class Reservations:
     def start(self) -> None:
         """Feed all cached Kueue objects to the check controller, and then subscribe it to further changes.
 
-        Workloads that a previous leader marked Ready go first, so that they get their devices back. Among them, the
-        order of the queue holds, because some may still wait.
+        Workloads that a previous leader marked Ready go first, so that they get their devices back. Otherwise the
+        order of the queue holds.
         """
         for change in self.cache.present(kueue.CHECKS, kueue.FLAVORS):
             self.check.changed(change)
@@ -103,15 +104,41 @@ class Reservations:
         self._look(workload, asyncio.get_running_loop().time() + NOT_YET_S)
 
     def may_wait(self, uid: str, needs_nodes: bool) -> bool:
-        """Return whether to admit a Workload that does not fit. `needs_nodes`: it would not on empty nodes either.
+        """Return whether to admit a job with pods that does not fit. `needs_nodes`: it would not on empty nodes either."""
+        workload = self.check.workloads.workloads.get(uid)
+        return workload is not None and waiting_workloads.may_wait_as_pods(self._setting(workload), not needs_nodes)
 
-        In a flavor with a topology, Kueue itself admits only what the existing nodes can hold.
-        """
-        if not self.check.workloads.admits_waiting(uid):
-            return False
-        podsets, flavors = self.check.workloads.workloads[uid].podsets, self.cache.store[kueue.FLAVORS]
-        assigned = (flavors.get(("", name)) for podset in podsets for name in podset.flavors)
-        return not (needs_nodes and any(flavor and flavor.topology for flavor in assigned))
+    def course(self, uid: str, shortage: waiting_workloads.Shortage) -> waiting_workloads.Course:
+        """Return what becomes of a Workload whose gang has no pods yet, and lacks capacity."""
+        if (workload := self.check.workloads.workloads.get(uid)) is None:
+            return waiting_workloads.Course.REFUSE
+        return waiting_workloads.course(workload, self._setting(workload), shortage, self.check.clock())
+
+    def _setting(self, workload: kueue.Workload) -> waiting_workloads.Setting:
+        stored = self.cache.store[kueue.FLAVORS]
+        flavors = [
+            stored[key] for podset in workload.podsets for name in podset.flavors if (key := ("", name)) in stored
+        ]
+        return replace(
+            self.check.workloads.setting(workload),
+            by_topology=any(flavor.topology for flavor in flavors),
+            has_autoscaler=bool(self.cache.admission.autoscaler),
+            is_pool_empty=functools.partial(self._is_pool_empty, flavors),
+            others_lack_quota=self._others_lack_quota,
+        )
+
+    def _is_pool_empty(self, flavors: list[kueue.Flavor]) -> bool:
+        assert self.loop is not None
+        stored = self.cache.store["nodes"]
+        planned = (
+            stored.get(("", node.name)) for node in self.loop.compiled.topology.nodes if node.gpus or node.accelerators
+        )
+        labels = [set(node.labels) for node in planned if node is not None]
+        return not labels or any(not any(flavor.labels.items() <= each for each in labels) for flavor in flavors)
+
+    def _others_lack_quota(self) -> bool:
+        workloads = self.check.workloads.workloads.values()
+        return any(each.refusal and each.active and "Finished" not in each.true for each in workloads)
 
     def _look(self, workload: kueue.Workload, until: float) -> None:
         """Convert a Workload to a gang and request its reservation, or answer the check directly if that is not possible.
@@ -166,7 +193,10 @@ class Reservations:
     def _without_devices(self, workload: kueue.Workload, problem: needs.RequestError) -> reservation_answer.Answer:
         """Return the answer for a Workload whose device requests can't be planned. A pool at zero publishes no devices."""
         assert self.loop is not None
-        if not (problem.passing and self.may_wait(workload.uid, needs_nodes=True)):
+        course = self.course(workload.uid, waiting_workloads.Shortage()) if problem.passing else None
+        if course is waiting_workloads.Course.QUEUE:
+            return reservation_answer.Queued(reservation_answer.PENDING.format(why=problem))
+        if course is not waiting_workloads.Course.ADMIT:
             return reservation_answer.Wait(str(problem))
         name, podsets = workload_gang.annotated(workload, self.loop.view)
         message = reservation_answer.QUEUED.format(why=problem)

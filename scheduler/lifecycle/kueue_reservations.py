@@ -24,6 +24,9 @@ def prepare(ctx: Context, workload: ObservedGang, reserver: str, now: float) -> 
     Return it, and whether an unsuitable earlier allocation was dropped.
     """
     gang = yield from transitions.track(ctx, workload)
+    if gang.reserver == reserver and gang.key in ctx.machine.queue.waiting and workload.gang is not None:
+        yield from _update_queued(ctx, gang, workload)
+        return gang, False
     if _is_superseded(gang, workload) and gang.placement is not None and workload.gang is not None:
         # Swap the reservation in one step if possible. Waiting gangs would take any devices that were freed first.
         gang.reserved_by(reserver)
@@ -36,6 +39,17 @@ def prepare(ctx: Context, workload: ObservedGang, reserver: str, now: float) -> 
         return gang, False
     yield from gang_ends.end(ctx, gang, now, keep_record=True)
     return (yield from transitions.track(ctx, workload)), True
+
+
+def _update_queued(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> Step[None]:
+    """Tell the decision machine what has changed about a queued gang without pods. It keeps its position."""
+    queued, asked = ctx.machine.queue.waiting[gang.key].gang, workload.gang
+    assert asked is not None
+    if queued != asked:
+        gang.see(workload)
+        yield Decide(events.GangChanged(asked))
+    elif queued.admitted_by != asked.admitted_by:
+        yield Decide(events.AdmissionChanged(gang.key, asked.admitted_by))
 
 
 def _moves(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool:

@@ -167,6 +167,10 @@ class QueuePlaces:
         if key in self._kept and self._kept[key].until == math.inf:
             del self._kept[key]
 
+    def forget(self, key: str) -> None:
+        """Drop the saved queue position of a gang that will not come back."""
+        self._kept.pop(key, None)
+
     def since_s(self, key: str) -> float:
         """Return the Unix time at which a gang was queued, or infinity if it has no queue position."""
         if key in self._taken:

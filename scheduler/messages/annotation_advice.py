@@ -4,13 +4,18 @@ The webhook rejects misspelt annotations. This covers gangs that bypassed it, be
 pods or the webhook was unavailable.
 """
 
+from collections.abc import Iterator
+
 from scheduler.cluster import caches
 from scheduler.lifecycle.views import gang_views
 from scheduler.lifecycle.views.eviction import last_checkpoints
-from scheduler.model import annotations
+from scheduler.model import annotations, names
 from scheduler.node_rules import served_pools
-from scheduler.workloads import observed_gangs
+from scheduler.workloads import observed_gangs, operators, outlines, well_known
 from scheduler.workloads.groups import unread_keys
+
+WHERE_IT_FITS = frozenset({names.REQUIRED_LEVEL, names.SEGMENT_SIZE, names.SPREAD_LEVEL, names.ALIKE})
+"""The annotations that restrict where a gang fits. deploy/multikueue/manager.yaml warns about the same."""
 
 
 def unread(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> list[str]:
@@ -23,5 +28,14 @@ def unread(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) ->
     }
     texts.update(text for pod in members for text in unread_keys.on_template(pod.annotations, pod.scheduler))
     objects = cache.gangs.objects
-    texts.update(served_pools.unread(members, cache), unread_keys.of(workload, objects))
+    texts.update(served_pools.unread(members, cache), unread_keys.of(workload, objects), _not_copied(cache, workload))
     return sorted(texts.union(unread_keys.unknown(workload, objects)))
+
+
+def _not_copied(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> Iterator[str]:
+    """Yield a warning for each requirement on a job from MultiKueue, whose Workload has only the pod templates."""
+    item = operators.of(workload.identity).described(workload.identity, cache.gangs.objects)
+    if well_known.KUEUE_ORIGIN in outlines.labels(item):
+        on_pods = {key for member in workload.members for key in member.pod.annotations}
+        for key in sorted(WHERE_IT_FITS.intersection(outlines.annotations(item)) - on_pods):
+            yield f"MultiKueue has chosen this cluster without {key}: write that annotation on the pod template"

@@ -28,6 +28,8 @@ NOTHING_KEPT = "no devices are reserved for it; its pods wait for capacity as th
 """The message of a check whose reservation has ended, but which stays Ready because the job is admitted."""
 
 QUEUED = "the gang does not fit yet, so it keeps its quota, and its pods wait for capacity or new nodes: {why}"
+PENDING = "the gang waits in Muster's queue, and the Workload keeps its quota: {why}"
+YIELDS = "no start of the gang is in sight, so the Workload lets others have its quota: {why}"
 UNCHECKED = "the job has started without this check, so no devices are reserved for it"
 
 KEEPS_QUOTA = (
@@ -98,16 +100,23 @@ class Wait:
 
 
 @dataclass(frozen=True, slots=True)
+class Queued:
+    """The admission check stays Pending: the gang waits in Muster's queue, and a `Start` follows when it gets devices."""
+
+    message: str
+
+
+@dataclass(frozen=True, slots=True)
 class Reject:
     """The admission check result Rejected: the gang can never fit, or is invalid. Nothing is reserved."""
 
     message: str
 
 
-Answer = Start | Wait | Reject
+Answer = Start | Queued | Wait | Reject
 
 
-STATES = {Start: "Ready", Wait: "Retry", Reject: "Rejected"}
+STATES = {Start: "Ready", Queued: "Pending", Wait: "Retry", Reject: "Rejected"}
 
 
 def entry(answer: Answer, workload: kueue.Workload, now: float, retried: bool = False) -> dict[str, Any]:

@@ -347,12 +347,16 @@ class QueueAdmission:
     """The Kueue ClusterQueue in which a gang's Workload has quota. `queue` is "" while it has none.
 
     `borrows` is whether the Workload's devices exceed what earlier admissions have left of the nominal quota.
+    `is_strict_fifo` is whether the queue promises an order. `is_timed` is whether the Workload is admitted, from when on
+    Kueue's timeouts run.
     """
 
     queue: str
     cohort: str = ""
     policy: QueuePolicy = QueuePolicy()
     borrows: bool = False
+    is_strict_fifo: bool = False
+    is_timed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -428,8 +432,8 @@ class Gang:
     policy : str
         The ScoringPolicy that its workload selects, or "" for the tenant's or the cluster's.
     keeps_order : bool
-        Whether Kueue has already decided its turn. Its starvation deadline is then its submission, and no gang
-        backfills on the nodes that are reserved for it.
+        Whether a ``StrictFIFO`` queue of Kueue has decided its turn. Its starvation deadline is then its submission,
+        and no gang backfills on the nodes that are reserved for it.
     admitted_by : QueueAdmission or None
         None outside Kueue. It is not compared, because it does not affect a placement; `AdmissionChanged` updates it.
     companions : Companions or None

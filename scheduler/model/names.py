@@ -464,14 +464,15 @@ Values: the level and the name of the domain
 """
 
 WITHOUT_CAPACITY = "muster.dev/without-capacity"
-"""What Muster's admission check does with a Workload that has quota, but does not fit on the nodes. With `admit`, its
-pods wait in Muster's queue, where autoscalers see them. With `retry`, it stays suspended and loses its quota and its
-position in Kueue's queue.
+"""What Muster's admission check does with a Workload that has quota, but does not fit on the nodes. With `wait`, the
+check stays `Pending` and the gang waits in Muster's queue. With `admit`, the check is `Ready` and the pods wait there,
+which a node autoscaler needs if Muster does not detect it. With `retry`, the Workload loses its quota and its position
+in Kueue's queue.
 
 Kind: annotation
 Object: AdmissionCheck
 Set by: administrator
-Values: `admit` (default) or `retry`
+Values: `wait` (default), `admit` or `retry`
 """
 
 BYPASSED_CHECKS = "muster.dev/bypassed-checks"

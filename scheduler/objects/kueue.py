@@ -24,7 +24,7 @@ QUEUES = "clusterqueues"
 FIELD_MANAGER = "muster-admission-check"
 """The field manager with which Muster applies its part of a Kueue status."""
 
-ADMIT, RETRY = "admit", "retry"
+WAIT, ADMIT, RETRY = "wait", "admit", "retry"
 """The values of the annotation `names.WITHOUT_CAPACITY`."""
 
 MAX_DOMAINS = 100_000
@@ -36,7 +36,10 @@ LACKS_PODS = "WaitingForReplacementPods"
 PREBUILT = f"{GROUP}/prebuilt-workload-name"
 """The annotation or label with which a job references a prebuilt Workload."""
 
-_OF_A_JOB = frozenset((f"{GROUP}/job-uid", f"{GROUP}/multikueue-origin"))
+ORIGIN = f"{GROUP}/multikueue-origin"
+"""The label of the Workloads and jobs that MultiKueue has copied to a worker cluster."""
+
+_OF_A_JOB = frozenset((f"{GROUP}/job-uid", ORIGIN))
 """Labels showing that an ownerless Workload once had a job, or is a MultiKueue copy of one that does."""
 
 _NO_DEVICE = re.compile(r"cpu|memory|pods|ephemeral-storage|hugepages-.*")
@@ -143,6 +146,7 @@ class ClusterQueue:
     cohort: str = ""
     policy: gangs.QueuePolicy = gangs.QueuePolicy()
     nominal: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    is_strict_fifo: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,6 +191,8 @@ class Workload:
         Kueue has written the QuotaReserved condition, with any status.
     refusal : str
         The message of QuotaReserved while it is False.
+    conditions : tuple of Mapping
+        All conditions as they are stored, but only while it is evicted.
     """
 
     namespace: str
@@ -213,11 +219,17 @@ class Workload:
     judged: bool = False
     refusal: str = ""
     quota: HeldQuota = field(default_factory=HeldQuota)
+    conditions: tuple[JsonObject, ...] = ()
 
     @property
     def key(self) -> str:
         """Return ``namespace/name``."""
         return f"{self.namespace}/{self.name}"
+
+    @property
+    def is_copy(self) -> bool:
+        """Return whether MultiKueue offers the Workload to this cluster. Its job follows only after the admission."""
+        return ORIGIN in self.labels and not self.owner.uid
 
     @property
     def of_plain_pods(self) -> bool:
@@ -263,7 +275,7 @@ class AdmissionCheck:
     parameters: str = ""
     active: bool | None = None
     message: str = ""
-    without_capacity: str = ADMIT
+    without_capacity: str = WAIT
 
 
 @dataclass(frozen=True, slots=True)
@@ -313,6 +325,7 @@ def read_workload(item: JsonObject) -> Workload:
         judged=bool(quota),
         refusal=next((each.get("message") or "" for each in quota if each["status"] == "False"), ""),
         quota=HeldQuota() if "Finished" in true else _held_quota(item, true.get("QuotaReserved", {}), done),
+        conditions=tuple(status["conditions"]) if "Evicted" in true else (),
     )
 
 
@@ -346,7 +359,8 @@ def read_queue(item: JsonObject) -> ClusterQueue:
         for flavor in group["flavors"]
         for resource in flavor["resources"]
     }
-    return ClusterQueue(spec.get("cohortName") or spec.get("cohort") or "", policy, nominal)
+    cohort = spec.get("cohortName") or spec.get("cohort") or ""
+    return ClusterQueue(cohort, policy, nominal, spec.get("queueingStrategy") == "StrictFIFO")
 
 
 def _manages_requeued(metadata: JsonObject) -> bool:
@@ -373,7 +387,7 @@ def read_check(item: JsonObject) -> AdmissionCheck:
         parameters=f"{parameters['kind']} {parameters['name']}" if parameters else "",
         active=conditions[0]["status"] == "True" if conditions else None,
         message=conditions[0].get("message") or "" if conditions else "",
-        without_capacity=(metadata.get("annotations") or {}).get(names.WITHOUT_CAPACITY, ADMIT),
+        without_capacity=(metadata.get("annotations") or {}).get(names.WITHOUT_CAPACITY, WAIT),
     )
 
 

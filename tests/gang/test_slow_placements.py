@@ -86,6 +86,9 @@ def test_a_day_long_gang_waits_ten_minutes(kinds, percent, words, counts):
         (MODELS, {}, {"mixes_models": True}, {}),
         (MODELS, {}, {"serves": True}, {}),
         (MODELS, {}, {"keeps_order": True}, {}),
+        (MODELS, {}, {"admitted_by": gangs.QueueAdmission("q")}, {}),
+        (TRAYS, {}, {"keeps_order": True}, {}),
+        (TRAYS, {}, {"admitted_by": gangs.QueueAdmission("q", is_timed=True)}, {}),
         (MODELS, {}, {}, {"serves": True}),
     ],
 )
@@ -102,6 +105,15 @@ def test_a_false_declaration_costs_a_gang_at_most_twice_the_split():
         machine.handle(events.Tick(), machine.next_tick())
     assert 0 < round(machine.now) <= 0.2 * DAY
     assert "10 % longer" in gang_messages.placed(machine.held["train"].placement)
+
+
+@pytest.mark.parametrize("waited_s", [0.0, 0.06 * DAY])
+def test_a_gang_holds_kueues_quota_idle_for_no_longer_than_the_split_would_cost(waited_s):
+    machine = crowded(cluster(LEAVES, crossingPercent={"rack": 10}))
+    submit(machine, "train", 2, waited_s=waited_s, admitted_by=gangs.QueueAdmission("q"))
+    while not racks(machine):
+        machine.handle(events.Tick(), machine.next_tick())
+    assert 0 < round(machine.now) <= 0.1 * DAY - waited_s
 
 
 @pytest.mark.parametrize(("speeds", "rack"), [({}, "b"), ({"B200": 2, "H100": 1}, "")])

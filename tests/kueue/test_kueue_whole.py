@@ -151,13 +151,13 @@ async def test_a_workload_stays_queued_while_its_victim_has_notice(home: live.Cl
     await asyncio.sleep(5)
     owner = await job(home, "important", 4, priority=1000)
     await admit(home, "important", 4)
-    await state(home, "important", "Ready")
-    await asyncio.sleep(10)
-    await come(home, owner, 4)
-    await asyncio.sleep(40)
+    await asyncio.sleep(50)
+    assert await says(home, "important", "waits in Muster's queue") == "Pending"
     assert names.EVICTION_TIME in (await home.pods())["low"]["metadata"]["annotations"]
     await asyncio.sleep(15)
     assert "low" not in await home.pods()
+    await state(home, "important", "Ready")
+    await come(home, owner, 4)
     await home.bound(*(f"important-{rank}" for rank in range(4)))
 
 
@@ -225,7 +225,7 @@ async def test_a_workload_that_multikueue_has_copied_is_admitted_only_where_its_
         }
         await home.api.create(paths.of(VERSION, "workloads", "default"), body)
         await admit(home, name, pods)
-    assert "GPUs" in (await state(home, "large-0a1b2", "Retry"))["message"]
+    assert await says(home, "large-0a1b2", "GPUs") == "Pending"
     await state(home, "ring-0a1b2", "Ready")
     kept = placed(home, "ring")
     await home.create(live.pod("later"))

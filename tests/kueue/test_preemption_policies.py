@@ -74,19 +74,19 @@ async def admit(home, name, queue, pods, checked=False):
     status = {
         "conditions": [true | {"type": kind} for kind in ["QuotaReserved"] + ["Admitted"] * (not checked)],
         "admission": {"clusterQueue": queue, "podSetAssignments": [assigned]},
-        "admissionChecks": [{"name": fake_kueue.CHECK, "state": "Pending"}] * checked,
+        "admissionChecks": [{"name": fake_kueue.CHECK, "state": "Pending", "message": ""}] * checked,
     }
     await home.api.patch(fake_kueue.workload_path(name, "status"), {"status": status}, client.MERGE)
 
 
 async def submit(home, name, queue, pods, priority=0, checked=False):
-    """Create a Job, admit it unless `queue` is "", and create its pods."""
+    """Create a Job, give it quota unless `queue` is "", and create its pods unless the check holds them back."""
     owner = await fake_kueue.job(home, name, pods, priority)
     if queue:
         await admit(home, name, queue, pods, checked)
     if checked:
-        await fake_kueue.state(home, name, "Ready")
-        await fake_kueue.come(home, owner, pods)
+        if await fake_kueue.says(home, name, " ") == "Ready":
+            await fake_kueue.come(home, owner, pods)
     else:
         await home.api.patch(paths.of("batch/v1", "jobs", "default", name), {"spec": {"suspend": False}}, client.MERGE)
         for index in range(pods):
@@ -94,6 +94,7 @@ async def submit(home, name, queue, pods, priority=0, checked=False):
             pod["metadata"] |= {"ownerReferences": [owner], "annotations": indexed}
             await home.create(pod)
     await asyncio.sleep(5)
+    return owner
 
 
 async def running(home):
@@ -120,12 +121,16 @@ async def test_a_queue_preempts_only_once_its_policy_says_so(home, checked):
     await create_queue(home, "a")
     await home.start(preempt="execute")
     await submit(home, "low", "a", 4, checked=checked)
-    await submit(home, "high", "a", 4, 1000, checked)
+    owner = await submit(home, "high", "a", 4, 1000, checked)
     for _ in range(2):
         assert await running(home) == {"low"}
         assert "ClusterQueue a does not let it preempt Job default/low; wait, or set" in await message(home, "high")
         await restart(home)
     await set_policy(home, "a", WITHIN)
+    if checked:
+        await asyncio.sleep(30)
+        await fake_kueue.state(home, "high", "Ready")
+        await fake_kueue.come(home, owner, 4)
     assert await running(home) == {"high"}
 
 

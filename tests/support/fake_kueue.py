@@ -1,12 +1,13 @@
 """Plays Kueue on the embedded API server: its kinds, Workloads, admissions and evictions."""
 
+import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from scheduler.common.apiserver import client, paths
+from scheduler.common.apiserver import client, paths, timestamps
 from scheduler.kueue import admission_check
 from scheduler.model import names
 from scheduler.objects import kueue
@@ -122,8 +123,9 @@ async def admit(
     if hosts:
         domains = [{"values": [host], "count": count} for host, count in hosts.items()]
         assigned["topologyAssignment"] = {"levels": [HOST], "domains": domains}
+    since = {"lastTransitionTime": timestamps.timestamp(time.time())}
     status = {
-        "conditions": [{"type": "QuotaReserved", "status": "True", "reason": "x", "message": ""}],
+        "conditions": [{"type": "QuotaReserved", "status": "True", "reason": "x", "message": "", **since}],
         "admission": {
             "clusterQueue": "q",
             "podSetAssignments": [assigned, *({"name": ended, "count": 0},) * bool(ended)],

@@ -35,7 +35,7 @@ class KueueWorkloads:
         name = workload.quota.queue
         queue: kueue.ClusterQueue = self.store[kueue.QUEUES].get(("", name)) or kueue.ClusterQueue()
         borrows = (workload.namespace, workload.name) in self._borrowing.get(name, ())
-        return gangs.QueueAdmission(name, queue.cohort, queue.policy, borrows)
+        return gangs.QueueAdmission(name, queue.cohort, queue.policy, borrows, queue.is_strict_fifo, workload.admitted)
 
     def subscribe(self, pod: mirror.Key, workload: mirror.Key) -> None:
         """Have `change` return a pod whenever the admission of a Workload may have changed, until the pod is deleted."""
@@ -70,7 +70,7 @@ class KueueWorkloads:
                 pod_sets.enter(self._admitted, workload.quota.queue, change.key, there)
                 queues.add(workload.quota.queue)
         if before and after and (before.quota, before.priority) == (after.quota, after.priority):
-            return set()
+            return set() if before.admitted == after.admitted else {change.key}
         return {change.key}.union(*map(self._recount, queues))
 
     def _recount(self, queue: str) -> set[mirror.Key]:

@@ -78,6 +78,8 @@ def waits_until(state: View, entry: queues.Waiting) -> float:
     gang = entry.gang
     if not is_required(state.config, state.scoring.topology, gang):
         return math.inf
+    if gang.admitted_by is not None:  # Its Kueue quota would be idle for a gain that nobody knows.
+        return entry.since
     own_s, for_owner_s = state.runs.own_s(gang), deadlines.PRIORITY_STRETCH * deadlines.UNKNOWN_S
     least_s = 0.0 if gang.expected_s else for_owner_s if state.ledger.entitled(gang) else deadlines.equivalent_s(gang)
     wait_s = max(deadlines.PRIORITY_STRETCH * own_s, least_s)
@@ -98,7 +100,7 @@ def is_wanted(config: queue_config.QueueConfig, fleet: topologies.Topology, gang
 
 
 def is_required(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
-    """Return whether a gang waits for one model. Kueue chooses flavors itself, and an elastic gang takes what is free."""
+    """Return whether a gang waits for one model. An elastic gang, or one whose turn is fixed, takes what is free."""
     return gang.minimum == gang.size > 1 and not gang.keeps_order and is_wanted(config, fleet, gang)
 
 

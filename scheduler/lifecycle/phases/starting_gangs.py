@@ -59,6 +59,7 @@ def _exchange_reservation(ctx: Context, gang: TrackedGang, now: float) -> Step[N
     """
     asked = gang.workload.gang
     assert asked is not None
+    yield Report(gang, Topic.UNREAD_ANNOTATIONS)  # one of them may be why the pods differ
     yield from gated_members.free_nodes(ctx, gang.key)
     yield Decide(events.GangChanged(asked))
     holding = ctx.holding(gang)

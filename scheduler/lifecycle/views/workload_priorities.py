@@ -10,7 +10,7 @@ from scheduler.workloads import identities, observed_gangs, operators, well_know
 
 def given(gang: gangs.Gang, workload: kueue.Workload, admission: gangs.QueueAdmission | None = None) -> gangs.Gang:
     """Return a gang with the priority, turn and admission of a Workload; kube-scheduler still sees its pods' priority."""
-    gang = replace(gang, keeps_order="QuotaReserved" in workload.true, admitted_by=admission)
+    gang = replace(gang, keeps_order=admission is not None and admission.is_strict_fifo, admitted_by=admission)
     same = workload.priority == gang.priority
     return gang if same else replace(gang, priority=workload.priority, pod_priority=gang.kube_priority)
 

@@ -14,6 +14,7 @@ import aiohttp
 
 from scheduler.cluster import caches, plan_indexes
 from scheduler.common.apiserver import errors
+from scheduler.kueue import waiting_workloads
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.views.planning import occupied_devices, plan_members
 from scheduler.messages import (
@@ -87,7 +88,9 @@ class Executor:
     deadline : callable
         Returns the Unix time at which a Workload's reservation expires, or None if it has none.
     may_wait : callable
-        Returns whether a Workload that does not fit is admitted, given whether it needs new nodes.
+        Returns whether a job with pods that does not fit is admitted, given whether it needs new nodes.
+    course : callable
+        Returns what becomes of a Workload whose gang has no pods yet, and does not fit.
     tracked : mapping of gang key to TrackedGang
         The control loop's gangs.
 
@@ -120,6 +123,9 @@ class Executor:
     _done: list[WriteResult] = field(default_factory=list)
     reword: Callable[[str, str], None] = field(default=lambda _uid, _message: None)
     deadline: Callable[[str], float | None] = field(default=lambda _: None)
+    course: Callable[[str, waiting_workloads.Shortage], waiting_workloads.Course] = field(
+        default=lambda *_: waiting_workloads.Course.REFUSE
+    )
     tracked: Mapping[str, tracked_gangs.TrackedGang] = field(default_factory=dict)
     tasks: background_writes.BackgroundWrites = field(default_factory=background_writes.BackgroundWrites, init=False)
     reports: gang_reports.GangReports = field(init=False)

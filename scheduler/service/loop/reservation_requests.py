@@ -6,7 +6,10 @@ from dataclasses import dataclass, field, replace
 
 from scheduler.cluster import mirror
 from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.reservations import start_prospects
 from scheduler.kueue import unannotated_pods
+from scheduler.kueue.waiting_workloads import Course, Shortage
 from scheduler.lifecycle import kueue_reservations, patience, tracked_gangs, transitions, withheld_gangs
 from scheduler.messages import kueue_messages, refusal_messages, reservation_answer
 from scheduler.model import names, reasons
@@ -16,6 +19,9 @@ from scheduler.workloads import identities, observed_gangs, operators
 
 ASKS_AGAIN_S = 60.0
 """The time within which Kueue repeats its request after a Retry, provided that the Workload regains quota."""
+
+KEEPS_TURN_S = 86_400.0
+"""How long a gang keeps its position in the queue after its Workload has let others have its quota."""
 
 
 @dataclass(slots=True, eq=False)
@@ -108,37 +114,59 @@ class ReservationRequests:
             gang = self.core.registry.gangs.get(key)
             if gang is None or not gang.reserver or key in self.core.machine.held:
                 continue
-            if self._may_wait(gang, answer):  # it stays queued, so that nobody overtakes it before its pods exist
-                self.core.executor.queued(gang, answer.message)
-            else:
-                self.core.executor.answer(gang.reserver, self._with_offer(gang, answer, now))
-                if isinstance(answer, reservation_answer.Wait):
-                    self.core.declines.add(gang, now + ASKS_AGAIN_S)
-                self.core.run(kueue_reservations.release(self.core, gang, now, keep_record=True), now)
+            match self._course(gang, answer):
+                case Course.QUEUE:
+                    message = reservation_answer.PENDING.format(why=answer.message)
+                    self.core.executor.answer(gang.reserver, reservation_answer.Queued(message))
+                case Course.ADMIT:  # it stays queued, so that nobody overtakes it before its pods exist
+                    self.core.executor.queued(gang, answer.message)
+                case course:
+                    self._decline(gang, self._with_offer(gang, answer, now), course is Course.YIELD, now)
         self._report_unasked(now)
         self._forget_ended()
         self._report_reserved(now)
         if self.core.reporter.answers:  # the freed capacity has caused further refusals
             self.core.cache.pending.wake.set()
 
-    def _may_wait(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> bool:
-        """Return whether to admit a gang that does not fit, because freed capacity or new nodes would let it start.
+    def _decline(
+        self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer, keeps_turn: bool, now: float
+    ) -> None:
+        if keeps_turn:
+            answer = replace(answer, message=reservation_answer.YIELDS.format(why=answer.message))
+            self.core.places.keep(gang.key, now, now + KEEPS_TURN_S)
+        self.core.executor.answer(gang.reserver, answer)
+        if isinstance(answer, reservation_answer.Wait):
+            self.core.declines.add(gang, now + ASKS_AGAIN_S)
+        self.core.run(kueue_reservations.release(self.core, gang, now, keep_record=True), now)
 
-        A gang beyond its tenant's quota is refused: it would hold Kueue's quota against other tenants.
+    def _course(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> Course:
+        if (shortage := self._shortage(gang, answer)) is None:
+            return Course.REFUSE
+        if not self._has_pods(gang):
+            return self.core.executor.course(gang.reserver, shortage)
+        may_wait = shortage.has_given_notice or self.core.executor.may_wait(gang.reserver, not shortage.is_queued)
+        return Course.ADMIT if may_wait else Course.REFUSE
+
+    def _shortage(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> Shortage | None:
+        """Describe what a gang lacks, or return None if neither freed capacity nor new nodes would let it start.
+
+        That includes a gang beyond its tenant's quota: it would hold Kueue's quota against other tenants.
         """
-        machine, asked = self.core.machine, gang.workload.gang
-        if gang.key in machine.notices.postponed:  # A refusal would withdraw the notice of its victims.
-            return True
-        if (
-            not isinstance(answer, reservation_answer.Wait)
-            or asked is None
-            or not machine.ledger.is_within_limits(asked)
-        ):
-            return False
-        needs_nodes = not machine.knows(gang.key)
-        if needs_nodes and gang.lacks_nodes_since is None:
-            return False
-        return self.core.executor.may_wait(gang.reserver, needs_nodes)
+        machine, key = self.core.machine, gang.key
+        if key in machine.notices.postponed:
+            return Shortage(is_queued=True, has_given_notice=True)
+        entry = machine.queue.waiting.get(key)
+        asked = entry.gang if entry else gang.workload.gang
+        if not isinstance(answer, reservation_answer.Wait) or not (asked and machine.ledger.is_within_limits(asked)):
+            return None
+        if entry is None and gang.lacks_nodes_since is None:
+            return None
+        return Shortage(
+            is_queued=entry is not None,
+            needs_nodes=lambda: gang.lacks_nodes_since is not None and not start_prospects.is_held_back(machine, key),
+            prospect=lambda: start_prospects.of(machine, key),
+            has_turn=asked.keeps_order or key in machine.reservations.of(Purpose.STARVING),
+        )
 
     def _with_offer(
         self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer, now: float
@@ -162,6 +190,7 @@ class ReservationRequests:
         for uid in ended:
             self._offered.pop(uid, None)
         for gang in self.core.declines.take(lambda uid, _: uid in ended) if ended else ():
+            self.core.places.forget(gang.key)
             if gang.key in self.core.registry.gangs:
                 self.core.registry.look_again(self.core.registry.gangs[gang.key])
             else:
@@ -198,7 +227,9 @@ class ReservationRequests:
                 del self._unreported[key]
             elif now < due:
                 self.core.registry.look_at(gang, due)
-            elif gang.placement is not None:
+            elif gang.placement is None:  # Kueue's time to start the pods counts from when it gets devices.
+                gang.status.obstacle, gang.status.obstacle_event_at = None, math.inf
+            else:
                 workloads = workloads or {each.uid: each for each in self.core.cache.store[kueue.WORKLOADS].values()}
                 if self._ends_for_unmarked(gang, workloads.get(gang.reserver), now):
                     continue
@@ -224,7 +255,7 @@ class ReservationRequests:
     def _report_obstacle(self, gang: tracked_gangs.TrackedGang, obstacle: str, now: float) -> None:
         """Report why the pods do not use their reserved devices: at once in the status, and in an Event if it persists."""
         if obstacle != gang.status.obstacle:
-            if gang.status.obstacle is not None:
+            if gang.status.obstacle is not None or gang.status.obstacle_event_at == math.inf:
                 gang.status.obstacle_event_at = now + patience.REPORT_S
             gang.status.obstacle = obstacle
             self.core.executor.reports.report_reserved(gang, obstacle, quiet=True)
@@ -240,7 +271,8 @@ class ReservationRequests:
         self.updates.catch_up(workload, now)
         workload = self.core.priorities.overridden(workload)
         gang, moves = self.core.run(kueue_reservations.prepare(self.core, workload, reserver, now), now)
-        waited = self.core.declines.remove(gang.key)  # its status still shows the refusal
+        # Its status still shows why it waited.
+        waited = self.core.declines.remove(gang.key) or gang.key in self.core.machine.queue.waiting
         self._unreported[gang.key] = now if waited or moves else now + patience.REPORT_S
         gang.status.obstacle = None
         gang.status.obstacle_event_at = now + patience.REPORT_S
@@ -285,15 +317,18 @@ class ReservationRequests:
 
         The pods end the reservation within this iteration, so the check would otherwise get no answer.
         """
-        members = self.core.cache.gangs.members(identities.base(gang.workload.identity).key)
-        let_in = any(set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting) for pod in members)
-        if gang.key not in self.core.reporter.answers or not let_in:
+        if gang.key not in self.core.reporter.answers or not self._has_pods(gang):
             return
         answer, workloads = self.core.reporter.answers[gang.key], self.core.cache.store[kueue.WORKLOADS].values()
-        if self._may_wait(gang, answer):
+        if self._course(gang, answer) is Course.ADMIT:
             self.core.executor.queued(gang, answer.message)
         elif any(each.uid == gang.reserver and not each.admitted for each in workloads):
             self.core.executor.answer(gang.reserver, answer)
+
+    def _has_pods(self, gang: tracked_gangs.TrackedGang) -> bool:
+        """Return whether a gang has pods that Kueue does not hold back."""
+        members = self.core.cache.gangs.members(identities.base(gang.workload.identity).key)
+        return any(set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting) for pod in members)
 
 
 def _is_other_job(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:

@@ -227,6 +227,7 @@ class Term:
             reword=lambda uid, message: check.reword(uid, message),
             deadline=lambda uid: check.workloads.kept_until(uid),
             may_wait=lambda uid, needs_nodes: planner.may_wait(uid, needs_nodes),
+            course=lambda uid, shortage: planner.course(uid, shortage),
             tracked=tracked,
         )
         make = self._journal if self.number else self._machine  # a standby's decisions are not logged

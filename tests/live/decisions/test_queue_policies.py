@@ -1,10 +1,12 @@
 """Behind the real Kueue, whose quota exceeds the one node, Muster preempts only if the ClusterQueue does."""
 
+import asyncio
 from collections.abc import Iterator
 
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.kueue import waiting_workloads
 from tests.live import audit, queues, serving, sites, teams, work
 from tests.testbed import fixtures
 from tests.testbed.controllers import kueue, manifests
@@ -61,8 +63,9 @@ async def test_a_workload_waits_until_its_queue_may_preempt(
         return f"ClusterQueue {team.name}-own does not let it preempt" in str(await team.list("v1", "events"))
 
     await team.until(is_explained)
-    await serving.ready(team, "high", 0, waiting=1)
+    await serving.ready(team, "high", 0, waiting=0 if check else 1)
     assert teams.alive(await team.get("v1", "pods", before["metadata"]["name"]))
 
     await apply_queue(team, "own", 16, check, **{field: "LowerPriority"})
+    await asyncio.sleep(waiting_workloads.REVIEW_S if check else 0)
     await serving.ready(team, "high", 1)

@@ -103,7 +103,7 @@ async def test_one_command_lets_the_queues_run_while_muster_is_down(team: teams.
     await create_queue(team, "retrying", 32, await queues.retrying_check(team))
     await submit(team, "other", 4, queue="")
     await pods_are(team, "other", 4, "Bound")
-    await submit(team, "gated", 1)
+    await submit(team, "gated", 1, queue="")
     await pods_are(team, "gated", 1, "SchedulingGated")
     await submit(team, "refused", 1, "retrying")
     await workload_says(team, "refused", "Requeued")

@@ -1,4 +1,7 @@
-"""By default, a Workload that has quota but does not fit is admitted. It keeps its turn, and asks for nodes."""
+"""With the setting `admit`, a Workload that has quota but does not fit is admitted. Its pods ask for nodes.
+
+In a StrictFIFO queue it keeps its turn.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -9,10 +12,11 @@ import pytest
 from scheduler.common.apiserver import client, paths
 from scheduler.gang.parts import run_times
 from scheduler.model import names
+from scheduler.objects import kueue
 from scheduler.workloads import well_known
 from tests.support import fake_kueue, live
 from tests.support.cluster_nodes import nodes
-from tests.support.fake_kueue import admit, come, job, says, shell, state
+from tests.support.fake_kueue import VERSION, admit, come, job, says, shell, state
 
 pytestmark = pytest.mark.regression
 
@@ -25,7 +29,8 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     """Four nodes, each with capacity for one pod."""
     async with live.cluster(tmp_path) as cluster:
         await fake_kueue.install(cluster)
-        await fake_kueue.set_without_capacity(cluster.api, None)
+        await fake_kueue.set_without_capacity(cluster.api, kueue.ADMIT)
+        await cluster.api.patch(paths.of(VERSION, kueue.QUEUES, "", "q"), {"spec": {"queueingStrategy": "StrictFIFO"}})
         await fake_kueue.create(cluster, "resourceflavors", "ResourceFlavor", "empty", {"nodeLabels": POOL})
         yield cluster
 
