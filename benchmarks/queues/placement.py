@@ -16,7 +16,7 @@ from typing import NamedTuple
 import numpy as np
 
 from benchmarks import figure, inputs
-from benchmarks.queues import mixed_fleets, steady_arrivals, steady_waits, waits
+from benchmarks.queues import behind_kueue, mixed_fleets, steady_arrivals, steady_waits, waits
 from scheduler import policies
 from scheduler.gang import queue_config
 from scheduler.model import fabrics
@@ -55,12 +55,16 @@ Measures = dict[str, float]
 
 
 class Setting(NamedTuple):
-    """A cluster, and how many percent longer its gangs really run across racks. A mixed fleet has its own jobs."""
+    """A cluster, and how many percent longer its gangs really run across racks. A mixed fleet has its own jobs.
+
+    `first_jobs` cuts each trace short.
+    """
 
     cluster: str
     split_percent: int = 0
     load: float = 0.75
     declared: bool = False
+    first_jobs: int = 0
 
     @property
     def sources(self) -> Sequence[str]:
@@ -68,17 +72,22 @@ class Setting(NamedTuple):
 
     def __str__(self) -> str:
         racks = self.cluster in CLUSTERS and CLUSTERS[self.cluster][1] > 1
-        return self.cluster + f", split {self.split_percent} %" * racks + ", declared" * self.declared
+        short = f", first {self.first_jobs} jobs" * bool(self.first_jobs)
+        return self.cluster + f", split {self.split_percent} %" * racks + ", declared" * self.declared + short
 
 
 class Scheduler(NamedTuple):
-    """A policy and its queue. `stated` is "true", "wrong", or "" for the defaults."""
+    """A policy and its queue. `stated` is "true", "wrong", or "" for the defaults.
+
+    With a `quota_share`, Kueue is in front of it, with a quota of so many times the capacity.
+    """
 
     name: str
     policy: str = policies.DEFAULT
     stated: str = ""
     queue: queue_config.Mode | None = None
     one_name: bool = False
+    quota_share: int = 0
 
 
 MUSTER = Scheduler("Muster", stated="true")
@@ -88,16 +97,21 @@ ONE_NAME = Scheduler("defaults, one name", one_name=True)
 WRONG = Scheduler("wrong cost", stated="wrong")
 KUEUE = Scheduler("Kueue", peers.KUEUE)
 CONFIGURED = Scheduler("configured Kueue", peers.CONFIGURED)
+EXACT_QUOTA = Scheduler("behind Kueue, exact quota", quota_share=1)
+DOUBLE_QUOTA = Scheduler("behind Kueue, double quota", quota_share=2)
 MOST_ALLOCATED = Scheduler("MostAllocated", "most-allocated")
 
 EQUAL = Setting("switch"), Setting("leaves", 10), Setting("nvl72", 10), Setting("pcie")
 COSTLY, DECLARED, FREE = Setting("nvl72", 50, 0.7), Setting("nvl72", 50, 0.7, True), Setting("nvl72", 0, 0.7)
+BEHIND_KUEUE = COSTLY._replace(first_jobs=5000)
+"""A replay behind Kueue needs the engine, which would take minutes for each whole trace."""
 GENERATIONS, TWO_SPEEDS = Setting("generations"), Setting("two-models")
 
 _ALWAYS = (KUEUE, MUSTER, ONE_NAME, ALONE, MOST_ALLOCATED)
 _WITH_COSTS = (*_ALWAYS, DEFAULTS, WRONG, CONFIGURED)
 TABLE = {
     **{each: _WITH_COSTS if each.split_percent else _ALWAYS for each in (*EQUAL, COSTLY)},
+    BEHIND_KUEUE: (KUEUE, DEFAULTS, EXACT_QUOTA, DOUBLE_QUOTA, CONFIGURED, MOST_ALLOCATED),
     DECLARED: (KUEUE, MUSTER, ONE_NAME, DEFAULTS, WRONG, CONFIGURED),
     FREE: (KUEUE, MUSTER, ONE_NAME, DEFAULTS, WRONG),
     GENERATIONS: (*_ALWAYS, DEFAULTS, CONFIGURED),
@@ -113,6 +127,8 @@ FIGURES = {
     "mean wait on generations": (GENERATIONS, MUSTER, WAIT, KUEUE),
     "mean wait on generations, to the configured Kueue": (GENERATIONS, MUSTER, WAIT, CONFIGURED),
     "mean completion at a costly split with one name, to the configured Kueue": (COSTLY, ONE_NAME, MEAN, CONFIGURED),
+    "mean completion behind Kueue, with an exact quota": (BEHIND_KUEUE, EXACT_QUOTA, MEAN, KUEUE),
+    "mean completion behind Kueue, with twice the capacity as quota": (BEHIND_KUEUE, DOUBLE_QUOTA, MEAN, KUEUE),
     "mean completion with two speeds of GPU": (TWO_SPEEDS, MUSTER, MEAN, KUEUE),
 }
 
@@ -169,6 +185,7 @@ def scenario_of(cell: Cell, folder: Path | None = None) -> scenario.Scenario:
         trace = jobs_of(inputs.traces(folder), setting.cluster, setting.load, source, seed)
     else:
         fleet, trace = mixed_fleets.drawn(setting.cluster, seed)
+    trace = trace.head(setting.first_jobs) if setting.first_jobs else trace
     trace = waits.with_one_name(trace) if scheduler.one_name else waits.named(trace)
     return scenario.Scenario(
         waits.declared(trace, seed) if setting.declared else trace,
@@ -202,7 +219,11 @@ def measures(outcome: outcomes.Outcome, counted: tuple[float, float] = steady_wa
 
 def replayed(cell: Cell, stopped: workers.Stopped = workers.never, folder: Path | None = None) -> Measures:
     """Replay one cell."""
-    outcome = mixed_fleets.outcome_of(scenario_of(cell, folder), stopped)
+    made = scenario_of(cell, folder)
+    if cell.scheduler.quota_share:
+        outcome = behind_kueue.BehindKueue.before(made.replay(), cell.scheduler.quota_share).run(stopped=stopped)
+    else:
+        outcome = mixed_fleets.outcome_of(made, stopped)
     return measures(outcome) if cell.source else measures(outcome, (0, 1))
 
 
