@@ -56,7 +56,7 @@ def test_kueue(read):
         await reader.install_kueue()
         await reader.follow("Send a Job through a queue")
         assert len(nodes_of_pods(reader)) == 2
-        await reader.follow("Keep jobs suspended until they fit", "Clean up")
+        await reader.follow("Let an autoscaler add nodes", "Clean up")
 
     read("kueue", 2, play)
 
