@@ -292,6 +292,7 @@ class MachineState:
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Add a gang to the queue. If it does not start, its wait reason is emitted at the end of the current event."""
         entry = self.queue.add(gang, number, now, *self.deadline(gang, now), self.is_large(gang))
+        entry.declined_at = now if now < self.now else math.inf
         submitted, own_s = self.records.submitted(gang.name, now), self._estimate_s(gang)
         entry.deadline = deadlines.starves_at(submitted, gang, own_s, self.config)
         if self.config.rules.by_deadline or resumable_gangs.is_resumable(self, gang):

@@ -16,7 +16,7 @@ from scheduler.lifecycle import node_shortages
 from scheduler.objects import kueue
 
 REVIEW_S = node_shortages.SHOW_S
-"""How often a waiting Workload is evaluated again. The first time is when its pods would be shown to autoscalers."""
+"""How often a waiting Workload is evaluated again. By the first time, its pods would be shown to autoscalers."""
 
 HOLDS_QUOTA_S = 1800.0
 """How long a waiting Workload may keep quota from others. It is the default timeout of Kueue's ``waitForPodsReady``."""
@@ -43,6 +43,8 @@ class Shortage:
         Whether it is in the queue. One that exceeds the present nodes is not.
     needs_nodes : callable
         Whether more nodes would start it, and the free capacity would not.
+    may_fit_soon : callable
+        Whether jobs that are about to end may free enough for it.
     has_turn : bool
         Whether later gangs may no longer overtake it.
     has_given_notice : bool
@@ -52,6 +54,7 @@ class Shortage:
     is_queued: bool = False
     needs_nodes: Callable[[], bool] = lambda: True
     prospect: Callable[[], Prospect] = lambda: Prospect.NONE
+    may_fit_soon: Callable[[], bool] = lambda: False
     has_turn: bool = False
     has_given_notice: bool = False
 
@@ -95,9 +98,9 @@ def course(workload: kueue.Workload, setting: Setting, shortage: Shortage, now: 
         return Course.REFUSE
     held_s = _held_s(workload, now)
     if _may_get_nodes(workload, setting, shortage) and shortage.needs_nodes():
-        # Meanwhile a job may end, or another cluster may take the copy.
-        has_hope = shortage.is_queued or workload.is_copy
-        return Course.QUEUE if has_hope and held_s < REVIEW_S else Course.ADMIT
+        # Another cluster may have capacity for a copy.
+        is_early = held_s < REVIEW_S and (workload.is_copy or shortage.may_fit_soon())
+        return Course.QUEUE if is_early else Course.ADMIT
     prospect = shortage.prospect()
     if prospect is Prospect.NONE:
         return Course.YIELD

@@ -116,6 +116,16 @@ def test_a_gang_holds_kueues_quota_idle_for_no_longer_than_the_split_would_cost(
     assert 0 < round(machine.now) <= 0.1 * DAY - waited_s
 
 
+def test_behind_kueue_the_wait_for_capacity_does_not_count_against_that_for_a_rack():
+    machine = crowded(cluster(LEAVES, crossingPercent={"rack": 10}), expected_s=0.25 * DAY)
+    submit(machine, "rest", 2, communicates=False)
+    submit(machine, "train", 2, admitted_by=gangs.QueueAdmission("q"))
+    machine.handle(events.GangFinished("rest"), 0.2 * DAY)
+    assert not racks(machine)
+    machine.handle(events.GangFinished("b"), 0.25 * DAY)
+    assert racks(machine) == "b"
+
+
 @pytest.mark.parametrize(("speeds", "rack"), [({}, "b"), ({"B200": 2, "H100": 1}, "")])
 def test_only_stated_speeds_make_a_gang_wait(speeds, rack):
     machine = cluster(MODELS, gpuSpeeds=speeds)

@@ -244,17 +244,19 @@ async def test_a_gang_beyond_its_tenants_quota_does_not_keep_kueues(home: live.C
     await state(home, "second", "Retry")
 
 
-@pytest.mark.parametrize("pods", [2, 5], ids=["full", "too small"])
-async def test_an_autoscaler_gets_its_pods_as_soon_as_without_kueue(home: live.Cluster, pods: int) -> None:
+@pytest.mark.parametrize(("pods", "run_s"), [(2, "20"), (2, "9000"), (5, "20")], ids=["ends soon", "full", "too small"])
+async def test_an_autoscaler_gets_its_pods_as_soon_as_without_kueue(home: live.Cluster, pods: int, run_s: str) -> None:
     await home.start(node_autoscaler="cluster-autoscaler")
-    await run(home, "first", 3)
+    await home.create(*(live.pod(f"first-{rank}", "first", 3, expected_seconds=run_s) for rank in range(3)))
+    await home.bound("first-0", "first-1", "first-2")
     owner = await request(home, "queued", pods)
-    if pods == 2:
+    if (pods, run_s) == (2, "20"):
         await asyncio.sleep(20)
         assert await says(home, "queued", WAITS) == "Pending"
         await asyncio.sleep(10)
+    assert await says(home, "queued", "does not fit yet") == "Ready"
     await start(home, owner, pods)
-    await asyncio.sleep(8 if pods == 2 else 38)
+    await asyncio.sleep(8)
     assert await asks_for_nodes(home, "queued-0")
 
 

@@ -94,6 +94,8 @@ class Waiting:
         When nodes or quota were first reserved for it against its own priority.
     outranked_at : float
         When its reserved nodes or quota were first held only by gangs that had the right to overtake it.
+    declined_at : float
+        When it first declined a slow placement. For a gang that is queued again, that may have been at any time `since`.
     replicas_sought, replicas_sought_at
         The input of its last search for replicas to move if that has failed, and the time of that search.
     moved_services : tuple of ServiceName
@@ -119,6 +121,7 @@ class Waiting:
     quota_backfill_until: float = math.inf
     reserved_since: float = math.inf
     outranked_at: float = -math.inf
+    declined_at: float = field(default=math.inf, kw_only=True)
     replicas_sought: object = None
     replicas_sought_at: float = -math.inf
     moved_services: tuple[gangs.ServiceName, ...] = ()

@@ -67,7 +67,7 @@ def wait_for(
     deadline = deadlines.deadline(since, gang, own_s, config)
     for_hardware = since + by_hardware * expected_s
     until = min(deadline, max(for_hardware, since + by_crossing * deadlines.bounds_of(config).longest_s))
-    until = min(until, _limit_of_kueue(entry, max(by_hardware, by_crossing) * expected_s))
+    until = min(until, _limit_of_kueue(entry, max(by_hardware, by_crossing) * expected_s, state.now))
     horizon = min(until, max(for_hardware, state.now + by_crossing * max(own_s, deadlines.equivalent_s(gang))))
     if horizon <= state.now or (later := _placement_at(state, entry, horizon)) is None:
         return None
@@ -79,14 +79,14 @@ def wait_for(
     return Better(since, until, later.bandwidth_mb_s, placement.bandwidth_mb_s, assumed, percent, crosses, horizon)
 
 
-def _limit_of_kueue(entry: queues.Waiting, gain_s: float) -> float:
+def _limit_of_kueue(entry: queues.Waiting, gain_s: float, now: float) -> float:
     """Return when a gang must stop waiting because it holds Kueue's quota, which is idle meanwhile.
 
     An admitted Workload does not wait at all, since Kueue's timeouts could end its job.
     """
     if (admission := entry.gang.admitted_by) is None:
         return math.inf
-    return entry.since if admission.is_timed else entry.since + gain_s
+    return entry.since if admission.is_timed else min(entry.declined_at, now) + gain_s
 
 
 def _lacks_links(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:

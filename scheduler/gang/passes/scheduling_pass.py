@@ -170,6 +170,7 @@ class SchedulingPass:
         """Return a rejection, and schedule a retry, if the gang should wait for a faster placement."""
         better = better_placements.wait_for(self.state, entry, placement)
         if better is not None:
+            entry.declined_at = min(entry.declined_at, self.now)
             self._retry_at(better.check_at)
             cause = better.cause
         elif self._awaits_ending_pods(entry, placement):

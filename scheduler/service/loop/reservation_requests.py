@@ -9,10 +9,11 @@ from scheduler.gang.diagnosis import diagnoses
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.reservations import start_prospects
 from scheduler.kueue import unannotated_pods
-from scheduler.kueue.waiting_workloads import Course, Shortage
+from scheduler.kueue.waiting_workloads import REVIEW_S, Course, Shortage
 from scheduler.lifecycle import kueue_reservations, patience, tracked_gangs, transitions, withheld_gangs
+from scheduler.lifecycle.views.capacity import node_demand
 from scheduler.messages import kueue_messages, refusal_messages, reservation_answer
-from scheduler.model import names, reasons
+from scheduler.model import gangs, names, reasons
 from scheduler.objects import kueue
 from scheduler.service.loop import capacity_offers, decisions, gang_updates
 from scheduler.workloads import identities, observed_gangs, operators
@@ -165,8 +166,13 @@ class ReservationRequests:
             is_queued=entry is not None,
             needs_nodes=lambda: gang.lacks_nodes_since is not None and not start_prospects.is_held_back(machine, key),
             prospect=lambda: start_prospects.of(machine, key),
+            may_fit_soon=lambda: entry is not None and self._may_fit_soon(asked),
             has_turn=asked.keeps_order or key in machine.reservations.of(Purpose.STARVING),
         )
+
+    def _may_fit_soon(self, asked: gangs.Gang) -> bool:
+        machine = self.core.machine
+        return node_demand.may_fit_after(machine, asked, node_demand.freed_within(machine, REVIEW_S, machine.now))
 
     def _with_offer(
         self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer, now: float

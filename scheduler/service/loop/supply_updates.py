@@ -108,7 +108,7 @@ class SupplyUpdates:
     def _can_request(self, gang: TrackedGang) -> bool:
         """Return False if a gang's pods are tied to the present nodes, or Kueue creates none until it has devices."""
         if gang.reserver:
-            return self.core.executor.may_wait(gang.reserver, False)
+            return self.core.executor.may_wait(gang.reserver, True)
         return not self_affinity.is_beside_volumes(gang.workload)
 
     def _check(self, gang: TrackedGang, now: float) -> None:
