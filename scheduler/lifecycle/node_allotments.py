@@ -7,8 +7,10 @@ be for nodes that never come, and must not use up its tenant's limit for ever.
 import itertools
 import math
 from collections.abc import Iterator
+from dataclasses import dataclass
 
 from scheduler.gang.parts import queues
+from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.tenants import quotas
 from scheduler.lifecycle import node_shortages
 from scheduler.lifecycle.context import Context
@@ -17,19 +19,35 @@ from scheduler.lifecycle.views.capacity import node_demand, request_quotas
 from scheduler.model import gangs
 
 
-def update(ctx: Context, now: float) -> list[TrackedGang]:
-    """Set for how many pods each gang may request nodes, and return the limited gangs for which that has changed."""
-    limited, changed = [], []
-    for gang in ctx.registry.gangs.values():
-        if gang.lacks_nodes_since is None and not _waits_for_quota(ctx, gang):
-            continue
-        if gang.scale_up.held is not None:
-            gang.scale_up.allot(None, now)
-        elif request_quotas.is_limited(ctx, gang):
-            limited.append(gang)
-        elif gang.lacks_nodes_since is not None:
-            was_limited = gang.scale_up.allotted is not None
-            changed += [gang] * (gang.scale_up.allot(math.inf, now) and was_limited)
+@dataclass(slots=True, eq=False)
+class Allotments:
+    """Shares out the limits again only when something has changed on which the result depends."""
+
+    ctx: Context
+    _inputs: object = None
+
+    def update(self, now: float) -> list[TrackedGang]:
+        """Set for how many pods each gang may request nodes, and return the limited gangs for which that has changed."""
+        ctx, machine, limited, changed = self.ctx, self.ctx.machine, [], []
+        for gang in ctx.registry.gangs.values():
+            if gang.lacks_nodes_since is None and not _waits_for_quota(ctx, gang):
+                continue
+            if gang.scale_up.held is not None:
+                gang.scale_up.allot(None, now)
+            elif request_quotas.is_limited(ctx, gang):
+                limited.append(gang)
+            elif gang.lacks_nodes_since is not None:
+                was_limited = gang.scale_up.allotted is not None
+                changed += [gang] * (gang.scale_up.allot(math.inf, now) and was_limited)
+        requests = [
+            (gang.scale_up, gang.scale_up.timeouts, gang.lacks_nodes_since, gang.workload.gang) for gang in limited
+        ]
+        quotas_now = machine.ledger.tree, dict(machine.ledger.used), set(machine.reservations.of(Purpose.QUOTA))
+        before, self._inputs = self._inputs, (machine.decisions, quotas_now, requests)
+        return changed if before == self._inputs else changed + list(_share_out(ctx, limited, now))
+
+
+def _share_out(ctx: Context, limited: list[TrackedGang], now: float) -> Iterator[TrackedGang]:
     ledger, refused = ctx.machine.ledger.trial(), set[queues.Equals]()
     for gang in _in_turn(ctx, ledger, limited):
         entry = ctx.machine.queue.waiting.get(gang.key)
@@ -40,8 +58,7 @@ def update(ctx: Context, now: float) -> list[TrackedGang]:
         if entry is not None and not pods:
             refused.add(entry.equals)
         if gang.lacks_nodes_since is not None and gang.scale_up.allot(pods, now):
-            changed.append(gang)
-    return changed
+            yield gang
 
 
 def _waits_for_quota(ctx: Context, gang: TrackedGang) -> bool:

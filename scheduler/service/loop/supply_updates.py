@@ -18,7 +18,7 @@ from scheduler.model import gangs
 from scheduler.service.loop import decisions
 
 REST_GANG_S = 0.0005
-"""The minimum interval between two reviews, for each tracked gang. A review takes up to a twentieth of that."""
+"""The minimum interval between two reviews, for each tracked gang. Each review visits them all."""
 
 
 @dataclass(slots=True, eq=False)
@@ -36,6 +36,7 @@ class SupplyUpdates:
     has_learned: asyncio.Event = field(default_factory=asyncio.Event)
     next_due: float = math.inf
     _limits: node_limits.NodeLimits = field(init=False)
+    _allotments: node_allotments.Allotments = field(init=False)
     _unserved: tuple[str, ...] = ()
     _expects_nodes: bool = False
     _rests_until: float = -math.inf
@@ -43,6 +44,7 @@ class SupplyUpdates:
     def __post_init__(self) -> None:
         self._limits = node_limits.NodeLimits(self.core)
         self._limits.restore(self.record)
+        self._allotments = node_allotments.Allotments(self.core)
 
     def update_nodes(self, now: float) -> bool:
         """Report what follows from the present nodes, and return whether that has changed.
@@ -77,22 +79,28 @@ class SupplyUpdates:
             self.next_due = self._rests_until
             return False
         self._rests_until = now + REST_GANG_S * len(core.registry.gangs)
-        for gang in node_allotments.update(core, now):
+        for gang in self._allotments.update(now):
             if not gang.workload.evicted:
                 core.run(node_shortages.update_conditions(core, gang, now), now)
         requests = [gang for gang in core.registry.gangs.values() if gang.scale_up.since < math.inf]
-        self._expects_nodes = any(gang.workload.gang is None or self._may_get_nodes(gang) for gang in requests)
-        self._unserved = tuple(self._follow(requests, now)) if core.machine.ledger.quotas else ()
+        hopeful = list(self._may_get_nodes(requests))
+        self._expects_nodes = bool(hopeful) or any(gang.workload.gang is None for gang in requests)
+        self._unserved = tuple(self._follow(hopeful, now)) if core.machine.ledger.quotas else ()
         return self.update_nodes(now)
 
-    def _may_get_nodes(self, gang: TrackedGang) -> bool:
-        asked = gang.workload.gang
-        return asked is not None and added_nodes.are_possible(self.core.machine, asked)
+    def _may_get_nodes(self, requests: list[TrackedGang]) -> Iterator[TrackedGang]:
+        machine, answers = self.core.machine, dict[object, bool]()
+        for gang in requests:
+            if (asked := gang.workload.gang) is not None:
+                entry = machine.queue.waiting.get(gang.key)
+                if (alike := entry.shape if entry else gang) not in answers:
+                    answers[alike] = added_nodes.are_possible(machine, asked)
+                yield from [gang] * answers[alike]
 
     def _follow(self, requests: list[TrackedGang], now: float) -> Iterator[str]:
         """Check the requests that may still be met, and yield the gangs that stop waiting for nodes all the same."""
         core, equals = self.core, Counter[queues.Equals]()
-        for gang in filter(self._may_get_nodes, requests):
+        for gang in requests:
             scale_up, entry = gang.scale_up, core.machine.queue.waiting.get(gang.key)
             if now >= scale_up.check_at:
                 self._check(gang, now)
