@@ -143,8 +143,6 @@ def _models_of(gpus: Iterable[Gpu]) -> frozenset[str]:
 
 
 def _members(topology: topologies.Topology, group: NodeGroup) -> NDArray[np.bool_]:
-    suits = [
-        not group.gpu_models or any(gpu.model.name in group.gpu_models for gpu in shape.machine.gpus)
-        for shape in topology.shapes
-    ]
+    has_gpus = (any(group.accepts(gpu.model.name) for gpu in shape.machine.gpus) for shape in topology.shapes)
+    suits = [each or bool(group.accelerators) for each in has_gpus]
     return node_masks.admitted(topology, group.nodes).lasting & np.array(suits, dtype=np.bool_)[topology.shape]

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, replace
 
-from scheduler.model import requests
+from scheduler.model import plugin_resources, requests
 from scheduler.model.node_constraints import NodeConstraints
 
 
@@ -12,6 +12,8 @@ class NodeGroup:
 
     Attributes
     ----------
+    resources : tuple of str
+        The device plugins' resources, in place of their GPU models, which change with the present nodes.
     fits : bool
         Whether it stands only for gangs whose pods fit one by one on its free nodes. An autoscaler may see no need for
         a node then, so the failure of such a request says nothing about others.
@@ -19,19 +21,26 @@ class NodeGroup:
 
     nodes: NodeConstraints = NodeConstraints()
     gpu_models: tuple[str, ...] = ()
+    resources: tuple[str, ...] = ()
     accelerators: tuple[str, ...] = ()
     fits: bool = False
 
     @classmethod
     def of(cls, pod: requests.PodRequest) -> "NodeGroup":
         nodes = replace(pod.nodes.written, tolerations=pod.nodes.tolerations)
-        return cls(nodes, pod.gpu_models, tuple(kind for kind, _ in pod.accelerators))
+        resources = tuple(sorted(set(filter(None, map(plugin_resources.resource_of, pod.gpu_models)))))
+        return cls(nodes, () if resources else pod.gpu_models, resources, tuple(kind for kind, _ in pod.accelerators))
+
+    def accepts(self, gpu_model: str) -> bool:
+        if self.resources:
+            return plugin_resources.resource_of(gpu_model) in self.resources
+        return not self.gpu_models or gpu_model in self.gpu_models
 
     def includes(self, other: "NodeGroup") -> bool:
         """Return True if every node that could be added to `other` would belong to this group too."""
         own, theirs = self.nodes, other.nodes
         return (
-            self.accelerators == other.accelerators
+            (self.resources, self.accelerators) == (other.resources, other.accelerators)
             and (not self.gpu_models or set() < set(other.gpu_models) <= set(self.gpu_models))
             and set(own.selector) <= set(theirs.selector)
             and own.terms in ((), theirs.terms)

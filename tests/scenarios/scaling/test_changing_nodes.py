@@ -132,6 +132,29 @@ def test_a_gang_takes_the_mix_of_models_that_was_bought_for_it(run, labels, star
     run(play, queue="quick", least_bandwidth=60)
 
 
+def test_the_limit_of_a_fixed_pool_outlasts_changes_in_a_pool_of_another_model(run):
+    async def play(cluster):
+        async def owner(name, wait_s):
+            submit(cluster, name, 1, spec={"nodeSelector": {TYPE: "a100"}})
+            await asyncio.sleep(wait_s)
+
+        tenant(cluster, {"nominal": 16})
+        add_nodes(cluster, "a1", "a2", labels=of_model(A100, {}))
+        await asyncio.sleep(10)
+        for name in "ab":
+            cluster.submit(gang(name, "bare", 1, tenant="other"))
+        await asyncio.sleep(10)
+        await owner("first", 200)
+        add_nodes(cluster, "b1", labels=of_model(H100))
+        await asyncio.sleep(150)
+        assert count_running(cluster, "first")
+        add_nodes(cluster, "b2", labels=of_model("NVIDIA-L40S"))
+        await owner("second", 20)
+        assert count_running(cluster, "second")
+
+    run(play, preempt="execute")
+
+
 def test_a_starting_node_needs_no_repair_and_postpones_the_reclaim(run):
     async def play(cluster):
         tenant(cluster, {"nominal": 8})
