@@ -33,7 +33,7 @@ def of_model(product, labels=BOUGHT):
 
 
 def tenant(cluster, *quotas, name="default"):
-    cluster.create(TENANTS, {"metadata": {"name": name}, "spec": {"quotas": list(quotas)}})
+    cluster.create(TENANTS, {"metadata": {"name": name}, "spec": {"namespaces": ["default"], "quotas": list(quotas)}})
 
 
 def condition(cluster):
@@ -139,6 +139,7 @@ def test_the_limit_of_a_fixed_pool_outlasts_changes_in_a_pool_of_another_model(r
             await asyncio.sleep(wait_s)
 
         tenant(cluster, {"nominal": 16})
+        tenant(cluster, {"nominal": 0}, name="other")
         add_nodes(cluster, "a1", "a2", labels=of_model(A100, {}))
         await asyncio.sleep(10)
         for name in "ab":
@@ -158,6 +159,7 @@ def test_the_limit_of_a_fixed_pool_outlasts_changes_in_a_pool_of_another_model(r
 def test_a_starting_node_needs_no_repair_and_postpones_the_reclaim(run):
     async def play(cluster):
         tenant(cluster, {"nominal": 8})
+        tenant(cluster, {"nominal": 0}, name="other")
         add_nodes(cluster, "a1")
         await asyncio.sleep(700)
         cluster.submit(gang("loan", "job", 1, tenant="other"))

@@ -8,13 +8,14 @@ from tests.scenarios.differential import node_pools
 from tests.scenarios.differential.elastic_sites import Site, play, quota
 from tests.support.scenarios import message
 
-pytestmark = pytest.mark.regression
+pytestmark = pytest.mark.slow
 
 LENDER = {"owner": quota(48), "borrower": quota(0)}
 AT_ONCE_S = 70
 """The grace period of the victims, and the steps of the models."""
 
 
+@pytest.mark.regression
 def test_a_lending_limit_stops_no_purchase():
     async def scene(site: Site):
         assert await site.start("from-zero", "vision", 2) <= 80
@@ -35,6 +36,7 @@ def test_a_lending_limit_holds_on_fixed_nodes_beside_an_autoscaler():
     play(scene, {"vision": quota(8), "notebooks": quota(8, lendingLimit=0)}, fixed=2, limit=2)
 
 
+@pytest.mark.regression
 def test_an_owner_gets_a_new_node_and_evicts_nobody():
     async def scene(site: Site):
         await site.start("train", "borrower", 4)
@@ -49,6 +51,7 @@ def test_an_owner_gets_a_new_node_and_evicts_nobody():
 
 
 @pytest.mark.parametrize("fixed", [0, 3], ids=["limit", "fixed"])
+@pytest.mark.regression
 def test_only_the_first_owner_waits_for_a_pool_that_does_not_grow(fixed, tmp_path):
     async def scene(site: Site):
         for number in range(3):
@@ -165,6 +168,7 @@ def test_a_lost_pod_gets_a_new_node_and_evicts_nobody():
     ],
     ids=["own", "parent"],
 )
+@pytest.mark.regression
 def test_a_burst_gets_only_the_nodes_of_its_limit(tenants):
     async def scene(site: Site):
         teams = sorted(tenants.keys() - {"top"})
