@@ -31,6 +31,14 @@ ONE_NAME, ONE_NAME_DECLARED = "one name", "one name, declared"
 CONFIGURED = "configured Kueue"
 """The peer with priority classes by the declared run times. These clusters have one flavor and one rack."""
 
+PUBLIC = tuple(each for each in steady_arrivals.WORKLOADS if each[0] != steady_arrivals.GENERATED)
+COMPLETIONS = {
+    ONE_NAME: (PUBLIC, ONE_NAME),
+    DECLARED: (PUBLIC, DECLARED),
+    "teams": ((steady_arrivals.TEAMS,), UNDECLARED),
+}
+"""The workloads and the rule of each figure of completion times."""
+
 KUEUE_CELLS = tuple(Cell("gavel-philly/2869ce.csv", 32, percent, 0.85) for percent in (50, 100))
 """A replay behind Kueue needs the engine, which is slow, so it gets only two cells with few jobs."""
 
@@ -84,7 +92,10 @@ def replayed(trace: jobs.Trace, cell: Cell, policy: str = policies.DEFAULT) -> M
 
 def compared(folder: Path, seed: int, cell: Cell, stopped: Callable[[], bool]) -> dict[str, Measures]:
     """Replay one draw of a cell under the peers and under Muster."""
-    trace = waits.named(steady_arrivals.draw(steady_arrivals.source(folder, cell.source), cell, seed))
+    trace = steady_arrivals.draw(steady_arrivals.source(folder, cell.source), cell, seed)
+    if cell.source == steady_arrivals.TEAMS[0]:
+        return {PEER: replayed(trace, cell, PEER_POLICY), UNDECLARED: replayed(trace, cell)}
+    trace = waits.named(trace)
     declared = waits.declared(trace, seed)
     found = {
         PEER: replayed(trace, cell, PEER_POLICY),
@@ -102,8 +113,9 @@ def compared(folder: Path, seed: int, cell: Cell, stopped: Callable[[], bool]) -
 
 
 def ratio(found: dict[str, Measures], rule: str, measure: str) -> float:
-    """Return a wait in one cell as a multiple of the peer's."""
-    return (found[rule][measure] + SLACK_H) / (found[PEER][measure] + SLACK_H)
+    """Return a time in one cell as a multiple of the peer's."""
+    slack_h = 0 if measure == COMPLETION else SLACK_H
+    return (found[rule][measure] + slack_h) / (found[PEER][measure] + slack_h)
 
 
 def summary(results: Results, rule: str, measure: str) -> tuple[float, str]:
@@ -134,7 +146,8 @@ class Bench:
         return summary({cell: self.results[cell] for cell in cells}, rule, measure)
 
     def _replay(self) -> None:
-        cells = list(steady_arrivals.cells(list(itertools.chain(*GROUPS.values()))))
+        workloads = (*steady_arrivals.WORKLOADS, steady_arrivals.TEAMS)
+        cells = list(steady_arrivals.cells(list(itertools.chain(*GROUPS.values())), workloads))
         work = functools.partial(compared, inputs.traces(self.given), self.seed)
         for cell, found in zip(cells, workers.answers(work, cells, workers.default()), strict=True):
             self.results[cell] = found
@@ -159,5 +172,9 @@ def measurements(made: Bench) -> Iterator[tuple[str, figure.Measurement]]:
             for measure in (MEAN, WORST, WEIGHTED, P99, LARGE):
                 yield f"{rule}: {measure}, largest gang {group}", functools.partial(take, measure)
             yield f"{STUCK}: {rule}, largest gang {group}", functools.partial(take, STUCK)
+        for name, (workloads, rule) in COMPLETIONS.items():
+            take = functools.partial(made.take, tuple(steady_arrivals.cells(percents, workloads)), rule)
+            yield f"{COMPLETION}, largest gang {group}: {name}", functools.partial(take, COMPLETION)
+            yield f"{STUCK}: public traces, {name}, largest gang {group}", functools.partial(take, STUCK)
     for measure in (MEAN, LARGE):
         yield f"{BEHIND_KUEUE}: {measure}", functools.partial(made.take, KUEUE_CELLS, BEHIND_KUEUE, measure)
