@@ -246,6 +246,10 @@ class Machine(machine_state.MachineState):
             case events.EvictionRestored():
                 notice_periods.restore_eviction(self)
                 return False
+            case events.EndsExpected(names):
+                for name in names:
+                    self.endings.expect(name, now)
+                return False
             case events.GangEnding(name, ending):
                 changes = name in self.held and self.held[name].ending != ending
                 if changes:

@@ -355,6 +355,13 @@ class CheckpointWritten:
 
 
 @dataclass(frozen=True, slots=True)
+class EndsExpected:
+    """These running replicas are no longer wanted, and their controller deletes them one after the other."""
+
+    names: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class GangEnding:
     """Sets or clears the state in which all pods of a running gang are terminating and no replacements are expected."""
 
@@ -639,6 +646,7 @@ Event = (
     | BudgetAllows
     | CheckpointWritten
     | NoticeRestored
+    | EndsExpected
     | GangEnding
     | GangHangs
     | GangLacksRetries
@@ -708,6 +716,8 @@ def describe(event: Event) -> str:
             return f"budgets of {name} changed"
         case BudgetAllows(budget):
             return f"budget {budget} changed"
+        case EndsExpected():
+            return "a service is being scaled down"
         case GangEnding(name, ending):
             return f"{name} is being deleted" if ending else f"{name} stays"
         case GangHangs(name, hangs):

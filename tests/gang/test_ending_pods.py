@@ -72,11 +72,31 @@ def test_the_same_gangs_start_on_no_more_racks(seed, end):
 def test_pods_that_keep_ending_delay_a_start_only_once():
     machine = crowded([2])
     now = complete(machine, [0, 4], 100, gap_s=20)
-    assert not racks(machine) and machine.next_tick() == now + gang_endings.WAIT_S
+    assert not racks(machine)
     machine.handle(events.GangChanged(gangs.first(machine.held["large"].gang, 13), tuple(range(13))), now + 20)
-    assert not racks(machine) and machine.next_tick() == now + gang_endings.WAIT_S
+    machine.handle(events.Tick(), machine.next_tick() - 1)
+    assert not racks(machine) and machine.next_tick() <= now + gang_endings.WAIT_S
     machine.handle(events.Tick(), now + gang_endings.WAIT_S)
     assert racks(machine) == {"g0": 2}
+
+
+def test_a_wait_that_has_succeeded_does_not_shorten_the_next():
+    machine = crowded([4, 4])
+    now = complete(machine, [0, 4, 8, 12, 1, 2, 3], 100)
+    assert racks(machine) == {"g1": 1}
+    for left, at in ((8, now + 20), (7, now + 40)):
+        machine.handle(events.GangChanged(gangs.first(machine.held["large"].gang, left), tuple(range(left))), at)
+    assert racks(machine) == {"g1": 1}
+
+
+def test_the_wait_counts_from_when_the_gang_fits():
+    machine = crowded([4], preempt=True)
+    complete(machine, [0], 100)
+    for left, at in ((14, 125), (13, 126), (12, 127)):
+        stays = tuple(each for each in range(left + 1) if each != 3 * (15 - left))
+        machine.handle(events.GangChanged(gangs.first(machine.held["large"].gang, left), stays), at)
+    machine.handle(events.Tick(), 150)
+    assert not racks(machine) and machine.snapshot.free_gpus == 32
 
 
 def test_nobody_is_evicted_while_a_gang_ends():

@@ -49,7 +49,7 @@ def change(state: machine_state.MachineState, event: events.GangChanged, now: fl
         return opened
     demand = demands.of_running(state, gang, stays)
     if gang.size == len(demand.kept) < len(grants):
-        state.endings.note_ended_pods(gang.name, now)
+        state.endings.expect(gang.name, now)
     found = repairs.on_free_capacity(state, demand, event)
     proposal = (
         found if isinstance(found, Proposal) else repairs.by_preemption(state, demand, _may_evict(state, demand, event))

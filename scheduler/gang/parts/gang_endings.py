@@ -5,8 +5,11 @@ from dataclasses import dataclass, field
 
 from scheduler.gang.parts import holdings, queues
 
-WAIT_S = 30.0
-"""The longest delay of a start, and how long after the end of one pod the rest of its gang is expected to follow."""
+EXPECTED_S = 30.0
+"""How long after the end of one pod the rest of its gang is expected to follow."""
+
+WAIT_S = 35.0
+"""The longest delay of a start. A pod that ignores SIGTERM takes the default grace period, and a moment to be removed."""
 
 
 @dataclass(slots=True, eq=False)
@@ -17,19 +20,20 @@ class GangEndings:
     ----------
     _expected : dict of str to float
         Until when the end of each gang is expected. It is infinite for workers whose leader has ended.
-    _waits : dict of ShapeKey to float
-        When the wait of identical gangs ends. They share it, or each would wait anew behind the one before.
+    _waits : dict of (ShapeKey, bool) to float
+        When the wait of identical gangs ends. They share it, or each would wait anew behind the one before. Gangs that
+        fit already have another than those that would evict, so that the second does not use up the first.
     """
 
     _expected: dict[str, float] = field(default_factory=dict)
-    _waits: dict[queues.ShapeKey, float] = field(default_factory=dict)
+    _waits: dict[tuple[queues.ShapeKey, bool], float] = field(default_factory=dict)
 
     def copy(self) -> "GangEndings":
         return GangEndings(dict(self._expected), dict(self._waits))
 
-    def note_ended_pods(self, name: str, now: float) -> None:
-        """Record that some pods of a running gang have ended without replacements."""
-        self._expected[name] = max(now + WAIT_S, self._expected.get(name, now))
+    def expect(self, name: str, now: float) -> None:
+        """Expect the end of a running gang, because some of its pods or its peers have ended without replacements."""
+        self._expected[name] = max(now + EXPECTED_S, self._expected.get(name, now))
 
     def note_ended_gang(self, ended: holdings.Holding, held: holdings.Holdings) -> None:
         """Record the end of a gang. The workers of a replica are deleted only once their leader is gone."""
@@ -47,9 +51,15 @@ class GangEndings:
             return False
         return until < math.inf or not any(parent in held for parent in held[name].gang.parents)
 
-    def wait_until(self, shape: queues.Shape, now: float) -> float:
+    def wait_until(self, shape: queues.Shape, fits: bool, now: float) -> float:
         """Begin or continue the wait of some identical gangs, and return its end."""
-        return self._waits.setdefault(shape.key, now + WAIT_S)
+        return self._waits.setdefault((shape.key, fits), now + WAIT_S)
+
+    def end_wait(self, shape: queues.Shape, fits: bool) -> None:
+        """End a wait that has reached its aim, so that it does not cut the next one short."""
+        if self._waits:
+            self._waits.pop((shape.key, fits), None)
+            self._waits.pop((shape.key, False), None)
 
     def next_change(self) -> float:
         """Return when time alone may end a wait, or infinity."""

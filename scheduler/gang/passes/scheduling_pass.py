@@ -182,8 +182,10 @@ class SchedulingPass:
     def _awaits_ending_pods(self, entry: queues.Waiting, placement: placements.Placement | None = None) -> bool:
         """Return whether a gang waits for pods to end, instead of starting on `placement` or, without one, at all."""
         soon = ending_pods.Prospect(self.state)
-        gains = soon.is_worth_waiting(entry, placement) if placement else soon.fits(entry)
-        return gains and self.now < self.state.endings.wait_until(entry.shape, self.now)
+        if soon.is_worth_waiting(entry, placement) if placement else soon.fits(entry):
+            return self.now < self.state.endings.wait_until(entry.shape, bool(placement), self.now)
+        self.state.endings.end_wait(entry.shape, bool(placement))
+        return False
 
     def _retry_at(self, time: float) -> None:
         if time > self.now:

@@ -8,7 +8,7 @@ from scheduler.lifecycle.actions import CountForeignUsage, Decide, Do, Postpone,
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.phases import awaited_pods, missing_pods
 from scheduler.lifecycle.reports import Report, Topic
-from scheduler.lifecycle.services import vacancies
+from scheduler.lifecycle.services import ordered_scale_downs, vacancies
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import restarts
 from scheduler.model.causes import Cause
@@ -55,6 +55,7 @@ def end(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = False) 
     Claims that are still allocated count as foreign usage until they are deallocated.
     """
     event = events.GangFinished if _has_run_to_its_end(ctx, gang) else events.GangCancelled
+    yield from ordered_scale_downs.announce(ctx, gang)
     ctx.registry.forget(gang)
     vacancies.release(ctx, gang.key)
     yield Do(Task.STOP_TRACKING, gang)

@@ -6,7 +6,7 @@ import random
 import pytest
 
 from scheduler.gang.parts import gang_endings
-from tests.scenarios.differential import group_controllers, sites
+from tests.scenarios.differential import group_controllers, service_controllers, sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import mock_clusters
 
@@ -110,6 +110,23 @@ def test_a_group_ends_with_its_leader(startup):
     sites.run(play, RACKS)
 
 
+def test_the_replicas_of_a_stateful_set_end_together():
+    """Its controller deletes a pod only when the one before is gone."""
+
+    async def play(site):
+        await site.serve("web", 16, 8, strategy=service_controllers.STATEFUL)
+        waiting = [await site.train(name, 4, 8) for name in "wxyz"]
+        del site.services["web"]
+        site.cluster.patch("statefulsets.apps", "web", {"spec": {"replicas": 0}})
+        pods = by_node(site.cluster.pods("web"))
+        assert len(pods) == 16
+        await end_in_turn(site, [pods[each] for each in SCATTERED], vanish)
+        await site.wait(10)
+        assert [len(racks(each)) for each in waiting] == [1, 1, 1, 1]
+
+    sites.run(play, RACKS)
+
+
 def test_small_jobs_break_no_racks_that_larger_ones_are_about_to_get():
     async def play(site):
         _, pods, waiting = await crowd(site, 1, 1, 4, 4, 4)
@@ -152,8 +169,8 @@ def test_stragglers_delay_all_equal_gangs_by_half_a_minute(how):
         await site.wait(20)
         assert not any(job.running() for job in waiting)
         [status] = (each["status"] for each in site.cluster.of(mock_clusters.RECORDS) if name_of(each) == "job-nexta")
-        assert "waits up to 30 s for pods that are ending" in status["message"]
-        await site.wait(int(gang_endings.WAIT_S) - 20 + 12)
+        assert "waits up to 35 s for pods that are ending" in status["message"]
+        await site.wait(int(gang_endings.WAIT_S) - 20 + 10)
         assert [len(job.running()) for job in waiting] == [4, 4, 4]
 
     sites.run(play, RACKS)
