@@ -210,7 +210,7 @@ class CheckedWorkloads:
         self.workloads[uid] = workload
         self._releases.changed(workload)
         case = self._cases.get(uid)
-        self._track_lost_quota(workload, case, states)
+        self._track_lost_quota(workload, case)
         if not states or not workload.reserved:
             is_stranded = states and quota_releases.is_stranded(workload)
             return [*self._close(uid, _ended(workload)), *([FreeQuota(workload)] if is_stranded else [])]
@@ -218,14 +218,14 @@ class CheckedWorkloads:
             return self._open(workload, now) if states & {"Pending", "Ready"} else []
         return self._update_case(case, workload, states, now)
 
-    def _track_lost_quota(self, workload: kueue.Workload, case: _Case | None, states: set[str]) -> None:
+    def _track_lost_quota(self, workload: kueue.Workload, case: _Case | None) -> None:
         """Record whether a Workload has lost its quota, so that the next `tick` resets its check."""
         uid = workload.uid
         if not workload.true.isdisjoint(("QuotaReserved", "Evicted", "Finished")):
             self._lost.pop(uid, None)
         elif case is not None and (case.runs or case.pending):
             self._lost[uid] = NOT_STOPPED if case.runs and not case.workload.admitted else NO_QUOTA
-        if uid in self._lost or ("Ready" in states and not workload.reserved):
+        if uid in self._lost or (not workload.reserved and any(map(_implies_quota, self._own(workload)))):
             self._without_quota.add(uid)
 
     def _update_case(self, case: _Case, workload: kueue.Workload, states: set[str], now: float) -> list[Effect]:
@@ -353,15 +353,20 @@ class CheckedWorkloads:
     def _reset(self, uid: str, now: float) -> Iterator[Reset]:
         workload = self.workloads[uid]
         message = self._lost.get(uid, NO_QUOTA)
-        outdated = ("Ready", "Pending") if uid in self._lost else ("Ready",)
-        own = [check for check in workload.checks if check.name in self.checks and check.state in outdated]
+        is_lost = uid in self._lost
+        own = [
+            check for check in self._own(workload) if _implies_quota(check) or (is_lost and check.state == "Pending")
+        ]
         stale = [check for check in own if (check.state, check.message) != ("Pending", message)]
         if stale and not (workload.deleting or {"QuotaReserved", "Finished"} & workload.true):
             entry = {"state": "Pending", "lastTransitionTime": timestamp(now), "message": message}
             yield Reset(workload, tuple({"name": check.name, **entry} for check in stale))
 
+    def _own(self, workload: kueue.Workload) -> list[kueue.Check]:
+        return [check for check in workload.checks if check.name in self.checks]
+
     def _states(self, workload: kueue.Workload) -> set[str]:
-        return {check.state for check in workload.checks if check.name in self.checks}
+        return {check.state for check in self._own(workload)}
 
     def _open(self, workload: kueue.Workload, now: float) -> list[Effect]:
         before = self._cases.get(workload.uid)
@@ -441,7 +446,7 @@ class CheckedWorkloads:
         if case.again_at == math.inf and now - case.since > self.answer_s:  # the last answer may be stale
             message = f"Muster retries when the other checks have answered; the last answer was {message}"
         message = message[: reservation_answer.MESSAGE_LENGTH]
-        own = [check for check in case.workload.checks if check.name in self.checks]
+        own = self._own(case.workload)
         stale = [check for check in own if (check.state, check.message) != ("Pending", message)]
         if case.noted or not stale:
             return []
@@ -452,13 +457,19 @@ class CheckedWorkloads:
     def _report(self, case: _Case, now: float) -> list[Effect]:
         """Return the status write that records a device reservation's result, or [] if the Workload already shows it."""
         assert case.answer is not None
-        own = [check for check in case.workload.checks if check.name in self.checks]
+        own = self._own(case.workload)
         if not any(_is_stale(check, case.answer, case.reworded) for check in own):
             return []
         if isinstance(case.answer, reservation_answer.Wait):
             return [Report(case.workload, *self._releases.retry(case.workload, case.answer, now))]
         check_state = reservation_answer.entry(case.answer, case.workload, now)
         return [Report(case.workload, tuple(_entry(check, check_state) for check in own))]
+
+
+def _implies_quota(check: kueue.Check) -> bool:
+    """Return whether a check is true only of a Workload with quota. An eviction leaves a Pending check's message as it is."""
+    is_queued = check.state == "Pending" and check.message.startswith(reservation_answer.PENDING.format(why=""))
+    return is_queued or check.state == "Ready"
 
 
 def _is_standing(case: _Case) -> bool:

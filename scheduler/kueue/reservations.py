@@ -2,6 +2,7 @@
 
 import asyncio
 import functools
+import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import Protocol
@@ -64,6 +65,8 @@ class Reservations:
         Creates `check`, the controller that sends this planner its requests and gets the answers.
     _asked : dict of UID to Gang
         The gang that was last submitted to the control loop for each Workload.
+    _blocked_at : float
+        When a blocked Workload was last deleted or deactivated. Kueue then stays blocked, and marks no other.
     """
 
     cache: caches.ClusterCache
@@ -73,6 +76,7 @@ class Reservations:
     _looks: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
     _asked: dict[str, gangs.Gang | None] = field(default_factory=dict)
     _renewal: asyncio.TimerHandle | None = None
+    _blocked_at: float = -math.inf
 
     def __post_init__(self) -> None:
         self.check = self.make_check(self)
@@ -125,6 +129,7 @@ class Reservations:
             has_autoscaler=bool(self.cache.admission.autoscaler),
             is_pool_empty=functools.partial(self._is_pool_empty, flavors),
             others_lack_quota=self._others_lack_quota,
+            blocks_admission=functools.partial(self._blocks_admission, workload),
         )
 
     def _is_pool_empty(self, flavors: list[kueue.Flavor]) -> bool:
@@ -139,6 +144,11 @@ class Reservations:
     def _others_lack_quota(self) -> bool:
         workloads = self.check.workloads.workloads.values()
         return any(each.refusal and each.active and "Finished" not in each.true for each in workloads)
+
+    def _blocks_admission(self, workload: kueue.Workload) -> bool:
+        if waiting_workloads.has_held_since(workload, self._blocked_at, self.check.clock()):
+            return True
+        return any(each.is_blocked and each.active for each in self.check.workloads.workloads.values())
 
     def _look(self, workload: kueue.Workload, until: float) -> None:
         """Convert a Workload to a gang and request its reservation, or answer the check directly if that is not possible.
@@ -239,6 +249,8 @@ class Reservations:
         self.loop.cancel(uid)
 
     def _changed(self, change: mirror.Change) -> None:
+        if change.kind == kueue.WORKLOADS and _was_blocked_and_left(change.before, change.after):
+            self._blocked_at = self.check.clock()
         if change.kind in OF_KUEUE:
             self.check.changed(change)
         elif change.kind in GROUNDS and self._asked and self._renewal is None:
@@ -257,3 +269,7 @@ class Reservations:
             return workload_gang.of(workload, self.loop.view, self.loop.compiled).gang != self._asked[workload.uid]
         except ValueError:
             return True
+
+
+def _was_blocked_and_left(before: kueue.Workload | None, after: kueue.Workload | None) -> bool:
+    return before is not None and before.is_blocked and before.active and (after is None or not after.active)

@@ -2,7 +2,8 @@
 
 Kueue's execution limit, its wait for ready pods and a Job's deadline all count from the admission, and MultiKueue gives
 a job to the first cluster that admits it. So the check stays Pending, and is Ready early only for a node autoscaler,
-which acts on pods alone. Kueue has no timeout for a pending check, so the limits on holding quota are here too.
+which acts on pods alone, or if the wait stops all of Kueue's queues. Kueue has no timeout for a pending check, so the
+limits on holding quota are here too.
 """
 
 import enum
@@ -77,6 +78,8 @@ class Setting:
         Whether one of its flavors has no node with devices, which suggests an autoscaler that Muster cannot detect.
     others_lack_quota : callable
         Whether any other Workload waits for quota.
+    blocks_admission : callable
+        Whether Kueue admits nothing until this Workload has ready pods, because of ``waitForPodsReady.blockAdmission``.
     """
 
     without_capacity: str = kueue.WAIT
@@ -85,6 +88,7 @@ class Setting:
     has_autoscaler: bool = False
     is_pool_empty: Callable[[], bool] = lambda: False
     others_lack_quota: Callable[[], bool] = lambda: False
+    blocks_admission: Callable[[], bool] = lambda: False
 
 
 def course(workload: kueue.Workload, setting: Setting, shortage: Shortage, now: float) -> Course:
@@ -98,12 +102,12 @@ def course(workload: kueue.Workload, setting: Setting, shortage: Shortage, now: 
         return Course.REFUSE
     held_s = _held_s(workload, now)
     if _may_get_nodes(workload, setting, shortage) and shortage.needs_nodes():
-        # Another cluster may have capacity for a copy.
-        is_early = held_s < REVIEW_S and (workload.is_copy or shortage.may_fit_soon())
-        return Course.QUEUE if is_early else Course.ADMIT
+        return _admit_soon(workload, shortage, held_s)
     prospect = shortage.prospect()
     if prospect is Prospect.NONE:
         return Course.YIELD
+    if setting.blocks_admission():  # the timeout that ends the block counts only from the admission
+        return Course.YIELD if setting.without_capacity == kueue.RETRY else _admit_soon(workload, shortage, held_s)
     is_assured = shortage.has_turn and prospect is Prospect.CERTAIN
     return Course.YIELD if held_s >= HOLDS_QUOTA_S and not is_assured and setting.others_lack_quota() else Course.QUEUE
 
@@ -120,6 +124,12 @@ def next_review(workload: kueue.Workload, now: float) -> float:
     return now + REVIEW_S - (held_s % REVIEW_S if held_s < math.inf else 0.0)
 
 
+def _admit_soon(workload: kueue.Workload, shortage: Shortage, held_s: float) -> Course:
+    """Admit a Workload without devices, but first let jobs end, or let another cluster with capacity take a copy."""
+    is_early = held_s < REVIEW_S and (workload.is_copy or shortage.may_fit_soon())
+    return Course.QUEUE if is_early else Course.ADMIT
+
+
 def _may_get_nodes(workload: kueue.Workload, setting: Setting, shortage: Shortage) -> bool:
     if setting.by_topology or setting.without_capacity == kueue.RETRY:
         return False
@@ -127,6 +137,11 @@ def _may_get_nodes(workload: kueue.Workload, setting: Setting, shortage: Shortag
         return True
     # On a mere guess, a copy would take its job from the clusters that have nodes.
     return not (workload.is_copy or shortage.is_queued) and setting.is_pool_empty()
+
+
+def has_held_since(workload: kueue.Workload, moment: float, now: float) -> bool:
+    """Return whether a Workload already had its present quota at the Unix time `moment`."""
+    return now - moment < _held_s(workload, now)
 
 
 def _held_s(workload: kueue.Workload, now: float) -> float:

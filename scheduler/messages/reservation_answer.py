@@ -30,6 +30,10 @@ NOTHING_KEPT = "no devices are reserved for it; its pods wait for capacity as th
 QUEUED = "the gang does not fit yet, so it keeps its quota, and its pods wait for capacity or new nodes: {why}"
 PENDING = "the gang waits in Muster's queue, and the Workload keeps its quota: {why}"
 YIELDS = "no start of the gang is in sight, so the Workload lets others have its quota: {why}"
+NO_AUTOSCALER = (
+    "; Muster knows of no node autoscaler, so it lets no pods be created for one: if there is one, have an "
+    "administrator set --node-autoscaler"
+)
 UNCHECKED = "the job has started without this check, so no devices are reserved for it"
 
 KEEPS_QUOTA = (

@@ -39,6 +39,9 @@ PREBUILT = f"{GROUP}/prebuilt-workload-name"
 ORIGIN = f"{GROUP}/multikueue-origin"
 """The label of the Workloads and jobs that MultiKueue has copied to a worker cluster."""
 
+BLOCKED = "waiting for all admitted workloads to be in PodsReady condition"
+"""The message of QuotaReserved on the Workload at which ``waitForPodsReady.blockAdmission`` has stopped Kueue."""
+
 _OF_A_JOB = frozenset((f"{GROUP}/job-uid", ORIGIN))
 """Labels showing that an ownerless Workload once had a job, or is a MultiKueue copy of one that does."""
 
@@ -230,6 +233,11 @@ class Workload:
     def is_copy(self) -> bool:
         """Return whether MultiKueue offers the Workload to this cluster. Its job follows only after the admission."""
         return ORIGIN in self.labels and not self.owner.uid
+
+    @property
+    def is_blocked(self) -> bool:
+        """Return whether Kueue gives quota to no Workload until all that have quota have ready pods. It marks only one."""
+        return self.refusal == BLOCKED
 
     @property
     def of_plain_pods(self) -> bool:

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.kueue import quota_releases, waiting_workloads
+from scheduler.kueue import admission_check, quota_releases, waiting_workloads
 from scheduler.model import names
 from scheduler.objects import kueue
 from scheduler.workloads import well_known
@@ -83,9 +83,9 @@ async def copy(home: live.Cluster, name: str, pods: int, flavor: str = "plain", 
     return f"{name}-0a1b2"
 
 
-async def lack_quota(home: live.Cluster) -> None:
+async def lack_quota(home: live.Cluster, why: str = "insufficient unused quota") -> None:
     await job(home, "outside", 1)
-    refused = {"type": "QuotaReserved", "status": "False", "message": "insufficient unused quota"}
+    refused = {"type": "QuotaReserved", "status": "False", "message": why}
     await home.api.patch(workload_path("outside", "status"), {"status": {"conditions": [refused]}})
 
 
@@ -234,6 +234,41 @@ async def test_after_half_an_hour_others_get_the_quota_unless_the_turn_is_fixed(
     assert shell(home).queued_at("default/job-large") == position
 
 
+@pytest.mark.parametrize("blocked", ["stays", "deleted", "deleted before"])
+async def test_a_wait_that_blocks_all_admissions_is_left_to_kueues_timeout(home: live.Cluster, blocked: str) -> None:
+    await be_strict(home)
+    await home.start()
+    await run(home, "first", 1)
+    if blocked != "deleted before":
+        await request(home, "large", 4)
+    await lack_quota(home, kueue.BLOCKED)
+    await asyncio.sleep(2)
+    if blocked != "stays":
+        await home.api.delete(workload_path("outside"))
+        await asyncio.sleep(2)
+    if blocked == "deleted before":
+        await request(home, "large", 4)
+    await asyncio.sleep(REVIEW_S)
+    assert await says(home, "large", "lacks 8 GPUs") == ("Pending" if blocked == "deleted before" else "Ready")
+
+
+@pytest.mark.parametrize("new_leader", [False, True])
+async def test_a_preempted_workload_no_longer_says_that_it_keeps_its_quota(
+    home: live.Cluster, new_leader: bool
+) -> None:
+    await home.start()
+    await run(home, "first", 1)
+    await request(home, "large", 4)
+    assert await says(home, "large", WAITS) == "Pending"
+    if new_leader:
+        await home.stop()
+    evicted = {"type": "Evicted", "status": "True", "reason": "Preempted", "message": "for another"}
+    await home.api.patch(workload_path("large", "status"), {"status": {"conditions": [evicted], "admission": None}})
+    if new_leader:
+        await home.start(**home.settings)
+    assert await says(home, "large", admission_check.NO_QUOTA) == "Pending"
+
+
 async def test_a_gang_beyond_its_tenants_quota_does_not_keep_kueues(home: live.Cluster) -> None:
     quotas = home.folder / "quotas.yaml"
     spec = {"tenants": [{"name": "default", "nominal": 16, "borrow": 0}]}
@@ -265,6 +300,12 @@ async def test_a_flavor_without_nodes_gets_pods_for_an_unknown_autoscaler(home: 
     await start(home, await request(home, "queued", 2, "empty"), 2, nodeSelector=POOL)
     await asyncio.sleep(45)
     assert await asks_for_nodes(home, "queued-0")
+
+
+async def test_a_gang_that_exceeds_the_nodes_is_told_how_to_name_an_unknown_autoscaler(home: live.Cluster) -> None:
+    await home.start()
+    await request(home, "large", 5)
+    assert await says(home, "large", "set --node-autoscaler") == "Retry"
 
 
 async def test_a_workload_that_an_earlier_release_admitted_stays_admitted(home: live.Cluster) -> None:

@@ -133,7 +133,11 @@ class ReservationRequests:
         self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer, keeps_turn: bool, now: float
     ) -> None:
         if keeps_turn:
-            answer = replace(answer, message=reservation_answer.YIELDS.format(why=answer.message))
+            exceeds_nodes = gang.key not in self.core.machine.queue.waiting
+            hint = (
+                reservation_answer.NO_AUTOSCALER if exceeds_nodes and not self.core.cache.admission.autoscaler else ""
+            )
+            answer = replace(answer, message=reservation_answer.YIELDS.format(why=answer.message) + hint)
             self.core.places.keep(gang.key, now, now + KEEPS_TURN_S)
         self.core.executor.answer(gang.reserver, answer)
         if isinstance(answer, reservation_answer.Wait):
