@@ -300,3 +300,12 @@ def test_no_move_to_reserved_nodes_is_offered():
     assert days.machine.offer("rack", 1000).moves
     days.book(replace(SERVICE, domains=("r1",)))
     assert days.machine.offer("rack", 1000) is None
+
+
+def test_a_gang_loses_the_last_node_while_others_are_booked():
+    machine = core()
+    machine.handle(events.CalendarChanged((SERVICE,), 0.0), 0)
+    machine.handle(events.GangSubmitted(gang("wide", 3)), 600)
+    machine.handle(events.TopologyChanged(compiled(NAMES[:-1])), 601)
+    machine.check_invariants()
+    assert set(R1[:-1]) <= set(machine.capacity.nodes_of(machine.held["wide"].placement.grants))

@@ -8,6 +8,7 @@ from scheduler.gang.handlers import gang_repairs
 from scheduler.gang.parts import holdings, node_supplies
 from scheduler.gang.reservations import calendars, reserved_nodes
 from scheduler.placement import scorings
+from scheduler.snapshot import snapshots
 
 
 def mark_down(state: machine_state.MachineState, node: str, why: node_health.Outage, now: float) -> bool:
@@ -76,13 +77,16 @@ def topology_changed(state: machine_state.MachineState, compiled: scorings.Scori
     for holding in displaced.gangs:
         left = holdings.left(holding, before, compiled.topology)
         kept = {} if state.capacity.hold_first(tuple(left.values()), ()) else left
-        if len(kept) == len(holding.placement.grants):
-            state.held.replace(holding, replace(holding.placement, grants=tuple(kept.values())))
-        else:
+        if kept:  # Repairs read all running gangs, so none may keep the node indexes of the former topology.
+            lost = snapshots.Grant(next(iter(kept.values())).node, pods=0)
+            grants = tuple(kept.get(rank, lost) for rank in range(len(holding.placement.grants)))
+            state.held.replace(holding, replace(holding.placement, grants=grants))
+        if len(kept) < len(holding.placement.grants):
             broken.append((holding, kept))
     state.capacity.finish_topology_change(displaced.nodes)
     calendars.on_topology_change(state)
-    for holding, kept in broken:  # Only after all other gangs have their devices again.
+    # This comes after all other gangs have their devices again. Those that have lost all go first.
+    for holding, kept in sorted(broken, key=lambda each: bool(each[1])):
         gang_repairs.mend(state, holding, kept, now)
     possible = set()
     for entry in state.queue.in_order():
