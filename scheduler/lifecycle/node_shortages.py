@@ -171,7 +171,7 @@ def _hints(ctx: Context, gang: TrackedGang) -> Mapping[str, node_selection.Terms
     """Choose where the gang's pods request their nodes. Pods that are not in the result keep their hints."""
     if ctx.cache.admission.autoscaler != well_known.KARPENTER or gang.scale_up.settles:
         return {}
-    if gang.lone and not ctx.machine.ledger.tree.by_model:
+    if gang.lone and not (ctx.machine.ledger.tree.by_model or ctx.machine.ledger.tree.withheld_models):
         return {}
     if any(pod.binds_directly for pod in gang.pods):  # without a real gate, the affinity is immutable
         return {}

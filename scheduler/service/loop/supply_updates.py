@@ -14,6 +14,7 @@ from scheduler.gang.queries import added_nodes
 from scheduler.lifecycle import node_allotments, node_limits, node_shortages, patience, scale_ups
 from scheduler.lifecycle.holds import self_affinity
 from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views.capacity import node_demand
 from scheduler.model import gangs
 from scheduler.service.loop import decisions
 
@@ -120,19 +121,27 @@ class SupplyUpdates:
         return not self_affinity.is_beside_volumes(gang.workload)
 
     def _check(self, gang: TrackedGang, now: float) -> None:
-        """Record a limit for each group that has not changed while the gang's pods requested nodes in it."""
+        """Record a limit for each group that has not changed while the gang's pods requested nodes in it.
+
+        Pods that are too large for all present nodes may suit no instance type either, so they show no limit.
+        """
         core, asked = self.core, gang.workload.gang
         assert asked is not None
         planned = gang.planned
         ranks = {rank for rank, pod in enumerate(gang.pods) if pod.unbound and pod.uid not in planned}
         ranks &= set(range(asked.size))
-        groups = added_nodes.requested_groups(core.machine, gangs.subset(asked, ranks)) if ranks else {}
+        pending = gangs.subset(asked, ranks) if ranks else asked
+        groups = added_nodes.requested_groups(core.machine, pending) if ranks else {}
         is_about_to_ask = not groups and now < gang.scale_up.since + 2 * node_shortages.SHOW_S
         check_at = now + (patience.BEHIND_S if is_about_to_ask else patience.RENEW_S)
         present = {group: scale_ups.Unmet(self._limits.size(group), more, now) for group, more in groups.items()}
         for group, unmet in gang.scale_up.note_unmet(present).items():
             if now < (due := unmet.since + core.patience.first_node_s):
                 check_at = min(check_at, due)
-            elif not self._limits.has_starting_nodes(group):
+            elif not self._limits.has_starting_nodes(group) and self._suits_present_nodes(pending, now):
                 self._limits.add_limit(group, unmet.more)
         gang.scale_up.check_at = check_at
+
+    def _suits_present_nodes(self, pending: gangs.Gang, now: float) -> bool:
+        question = node_demand.suits_present_nodes, frozenset(role.request for role in pending.roles)
+        return self.core.once(question, now, lambda: node_demand.suits_present_nodes(self.core.machine, pending))

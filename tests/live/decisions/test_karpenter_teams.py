@@ -57,6 +57,16 @@ async def set_up(
     await asyncio.sleep(2)
 
 
+async def add_fixed_nodes(team: teams.Team, count: int) -> None:
+    for number in range(count):
+        labels = {plugin_resources.INSTANCE_TYPE: karpenter.A100, "kubernetes.io/hostname": f"fixed-{number}"}
+        metadata = {"name": f"fixed-{number}", "labels": labels, "annotations": {"kwok.x-k8s.io/node": "fake"}}
+        amounts = {"cpu": "96", "memory": "1Ti", "pods": "110", "nvidia.com/gpu": "8"}
+        await team.api.create(
+            "/api/v1/nodes", {"metadata": metadata, "status": {"allocatable": amounts, "capacity": amounts}}
+        )
+
+
 async def submit(team: teams.Team, name: str, tenant: str, pods: int = 1, kind: str = "", **more: JsonDict) -> None:
     made = work.job(name, pods, labels={names.TENANT: tenant}, **more)
     spec = live.on_plugin(made["spec"]["template"], 8)["spec"]
@@ -104,6 +114,14 @@ async def test_teams_get_nodes_beside_a_lending_limit_and_evict_nobody(team: tea
     assert uids(await running(team, "train")) == before and bought(team) == 6
 
 
+async def test_unlent_gpus_of_fixed_nodes_stop_no_purchase(team: teams.Team) -> None:
+    await set_up(team, vision={"nominal": 32}, notebooks={"nominal": 8, "lendingLimit": 0})
+    await add_fixed_nodes(team, 2)
+    await start(team, "first", "vision")
+    await start(team, "second", "vision")
+    assert bought(team) == 1
+
+
 async def test_a_burst_gets_only_the_nodes_of_its_limit(team: teams.Team) -> None:
     await set_up(team, vision={"nominal": 16, "borrowingLimit": 0})
     for number in range(10):
@@ -146,13 +164,7 @@ async def test_the_pod_of_a_dying_node_gets_its_notice(team: teams.Team) -> None
 @pytest.mark.parametrize("pool", ["limit", "fixed"])
 async def test_only_the_first_owner_waits_for_a_pool_that_does_not_grow(team: teams.Team, pool: str) -> None:
     await set_up(team, (karpenter.H100,) * (pool == "limit"), 16, owner={"nominal": 16})
-    for number in range(2 * (pool == "fixed")):
-        labels = {plugin_resources.INSTANCE_TYPE: karpenter.A100, "kubernetes.io/hostname": f"fixed-{number}"}
-        metadata = {"name": f"fixed-{number}", "labels": labels, "annotations": {"kwok.x-k8s.io/node": "fake"}}
-        amounts = {"cpu": "96", "memory": "1Ti", "pods": "110", "nvidia.com/gpu": "8"}
-        await team.api.create(
-            "/api/v1/nodes", {"metadata": metadata, "status": {"allocatable": amounts, "capacity": amounts}}
-        )
+    await add_fixed_nodes(team, 2 * (pool == "fixed"))
     kind = karpenter.H100 if pool == "limit" else karpenter.A100
     for number in range(2):
         await start(team, f"loan-{number}", "other", kind=kind)

@@ -36,6 +36,29 @@ def test_a_lending_limit_holds_on_fixed_nodes_beside_an_autoscaler():
     play(scene, {"vision": quota(8), "notebooks": quota(8, lendingLimit=0)}, fixed=2, limit=2)
 
 
+@pytest.mark.parametrize("pods", [1, 2])
+@pytest.mark.regression
+def test_unlent_gpus_of_fixed_nodes_stop_no_purchase(pods):
+    async def scene(site: Site):
+        await site.start("on-fixed-nodes", "vision", pods)
+        assert await site.start("bought", "vision", pods) <= 120
+        assert await site.start("notebook", "notebooks", pods) <= 120
+
+    site = play(scene, {"vision": quota(48), "notebooks": quota(8 * pods, lendingLimit=0)}, fixed=2 * pods)
+    assert site.autoscaler.bought == pods and not site.evictions
+
+
+@pytest.mark.regression
+def test_a_pod_that_fits_on_no_node_shows_no_limit():
+    async def scene(site: Site):
+        await site.start("train", "borrower", 2)
+        site.submit("impossible", "borrower", gpus=16)
+        await site.run(400)
+        await site.start("small", "owner")
+
+    assert not play(scene, LENDER).evictions
+
+
 @pytest.mark.regression
 def test_an_owner_gets_a_new_node_and_evicts_nobody():
     async def scene(site: Site):
@@ -183,6 +206,47 @@ def test_a_burst_gets_only_the_nodes_of_its_limit(tenants):
 
     site = play(scene, tenants)
     assert len(site.started) == 10 and site.autoscaler.bought == 2 and not site.evictions
+
+
+@pytest.mark.regression
+def test_an_owner_under_a_parents_limit_buys_what_it_cannot_reclaim():
+    async def scene(site: Site):
+        for number in range(3):
+            await site.start(f"loan-{number}", "a")
+        assert await site.start("owner", "b", 2) <= 110 + AT_ONCE_S
+        await site.run(100)
+
+    site = play(scene, {"top": quota(32, borrowingLimit=0), "a": quota(16, "top"), "b": quota(16, "top")})
+    assert site.autoscaler.bought == 4 and site.evictions.total() == 1
+
+
+@pytest.mark.regression
+def test_an_owner_gets_a_node_if_its_borrowers_free_no_whole_one():
+    async def scene(site: Site):
+        for number in range(4):
+            await site.start(f"loan-{number}", "a", gpus=4)
+            await site.start(f"beside-{number}", "other", gpus=4)
+        assert await site.start("owner", "b") <= 110 + AT_ONCE_S
+
+    tenants = {"top": quota(16, borrowingLimit=0), "a": quota(8, "top"), "b": quota(8, "top"), "other": quota(16)}
+    site = play(scene, tenants)
+    assert site.autoscaler.bought == 5 and site.evictions.total() == 2
+
+
+@pytest.mark.parametrize("others", [0, 2], ids=["too-large", "queued"])
+@pytest.mark.regression
+def test_a_higher_priority_buys_what_it_cannot_preempt_within_its_limit(others):
+    async def scene(site: Site):
+        for number in range(others):
+            await site.start(f"other-{number}", "other")
+        await site.start("low", "a")
+        site.submit("equal", "a", 2)
+        await site.run(100)
+        assert site.autoscaler.bought == others + 1
+        assert await site.start("urgent", "a", 2, priority=10) <= 110 + AT_ONCE_S
+
+    site = play(scene, {"a": quota(16, borrowingLimit=0), "other": quota(16)})
+    assert site.autoscaler.bought == others + 2 and site.evictions == {"low": 1}
 
 
 def test_a_sweep_gets_all_the_nodes_of_its_limit_and_no_more():

@@ -81,6 +81,22 @@ def may_fit_after(machine: decision_machine.MachineView, pending: gangs.Gang, en
     return not any(added_nodes.lacking_pods(machine, machine.capacity.open_soon(pending, freed), pending))
 
 
+def suits_present_nodes(machine: decision_machine.MachineView, pending: gangs.Gang) -> bool:
+    """Return whether each of some pods would fit on a further node like a present one, beside that node's daemons.
+
+    Where other schedulers' pods hold GPUs, the daemons' share is unknown, and the whole node counts.
+    """
+    idle = machine.capacity.open_soon(pending, [grant for each in machine.held for grant in each.placement.grants])
+    empty = node_capacity.empty_fleet(idle.topology)
+    is_unknown = ~idle.up | (idle.free_mask != empty.free_mask)
+
+    def suits(request: requests.PodRequest) -> bool:
+        beside, alone = (node_capacity.pods_at_most(each, request, machine.scoring.demand) for each in (idle, empty))
+        return bool(np.where(is_unknown, alone, beside).any())
+
+    return all(map(suits, {role.request for role in pending.roles if role.request.gpus or role.request.accelerators}))
+
+
 def capacity(
     machine: decision_machine.MachineView, request: requests.PodRequest
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:

@@ -11,6 +11,7 @@ from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import cluster_models, quotas
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
+from scheduler.lifecycle.views.capacity import preempted_quotas
 from scheduler.model import gangs, plugin_resources, reasons
 from scheduler.model.node_constraints import NodeConstraints
 from scheduler.workloads import well_known
@@ -55,6 +56,9 @@ def charge(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> float:
         for each in ANY, model:
             ledger.use.add(asked.tenant, each, ledger.least(asked))
         return asked.minimum
+    elif pods := preempted_quotas.count_pods(ctx.machine, ledger, asked):
+        ledger.charge(quotas.minimum(asked), +1)
+        return pods
     return 0
 
 
@@ -73,12 +77,13 @@ def _selected_model(gang: gangs.Gang) -> str:
 
 
 def has_quota_for_some(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection) -> bool:
-    """Return whether a gang that lacks quota has it for its next pod, or on a GPU model that the cluster lacks."""
+    """Return whether a gang that lacks quota has it for its next pod, on a GPU model without nodes, or by preemption."""
     asked = gang.workload.gang
     if asked is None or rejection.reason is not reasons.Reason.QUOTA or not ctx.cache.admission.autoscaler:
         return False
     if gang.key not in ctx.machine.held:
-        return bool(_absent_model(ctx, ctx.machine.ledger, gang))
+        ledger = ctx.machine.ledger
+        return bool(_absent_model(ctx, ledger, gang) or preempted_quotas.count_pods(ctx.machine, ledger, asked))
     size = count_running(gang) + 1
     return asked.minimum < size < asked.size and not exclusions.beyond_quota(ctx.machine, gangs.first(asked, size))
 

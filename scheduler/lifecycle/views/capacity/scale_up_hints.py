@@ -1,4 +1,4 @@
-"""Translates a gang's topology constraints and quotas by GPU model into a preferred node affinity for each pending pod.
+"""Translates a gang's topology constraints and quotas into a preferred node affinity for each pending pod.
 
 Autoscalers see single pods. The pod affinity of an existing pod is immutable, and its required node affinity can only
 be narrowed, which would tie the gang to a zone that may have no capacity. The preferred node affinity of a gated pod
@@ -12,6 +12,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import numpy as np
 
+from scheduler.gang.queries import added_nodes
+from scheduler.gang.reservations import unlent_nodes
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.capacity import node_demand, request_quotas
@@ -63,10 +65,11 @@ class _Choice:
         self._requests = {role.name: role.request for role in asked.roles}
         self._capacity = functools.cache(lambda role: node_demand.capacity(ctx.machine, self._requests[role]))
         types = tuple(sorted(set(request_quotas.types_without_quota(ctx, asked))))
-        self._with_quota = (Requirement(plugin_resources.INSTANCE_TYPE, "NotIn", types),) if types else ()
+        self._with_quota = [Requirement(plugin_resources.INSTANCE_TYPE, "NotIn", types)] if types else []
         self._labels = functools.cache(self._read_labels)
         places = {pod.uid: pod.place for pod in gang.pods} | {pod.uid: pod.node for pod in gang.planned_pods}
         self._rows = {uid: fleet.row[node] for uid, node in places.items() if node in fleet.row}
+        self._with_quota += self._outside(self._unlent(gang, asked))
         self._claimed: Counter[int] = Counter()  # pods of earlier groups, by domain
         self._avoided: dict[str, Sequence[int]] = {}
         self._within: dict[str, int] = {}
@@ -137,6 +140,21 @@ class _Choice:
         every = ((*term, *self._with_quota) for term in (exact, coarse, ()))
         terms = (both for term in every if term for both in ((*term, *own), term))
         return tuple(dict.fromkeys(terms))
+
+    def _unlent(self, gang: TrackedGang, asked: gangs.Gang) -> list[int]:
+        """Return nodes that stand for the GPUs that other tenants do not lend, if the autoscaler would add no node.
+
+        It takes those GPUs for free. Without a request that it can see, nobody would learn that the pool can grow.
+        """
+        machine, holding = self._ctx.machine, self._ctx.holding(gang)
+        if not machine.ledger.tree.withheld_models or machine.ledger.allows(
+            asked, holding.counted() if holding else None
+        ):
+            return []
+        ranks = {rank for rank, uid in enumerate(gang.uids[: asked.size]) if uid not in self._rows}
+        if not ranks or any(added_nodes.lacking_pods(machine, machine.snapshot, pending := gangs.subset(asked, ranks))):
+            return []
+        return sorted({int(self._tree.vertex[grant.node]) for grant in unlent_nodes.least_useful(machine, pending)})
 
     def _outside(self, domains: Sequence[int]) -> Iterator[Requirement]:
         values = defaultdict(list)
