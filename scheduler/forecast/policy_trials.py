@@ -132,8 +132,8 @@ class Side:
                 event = _for_pods_held(event, len(self.machine.held[gang.name].placement.grants))
             case events.PoliciesChanged(assignment):
                 event = events.PoliciesChanged(self.change(assignment))
-            case events.TopologyChanged(scoring):
-                event = events.TopologyChanged(scoring.fresh())
+            case events.TopologyChanged(scoring, cordoned):
+                event = events.TopologyChanged(scoring.fresh(), cordoned)
         self._decide(event, step.now)
 
     def advance(self, now: float, order: int = 0) -> None:

@@ -225,8 +225,8 @@ class Machine(machine_state.MachineState):
                 return cluster_events.device_failed(self, node, gpu, evict, now)
             case events.DeviceRepaired(node, gpu):
                 return cluster_events.device_repaired(self, node, gpu)
-            case events.TopologyChanged(compiled):
-                return cluster_events.topology_changed(self, compiled, now)
+            case events.TopologyChanged(compiled, cordoned):
+                return cluster_events.topology_changed(self, compiled, now, cordoned)
             case events.NodeSupplyChanged(supply):
                 return cluster_events.supply_changed(self, supply)
             case events.BudgetAllows(budget, pods):

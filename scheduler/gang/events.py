@@ -537,9 +537,13 @@ class DeviceRepaired:
 
 @dataclass(frozen=True, slots=True)
 class TopologyChanged:
-    """The cluster's nodes or devices changed. Gangs that lost devices get replacements or are evicted."""
+    """The cluster's nodes or devices changed. Gangs that lost devices get replacements or are evicted.
+
+    `cordoned` are the new nodes that take no pods yet, so that nobody is evicted for a placement on them.
+    """
 
     scoring: scorings.Scoring
+    cordoned: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

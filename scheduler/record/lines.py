@@ -110,6 +110,8 @@ def encode(
     content: Any = event
     if isinstance(event, events.TopologyChanged):
         content = {"scoring": scored(event.scoring, name)}
+        if event.cordoned:
+            content["cordoned"] = event.cordoned
     fields = {
         "number": number,
         "now": now,
@@ -119,6 +121,12 @@ def encode(
         "state": digest(machine) if done else "",
     }
     return msgspec.json.encode(fields) + b"\n"
+
+
+@dataclass(frozen=True, slots=True)
+class _TopologyChange:
+    scoring: Scored
+    cordoned: tuple[str, ...] = ()
 
 
 def decode(line: bytes, load: LoadFleet, version: int | None = None) -> tuple[int, float, events.Event]:
@@ -137,8 +145,8 @@ def decode(line: bytes, load: LoadFleet, version: int | None = None) -> tuple[in
     if kind not in KINDS:
         raise ValueError(f"line {number}: event {kind!r} is unknown")
     if kind == "TopologyChanged":
-        changed = msgspec.json.decode(event, type=dict[str, Scored])
-        return number, now, events.TopologyChanged(compiled(changed["scoring"], load))
+        changed = msgspec.json.decode(event, type=_TopologyChange)
+        return number, now, events.TopologyChanged(compiled(changed.scoring, load), changed.cordoned)
     decoded: events.Event = msgspec.json.decode(event, type=KINDS[kind])
     if version != VERSION and isinstance(decoded, _WITH_GANG):
         decoded = replace(decoded, gang=upgraded(decoded.gang, msgspec.json.decode(event)["gang"]))

@@ -65,7 +65,9 @@ def supply_changed(state: machine_state.MachineState, supply: node_supplies.Node
     return before != supply
 
 
-def topology_changed(state: machine_state.MachineState, compiled: scorings.Scoring, now: float) -> bool:
+def topology_changed(
+    state: machine_state.MachineState, compiled: scorings.Scoring, now: float, cordoned: tuple[str, ...] = ()
+) -> bool:
     """Switch to a new cluster topology, carrying allocations over by node name.
 
     Gangs that lost devices are repaired or evicted, and waiting gangs that can no longer ever fit are rejected.
@@ -84,6 +86,8 @@ def topology_changed(state: machine_state.MachineState, compiled: scorings.Scori
         if len(kept) < len(holding.placement.grants):
             broken.append((holding, kept))
     state.capacity.finish_topology_change(displaced.nodes)
+    for node in cordoned:
+        state.capacity.set_down(node, "cordoned")
     calendars.on_topology_change(state)
     # This comes after all other gangs have their devices again. Those that have lost all go first.
     for holding, kept in sorted(broken, key=lambda each: bool(each[1])):

@@ -73,7 +73,11 @@ class UsageUpdates:
                 self.core.decide(event, now)
             self._expect_daemons(_opened(before.topology, compiled.topology, changed), self._nodes, now)
             self._note_nodes()
-            self.core.decide(events.TopologyChanged(compiled.scoring), now)
+            joined = (node for node in compiled.closed if node not in before.topology.row)
+            cordoned = tuple(sorted(node for node in joined if node in compiled.topology.row))
+            self.core.decide(events.TopologyChanged(compiled.scoring, cordoned), now)
+            for node in cordoned:
+                self._close(node, now)
             self.core.registry.fleet_changed()
             self._recount(changed)
             self.verifier.recount(changed)
@@ -84,8 +88,7 @@ class UsageUpdates:
         entrances = self.core.compiled.entrances
         for node in sorted(self.core.compiled.closed):
             if self._closed.get(node) != entrances.get(node, ()):
-                self._closed[node] = entrances.get(node, ())
-                self.core.decide(events.NodeCordoned(node, self._closed[node]), now)
+                self._close(node, now)
         open_again = sorted(self._closed.keys() - self.core.compiled.closed.keys())
         self._returned = {node: self._returned.get(node, now) for node in open_again}
         self.next_due = self._opens_at(now)
@@ -96,6 +99,10 @@ class UsageUpdates:
         for node in self._returned:
             del self._closed[node]
             self.core.decide(events.NodeUncordoned(node), now)
+
+    def _close(self, node: str, now: float) -> None:
+        self._closed[node] = self.core.compiled.entrances.get(node, ())
+        self.core.decide(events.NodeCordoned(node, self._closed[node]), now)
 
     def _note_nodes(self) -> None:
         """Save all nodes' labels and taints. The topology has only those that pods refer to, so new pods can change it too."""

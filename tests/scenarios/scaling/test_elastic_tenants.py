@@ -221,6 +221,27 @@ def test_an_owner_under_a_parents_limit_buys_what_it_cannot_reclaim():
 
 
 @pytest.mark.regression
+def test_nobody_is_evicted_for_a_node_that_is_not_ready_yet(tmp_path):
+    async def scene(site: Site):
+        for number in range(3):
+            await site.start(f"loan-{number}", "a")
+        site.submit("owner", "b", 2)
+        await site.run(20)
+        node = node_pools.new_node("new", "a")
+        node["status"]["conditions"][0]["status"] = "False"
+        node_pools.join(site.cluster, node)
+        await site.run(100)
+        assert not site.evictions
+        site.cluster.ready("new", True)
+        await site.run(AT_ONCE_S)
+
+    tenants = {"top": quota(32, borrowingLimit=0), "a": quota(16, "top"), "b": quota(16, "top")}
+    site = play(scene, tenants, fixed=3, limit=3, audit_folder=str(tmp_path))
+    assert "owner" in site.started and site.evictions.total() == 1
+    assert replays.replay(tmp_path).difference is None and not list(ledger.check(logs.open_log(tmp_path)))
+
+
+@pytest.mark.regression
 def test_an_owner_gets_a_node_if_its_borrowers_free_no_whole_one():
     async def scene(site: Site):
         for number in range(4):
