@@ -54,7 +54,7 @@ def test_each_file_is_shown() -> None:
 @pytest.mark.parametrize("name", GUIDES)
 def test_a_guide_begins_with_an_example_and_applies_it(name: str) -> None:
     _, *sections = (ROOT / f"docs/guides/{name}.md").read_text().split("\n## ")
-    first = next(section for section in sections if not section.startswith("Before you begin"))
+    first = next(section for section in sections if not section.startswith(("Choose", "Before you begin")))
     [shown] = set(re.findall(r"^# deploy/scheduler/examples/(.+)$", first, re.M))
     [command] = re.findall(r"^kubectl apply .*", first, re.M)
     applied = {Path(path).name for path in re.findall(r"-f (\S+)", command)}
