@@ -1,4 +1,7 @@
-"""Write the generated pages that differ: ``python -m tools.manual [PAGE...]``, all pages by default."""
+"""Write the generated pages that differ: ``python -m tools.manual [PAGE...]``, all pages by default.
+
+``flags`` includes the page of each program.
+"""
 
 import sys
 
@@ -9,7 +12,7 @@ def main(names: list[str]) -> None:
     if unknown := [name for name in names if name not in pages.TITLES]:
         raise SystemExit(f"there is no generated page {unknown[0]}; choose from {', '.join(pages.TITLES)}")
     problems = []
-    for name in names or pages.TITLES:
+    for name in [page for page in pages.TITLES if not names or page in names or page.partition("-")[0] in names]:
         try:
             text, path = pages.text(name), pages.path(name)
         except sources.Undocumented as problem:

@@ -50,5 +50,5 @@ def blocks() -> Iterator[str]:
             lasting = f" for {rule['for']}" if "for" in rule else ""
             yield f"### {rule['alert']}"
             yield markdown.paragraph(markdown.inline(f"{summary}. {description}"))
-            yield f"The alert has the severity `{rule['labels']['severity']}`, and fires when this holds{lasting}:"
+            yield f"Severity `{rule['labels']['severity']}`, when this holds{lasting}:"
             yield markdown.block(markdown.paragraph(rule["expr"]), "promql")

@@ -39,6 +39,16 @@ def _key(entry: sources.Entry) -> str:
     return next(value for value in entry.values if "muster.dev/" in value)
 
 
+def _meaning(entry: sources.Entry) -> str:
+    return markdown.inline(sources.required(entry.meaning, entry.where, "a meaning"))
+
+
+def _row(entry: sources.Entry) -> tuple[str, str, str]:
+    kind, subject, values = (markdown.inline(entry.field(name)) for name in ("Kind", "Object", "Values"))
+    value = "" if values in ("none", "internal") else f" Value: {values}."
+    return markdown.code(_key(entry)), f"{kind} on {subject}", _meaning(entry) + value
+
+
 def blocks() -> Iterator[str]:
     yield markdown.paragraph(INTRODUCTION)
     sections: dict[str, list[sources.Entry]] = {author: [] for author in SECTIONS}
@@ -48,7 +58,10 @@ def blocks() -> Iterator[str]:
         sections[entry.field("Set by")].append(entry)
     for author, title in SECTIONS.items():
         yield f"## {title}"
+        if author == "Muster":
+            yield markdown.table(("Key", "Where", "Meaning"), map(_row, sections[author]))
+            continue
         for entry in sections[author]:
             yield f"### `{_key(entry)}`"
-            yield markdown.paragraph(markdown.inline(sources.required(entry.meaning, entry.where, "a meaning")))
+            yield markdown.paragraph(_meaning(entry))
             yield markdown.facts((name, markdown.inline(entry.field(name))) for name in ("Kind", "Object", "Values"))

@@ -15,20 +15,24 @@ This page lists the Kubernetes Events that Muster records, by their reason. The 
 further code, such as `InsufficientGPUs`; see [Reasons](reasons.md) for those.
 """
 OF_SCHEDULER = """
-Most of these Events are about a gang. They are recorded on its *workload and pods*: on the object that owns the pods,
-such as a Job, and on the first few pods. If the pods serve an InferencePool, the pool gets the Event too.
+Unless an entry names another object, the Event is about a gang. It is recorded on the workload, which is the object that
+owns the pods, such as a Job, and on the first few pods. If the pods serve an InferencePool, the pool gets the Event too.
 """
 OF_DRIVER = """
 The driver records its Events on its Node, in the namespace `default`. While a problem lasts, the driver keeps serving the
 claims that it can serve, retries, and repeats the Event every half hour.
 """
+USUAL_OBJECTS = ("workload and pods", "")
+"""What the introduction of a section says already."""
 
 
 def _entry(entry: sources.Entry, kind: str, subject: str) -> Iterator[str]:
     remedy = entry.field("Remedy") if kind == "Warning" else entry.fields.get("Remedy", "")
     yield f"### {entry.name}"
-    yield markdown.paragraph(markdown.inline(entry.meaning))
-    yield markdown.facts((("Type", kind), ("Object", subject), ("What to do", markdown.inline(remedy))))
+    where = "" if subject in USUAL_OBJECTS else f", on {markdown.inline(subject)}"
+    yield markdown.paragraph(f"*{kind}{where}.* {markdown.inline(entry.meaning)}")
+    if remedy:
+        yield markdown.paragraph(f"**What to do:** {markdown.inline(remedy)}")
 
 
 def blocks() -> Iterator[str]:
@@ -44,4 +48,4 @@ def blocks() -> Iterator[str]:
     yield markdown.paragraph(OF_DRIVER)
     yield markdown.block("kubectl get events -n default --field-selector involvedObject.kind=Node", "sh")
     for entry in of_driver:
-        yield from _entry(entry, entry.field("Type"), "Node")
+        yield from _entry(entry, entry.field("Type"), "")

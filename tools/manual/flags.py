@@ -12,20 +12,32 @@ from tools.manual import markdown, sources
 
 SOURCE = "the help texts of the commands and options"
 PROGRAMS = {
-    "kubectl muster": "scheduler.kubectl.cli:group",
-    "muster-scheduler": "scheduler.service.cli:group",
-    "muster-dra-driver": "dra_driver.cli:main",
-    "muster-gateway": "muster_gateway.cli:group",
-    "muster-sim": "simulator.cli:group",
+    "flags-kubectl": ("kubectl muster", "scheduler.kubectl.cli:group"),
+    "flags-scheduler": ("muster-scheduler", "scheduler.service.cli:group"),
+    "flags-driver": ("muster-dra-driver", "dra_driver.cli:main"),
+    "flags-gateway": ("muster-gateway", "muster_gateway.cli:group"),
+    "flags-simulator": ("muster-sim", "simulator.cli:group"),
 }
+"""The name and the group of commands of each program, by its page."""
+
 INTRODUCTION = """
-This page lists every command and option of Muster's five programs; `--help` shows the same texts, and `--version`
-prints the version. An option on the
-command line takes precedence over its environment variable, and both take precedence over the file of `--config`. With
-the Helm chart, set the options of the `run` commands in the [chart values](chart-values.md) `scheduler.settings`,
-`driver.settings` and `gateway.settings`. Every option for a duration takes units, as in `90s`, `10m`, `1h30m` or `7d`.
-Those whose names end in `-s` also take a bare number of seconds.
+Each program has a page with all its commands and options. `--help` shows the same texts, and `--version` prints the
+version.
 """
+RULES = {
+    "Chart values": """
+        With the Helm chart, set the options of the `run` commands in the [chart values](chart-values.md)
+        `scheduler.settings`, `driver.settings` and `gateway.settings`, without the leading dashes.
+        """,
+    "Environment variables": """
+        Where a page says that a command's options have variables, `--log-level` is `MUSTER_LOG_LEVEL`, and so on. The
+        command line takes precedence over a variable, and both take precedence over the file of `--config`.
+        """,
+    "Durations": """
+        Every option for a duration takes units, as in `90s`, `10m`, `1h30m` or `7d`. Those whose names end in `-s` also
+        take a bare number of seconds.
+        """,
+}
 SHARED = 4
 """From this many options in common with an earlier command, a command links to that one instead of repeating them."""
 
@@ -65,19 +77,44 @@ def _default(option: click.Option) -> str:
     return markdown.code(*(value for value in shown if value not in (None, "")))
 
 
-def row(option: click.Option, where: str) -> Row:
+def row(option: click.Option, where: str, *, names_variable: bool = True) -> Row:
     text = markdown.inline(sources.required(option.help, f"{where} {option.opts[0]}", "a help text"))
     names = [*option.opts, *option.secondary_opts]
     if isinstance(option.type, click.Choice):
         text += f" One of {markdown.code(*option.type.choices)}."
-    if option.envvar:
+    if option.envvar and names_variable:
         text += f" Environment variable: {markdown.code(option.envvar)}."
     return markdown.code(*names), _default(option), text
 
 
-def _rows(context: click.Context) -> list[Row]:
+def _shown(context: click.Context) -> list[click.Option]:
     options = (each for each in context.command.params if isinstance(each, click.Option) and not each.hidden)
-    return [row(option, context.command_path) for option in options if option.name != "version"]
+    return [option for option in options if option.name != "version"]
+
+
+def _has_usual_variable(option: click.Option) -> bool:
+    return option.envvar in {f"MUSTER_{flag.lstrip('-').replace('-', '_').upper()}" for flag in option.opts}
+
+
+def _have_variables(context: click.Context) -> bool:
+    """Return whether one sentence can name the variables of a command: most of its options have the usual one."""
+    options = _shown(context)
+    usual = sum(map(_has_usual_variable, options))
+    return usual >= SHARED and 2 * usual > len(options)
+
+
+def _rows(context: click.Context) -> list[Row]:
+    by_rule = _have_variables(context)
+    return [
+        row(option, context.command_path, names_variable=not (by_rule and _has_usual_variable(option)))
+        for option in _shown(context)
+    ]
+
+
+def _variables(context: click.Context) -> str:
+    without = [option.opts[0] for option in _shown(context) if not option.envvar]
+    exception = f", except for {markdown.code(*without)}" if without else ""
+    return f"The options have [environment variables](flags.md#environment-variables){exception}."
 
 
 def _common(contexts: list[click.Context]) -> list[Row]:
@@ -95,24 +132,41 @@ def _options(context: click.Context, listed: dict[str, list[Row]]) -> Iterator[s
             own = [each for each in own if each not in shared]
             which = "the options" if shared == theirs else ", ".join(each[0] for each in shared) + ","
             links.append(f"It takes {which} listed under [{heading}](#{markdown.anchor(heading)}).")
+    if _have_variables(context):
+        links.append(_variables(context))
     listed[context.command_path] = own
     yield markdown.table(HEAD, own) if own else ""
     yield markdown.paragraph(" ".join(links))
 
 
+def _contexts(page: str) -> list[click.Context]:
+    program, path = PROGRAMS[page]
+    group = pkgutil.resolve_name(path)  # click caches a command's help option from the first context that it sees
+    return list(commands(click.Context(group, info_name=program, **group.context_settings)))
+
+
 def blocks() -> Iterator[str]:
+    """Yield the page that lists the programs, and the rules that hold for all of them."""
     yield markdown.paragraph(INTRODUCTION)
-    for program, path in PROGRAMS.items():
-        contexts = list(commands(click.Context(pkgutil.resolve_name(path), info_name=program)))
-        heading, common = f"Common options of {program}", _common(contexts)
-        listed = {heading: common}
-        for context in contexts:
-            command, name = context.command, context.command_path
-            yield f"{'###' if context.parent else '##'} {name}"
-            if not isinstance(command, click.Group):
-                yield markdown.block(" ".join([name, *command.collect_usage_pieces(context)]))
-            yield from _help(sources.required(command.help, name, "a help text"))
-            yield from _options(context, listed)
-            yield from _help(command.epilog or "")
-            if common and not context.parent:
-                yield from (f"### {heading}", markdown.table(HEAD, common))
+    yield "\n".join(f"- [`{program}`]({page}.md)" for page, (program, _) in PROGRAMS.items())
+    for title, rule in RULES.items():
+        yield from (f"## {title}", markdown.paragraph(rule))
+
+
+def blocks_of_program(page: str) -> Iterator[str]:
+    contexts = _contexts(page)
+    heading, common = "Common options", _common(contexts)
+    listed = {heading: common}
+    for context in contexts:
+        command, name = context.command, context.command_path
+        if context.parent:
+            yield f"## {name}"
+        if not isinstance(command, click.Group):
+            yield markdown.block(" ".join([name, *command.collect_usage_pieces(context)]))
+        yield from _help(sources.required(command.help, name, "a help text"))
+        yield from _options(context, listed)
+        yield from _help(command.epilog or "")
+        if not context.parent:
+            yield "[Commands and flags](flags.md) has the rules for chart values, variables and durations."
+            if common:
+                yield from (f"## {heading}", markdown.table(HEAD, common))
