@@ -36,7 +36,7 @@ spec:
   secretName: muster-extender-client
   commonName: kube-scheduler
   usages: [digital signature, client auth]
-  # Renewed by hand on the control plane's machines (docs/reference/installation.md), so it lasts a year.
+  # Renewed by hand on the control plane's machines (docs/guides/extender.md), so it lasts a year.
   duration: 8760h
   privateKey: {algorithm: ECDSA, size: 256}
   issuerRef: {name: muster-authority, kind: Issuer}

@@ -33,7 +33,7 @@ extenders:
       - name: muster.dev/scored
       - name: nvidia.com/gpu
   # Optional: no other pod may evict a part of a gang either. kube-scheduler then takes longer for every pod, and a more
-  # important pod may stay Pending (docs/reference/installation.md). To have it, remove the first # of these lines.
+  # important pod may stay Pending (docs/guides/extender.md). To have it, remove the first # of these lines.
   #- urlPrefix: https://10.96.0.100:9443
   #  preemptVerb: preempt
   #  nodeCacheCapable: true

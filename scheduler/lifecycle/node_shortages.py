@@ -2,6 +2,10 @@
 
 cluster-autoscaler and Karpenter add nodes for pods whose condition PodScheduled has the reason Unschedulable. They look at
 the condition only, and kube-scheduler does not evaluate gated pods: so Muster writes it, and the pods keep their gate.
+
+A gang asks at once, unless capacity is about to become free, its pool is full or no autoscaler is known. It then waits a
+little, as it does for pods that are terminating, so that no node is bought in vain. A service's replica always asks at
+once. A gang that waits for quota asks only for the pods that its tenant's limits allow.
 """
 
 import math

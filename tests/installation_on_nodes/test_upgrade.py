@@ -40,8 +40,8 @@ pytestmark = [
 GUIDES = {
     "Upgrade a Helm release": "docs/guides/upgrade.md",
     "Roll back": "docs/guides/upgrade.md",
-    "Move from the manifests to the chart": "docs/guides/upgrade-from-0.1.md",
-    "Roll back to the manifests": "docs/guides/upgrade-from-0.1.md",
+    "Move from the manifests to the chart": "CHANGELOG.md",
+    "Roll back to the manifests": "CHANGELOG.md",
 }
 INSTALLATIONS = {
     former_release.SECOND: ("README.md", "Install it"),

@@ -1,4 +1,4 @@
-# Lets the group ml-researchers use `kubectl muster` on the gangs of the namespace ml. See docs/guides/researchers.md.
+# Lets the group ml-researchers use `kubectl muster` on the gangs of the namespace ml. See docs/guides/install.md.
 #
 # The plugin reaches the scheduler through the API server's proxy. `whatif` needs the verb create.
 apiVersion: rbac.authorization.k8s.io/v1

@@ -2,6 +2,10 @@
 
 Nothing reserves a device plugin's devices, and a gang is ungated only when all of its devices are free. So a pod without
 the gate always comes first.
+
+Some pending pods do not compete: those of a lower priority, unless they count against another tenant's quota; those of
+another scheduler's gang; and those that may stay pending beside free GPUs, for a volume, a claim or a rule between pods.
+A gang that has waited long enough reclaims its quota even so, if borrowers hold enough for it and for the pending pods.
 """
 
 from collections.abc import Iterator, Sequence
