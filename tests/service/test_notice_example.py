@@ -21,7 +21,7 @@ TORCHRUN = os.environ.get("MUSTER_TORCHRUN") or shutil.which("torchrun")
 
 
 def test_the_guide_shows_parts_of_the_example():
-    section = (ROOT / "docs/guides/gpu-failures.md").read_text().split("## Save work before")[1].split("\n## ")[0]
+    section = (ROOT / "docs/guides/researchers.md").read_text().split("## Save work before")[1].split("\n## ")[0]
     blocks = re.findall(r"^```\w+\n# (\S+)\n(.*?)^```", section, re.M | re.S)
     assert len(blocks) == 2 and all(text in (ROOT / path).read_text() for path, text in blocks)
     used = set(re.findall(r"muster\.dev/[a-z-]+", "".join((ROOT / path).read_text() for path, _ in blocks)))
@@ -31,7 +31,7 @@ def test_the_guide_shows_parts_of_the_example():
 def test_the_researchers_guide_shows_parts_of_the_example():
     guide = (ROOT / "docs/guides/researchers.md").read_text()
     blocks = re.findall(r"^```\w+\n# deploy/scheduler/notice/(\S+)\n(.*?)^```", guide, re.M | re.S)
-    assert len(blocks) == 2 and all(text in (EXAMPLE / name).read_text() for name, text in blocks)
+    assert len(blocks) == 4 and all(text in (EXAMPLE / name).read_text() for name, text in blocks)
 
 
 @pytest.fixture

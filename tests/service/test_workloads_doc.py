@@ -23,7 +23,7 @@ from scheduler.service import config
 from tests.patience import patient
 
 ROOT = Path(__file__).parents[2]
-GUIDES = ("topology", "teams", "kueue", "tuning", "time-limits", "reservations", "researchers")
+GUIDES = ("topology", "teams", "kueue", "tuning", "reservations", "researchers")
 REFERENCE = ("workloads", "other-schedulers", "failures", "devices", "topology", "queue", "kueue", "teams", "scoring")
 PAGES = (
     *(ROOT / f"docs/guides/{name}.md" for name in GUIDES),
@@ -40,14 +40,13 @@ BLOCKS = re.findall(r"^```yaml\n(.*?)^```$", TEXT, re.M | re.S)
 def test_each_example_is_a_part_of_a_file(block: str) -> None:
     first, *lines = block.splitlines()
     file = ROOT / first.removeprefix("# ")
-    assert file.parent == EXAMPLES, f"{first}: the first line names the file"
+    assert file.parent in (EXAMPLES, EXAMPLES.with_name("notice")), f"{first}: the first line names the file"
     assert "\n".join(lines) in file.read_text(), f"{file.name} has it otherwise"
 
 
 def test_each_file_is_shown() -> None:
-    shown = {Path(block.splitlines()[0].removeprefix("# ")).name for block in BLOCKS}
     manual = "\n".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
-    shown |= set(re.findall(r"scheduler/examples/([\w-]+\.yaml)", manual))
+    shown = set(re.findall(r"scheduler/examples/([\w-]+\.yaml)", manual))
     assert shown == {path.name for path in EXAMPLES.iterdir()}
 
 

@@ -1,4 +1,8 @@
-"""Chooses the nodes of an advance reservation, or finds why it can't have any."""
+"""Chooses the nodes of an advance reservation, or finds why it can't have any.
+
+A booking of a number of GPUs prefers nodes on which it evicts nobody. Next it takes those of jobs, then those with the
+fewest replicas of services, then those of protected gangs, and last those with pods that Muster cannot evict.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

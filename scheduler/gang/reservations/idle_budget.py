@@ -1,7 +1,7 @@
 """Charges the reservations of starving gangs for the GPUs that they leave idle, and postpones new ones while in debt.
 
 Reserved nodes are charged to those nodes, and reserved quota to its tenant. A gang whose quota was drained needs no
-second turn for its nodes: it would lose the quota while it waits for that.
+second turn for its nodes: it would lose the quota while it waits for that. ADR 20 has the reasons and exemptions.
 """
 
 import math

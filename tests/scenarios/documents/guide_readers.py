@@ -178,6 +178,8 @@ class Reader:
             await self.submit(item)
         elif item["kind"] == "Deployment":
             await self.create_pods(self.cluster.create(storage, item), item["spec"]["replicas"], {})
+        elif item["kind"] == "Pod":
+            self.cluster.create(storage, item | {"spec": item["spec"] | {"schedulingGates": [{"name": names.GATE}]}})
         else:
             self.cluster.create(storage, item)
 

@@ -79,19 +79,7 @@ def test_tuning(read):
     read("tuning", 4, play)
 
 
-def test_time_limits(read):
-    async def play(reader):
-        await reader.run(TENANTS)
-        await reader.follow("Limit a Job", "Set limits for the cluster or a team")
-        assert len(nodes_of_pods(reader)) == 1
-        await reader.follow("What happens at the hard limit")
-        assert not scenarios.running_pods(reader.cluster)
-        await reader.follow("Clean up")
-
-    read("time-limits", 4, play)
-
-
-def test_reservations(read):
+def test_reservations_and_time_limits(read):
     async def play(reader):
         for index, node in enumerate(scenarios.nodes(reader.cluster)):
             labels = {"muster.dev/block": "block-1", "muster.dev/rack": f"rack-{index // 4 + 1}"}
@@ -101,6 +89,11 @@ def test_reservations(read):
         await reader.run(f"kubectl apply -n ml -f {EXAMPLES}/experiment.yaml")  # it tolerates the nodes' taint
         await reader.follow("Schedule a maintenance window", without=("kubectl wait",))
         assert [len(item["status"]["nodes"]) for item in reader.cluster.of("reservations.muster.dev")] == [4, 8]
+        await reader.run(f"kubectl delete -n ml -f {EXAMPLES}/experiment.yaml")
+        await reader.follow("Limit a Job", "Set limits for the cluster or a team")
+        assert len(nodes_of_pods(reader)) == 1
+        await reader.follow("What happens at the hard limit")
+        assert not scenarios.running_pods(reader.cluster)
         await reader.follow("Clean up")
 
     read("reservations", 8, play)
@@ -115,13 +108,31 @@ def test_inference(read):
     read("inference", 3, play)
 
 
-def test_gpu_failures(read):
+def test_interactive_pod(read):
+    async def play(reader):
+        await reader.follow("Interactive pod", without=("kubectl wait", "kubectl exec"))
+        await asyncio.sleep(7.9 * 3600)
+        assert len(scenarios.running_pods(reader.cluster)) == 1
+        await asyncio.sleep(0.2 * 3600)
+        assert not scenarios.running_pods(reader.cluster)
+
+    read("../training", 1, play)
+
+
+def test_usage(read):
     async def play(reader):
         account = {"metadata": {"name": usage_records.NAME}}
         await reader.cluster.home.api.create("/api/v1/namespaces/muster-system/configmaps", account)
-        await reader.follow("Before you begin")
+        await reader.run(f"kubectl apply -n ml -f {EXAMPLES}/experiment.yaml")
         await asyncio.sleep(1800 - guide_readers.SETTLE_S)
         await reader.follow("See where the GPU-hours went")
+
+    read("../reference/usage", 4, play)
+
+
+def test_gpu_failures(read):
+    async def play(reader):
+        await reader.follow("Before you begin")
         faulty, healthy = nodes_of_pods(reader)
         reader.cluster.advertise(faulty, 7)
         await asyncio.sleep(60)
