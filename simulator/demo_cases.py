@@ -2,6 +2,9 @@
 
 So few jobs would not fill a cluster at the benchmarks' loads. Therefore the racks get only large jobs, and the small jobs
 come as a backlog.
+
+The first three workloads were chosen to show a gain, so they confirm nothing. The gain on racks grows with the length
+of the replay, because split jobs let Kueue's queue build up.
 """
 
 import functools
