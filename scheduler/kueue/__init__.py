@@ -1,1 +1,9 @@
-"""Implements a Kueue AdmissionCheck controller."""
+"""Implements a Kueue AdmissionCheck controller.
+
+The owners of state in this package:
+
+- `CheckedWorkloads`: the answer of each admission check, and when a Pending one is evaluated again. Changed by Kueue's
+  objects, the loop's answers and a timer. Lifetime: while the Workload has quota.
+- `DeclinedGangs`: declined admission checks. Changed by `ReservationRequests`. Lifetime: until Kueue retries or the
+  Workload ends.
+"""

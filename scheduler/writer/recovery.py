@@ -3,6 +3,11 @@
 Before any decision about a plan, its unallocated claims and gated pods are stamped, that is, annotated with the new
 leader's term. If the previous leader was only paused, its pending writes then fail on their old resourceVersions, and
 it stops when it reads the stamp. So each plan has a single writer. See `scheduler.writer.fenced_client`.
+
+- If all pods and claims of the plan still exist, or a pod was ungated already, it writes what is missing.
+- If one of them is gone and no pod was ungated, or another claim has the devices by now, it deallocates the claims. The
+  gang waits again.
+- A standalone pod keeps the devices that its claim has already. Without any, it is planned again.
 """
 
 import asyncio

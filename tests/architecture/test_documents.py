@@ -37,6 +37,9 @@ FOLDERS = "scheduler|dra_driver|simulator|muster_gateway|benchmarks|tools(?!/lis
 PLACES = re.compile(rf"(?<![\w/.-])(?:{FOLDERS})/[\w{{}},./-]*[\w}}/]")
 """Paths of this repository as pages name them, `{{a,b}}` for several."""
 
+LISTED = re.compile(r"(?m)^(\w+(?:, \w+)*) +-- ")
+"""The names in a line of a package's table of its modules and folders."""
+
 every_page = pytest.mark.parametrize("name", PAGES)
 
 
@@ -77,17 +80,25 @@ def test_paths_exist(name: str) -> None:
     assert [path for path in sorted(paths) if not (ROOT / path).exists()] == []
 
 
-def test_the_architecture_page_names_every_folder() -> None:
+def test_the_architecture_page_or_the_package_above_names_every_folder() -> None:
     programs = ("scheduler", "dra_driver", "simulator", "muster_gateway")
     tracked = subprocess.run(["git", "ls-files", *programs], cwd=ROOT, capture_output=True, check=True, text=True)
     folders = {"/".join(path.split("/")[:depth]) for path in tracked.stdout.split() for depth in (2, 3)}
-    grouped = {"scheduler/placement"}  # its folders have a table of their own
+    grouped = {"scheduler/placement"}  # its folders have a list of their own
     wanted = {
         name
         for name in folders
         if (ROOT / name).is_dir() and (name.count("/") == 1 or Path(name).parent.as_posix() in grouped)
     }
-    assert sorted(name for name in wanted if f"{name}/" not in PAGES["docs/contributing/architecture.md"]) == []
+    listed = {
+        f"{package}/{name}"
+        for package in {*programs, *grouped}
+        for names in re.findall(LISTED, (ROOT / package / "__init__.py").read_text())
+        for name in names.split(", ")
+    }
+    assert (
+        sorted(name for name in wanted - listed if f"{name}/" not in PAGES["docs/contributing/architecture.md"]) == []
+    )
 
 
 @every_page
@@ -346,7 +357,7 @@ def test_tables_of_packages_name_modules_that_exist() -> None:
     """The docstring of a package is the first thing that a newcomer opens."""
     guilty = []
     for path in ROOT.glob("*/**/__init__.py"):
-        for names in re.findall(r"(?m)^(\w+(?:, \w+)*) +-- ", path.read_text()) if ".venv" not in path.parts else ():
+        for names in re.findall(LISTED, path.read_text()) if ".venv" not in path.parts else ():
             missing = [
                 name for name in names.split(", ") if not [*path.parent.glob(f"{name}.py"), *path.parent.glob(name)]
             ]

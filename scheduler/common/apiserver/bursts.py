@@ -1,4 +1,16 @@
-"""Coalesce bursts of non-urgent watch events, so that only the latest event of each object is handled."""
+"""Coalesce bursts of non-urgent watch events, so that only the latest event of each object is handled.
+
+The scheduler uses this for pods without a claim, a gate or an annotation of Muster, which only take capacity:
+
+- The first 50 events in 2 s are read at once. Of the others, only the last one about each pod is read, at the end of
+  those 2 s. While the burst goes on, none is read at once. Each turn of the loop and each answer of the extender first
+  reads what waits.
+- A new pod of a burst holds nothing while it is in kube-scheduler's queue. It is not read until it changes, 20 s have
+  passed, or a pod that can't wait changes in its namespace. A gang member without claims and gate can so keep its gang
+  incomplete for that time. Pods with `nodeName`, `affinity` or `schedulingGroup` are exempt.
+- A bound pod that differs from an earlier one only in name, node, annotations and times is read as its copy.
+  Consecutive pods that hold the same are one event for the machine.
+"""
 
 import asyncio
 import math

@@ -1,6 +1,13 @@
 """Reservations of nodes and quota, and the rules for which gangs they exclude.
 
-A reservation allocates no devices. The other modules of this package decide when to create one.
+A reservation allocates no devices. The modules of `scheduler/gang/reservations/` decide when to create one.
+
+A reservation excludes the gangs behind its place in the queue, except those that are expected to end before it is
+needed. Starving gangs, gangs within their nominal quota, the missing pods of a running gang, the followers of a leader
+and the calendar (`scheduler/gang/reservations/calendars.py`) all use it. Another kind is one `Purpose` and one row of
+`POLICIES`; also review `Reservations.has_opened`, `Reservations.may_favour` and the explanations of a wait. Starts,
+growth, moves, backfill, cache keys and explanations all ask `exclusions.against` which nodes a gang may not have.
+`scheduler/gang/reservations/endless_gangs.py` says whether a reservation has a prospect.
 """
 
 import enum

@@ -1,4 +1,10 @@
-"""Decides which pods of a Job are its surplus (`surplus_pods`), and whether the gang can be derived without them."""
+"""Decides which pods of a Job are its surplus (`surplus_pods`), and whether the gang can be derived without them.
+
+Gated pods behind more equal ones than the empty cluster could run are only counted. That surplus is part of
+`Gang.size` and `ObservedGang.present`, but not of any `members`. Code that must reach every pod adds
+`GangIndex.surplus`. A pod that changes becomes a member again. `tests/scenarios/starting/test_backlogs.py` plays the
+same history with and without a surplus.
+"""
 
 import bisect
 from collections.abc import Sequence

@@ -2,6 +2,8 @@
 
 A seed fills three nodes through Muster, and then submits one urgent pod. kube-scheduler, which has no extender here, gets
 the same pod beside copies of the others on the same nodes, in an unmanaged namespace.
+
+The pods are seconds old: where fewer pods would lose much more work, Muster saves the work instead.
 """
 
 import asyncio

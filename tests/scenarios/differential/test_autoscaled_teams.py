@@ -1,4 +1,9 @@
-"""On a pool that can grow, teams pay and wait about as much as with kube-scheduler alone, and lose no gangs."""
+"""On a pool that can grow, teams pay and wait about as much as with kube-scheduler alone, and lose no gangs.
+
+A seed draws Tenants and 200 Jobs for a pool that can always grow, with a change of leader in every other case. Beside
+the model of kube-scheduler, Muster may take 1.05 times the node-minutes and 1.2 times the mean wait, and evict one gang
+for 100 Jobs.
+"""
 
 import os
 

@@ -1,4 +1,18 @@
-"""Every job that finishes without Muster finishes with it, or its status has a true warning with a remedy."""
+"""Every job that finishes without Muster finishes with it, or its status has a true warning with a remedy.
+
+A seed draws two zones of device plugin nodes or a pool at zero, up to four gangs, staged JobSets and sweeps with few
+retries, and one or two drains or lost GPUs. The case runs twice on the mock cluster with default settings: in an
+unmanaged namespace, and with gated pods in a managed one. kube-scheduler, the autoscaler and the Job and JobSet
+controllers are models that share no logic with Muster. The webhook does not run, and run times are not compared.
+
+A job that finishes only without Muster fails the test, with two exceptions:
+
+- Its status has a specific warning with a remedy, and the test's own count confirms that its required zone is too
+  small. An ordinary wait message is no warning.
+- The faults alone took its retries, or left the whole cluster too small. A drain can hit other jobs in each run.
+
+After 45 minutes without progress such jobs are deleted, and those that waited for their GPUs must then finish.
+"""
 
 import os
 

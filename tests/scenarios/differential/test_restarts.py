@@ -1,4 +1,8 @@
-"""A restart changes nothing: the same history starts and evicts the same gangs, with and without changes of leader."""
+"""A restart changes nothing: the same history starts and evicts the same gangs, with and without changes of leader.
+
+A seed draws two tenants' jobs and services, notices, rollouts and drains. In one run the leader changes twice after
+each step. Both must start and evict the same number of pods of each workload in every step.
+"""
 
 import functools
 import os

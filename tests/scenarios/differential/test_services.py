@@ -1,4 +1,9 @@
-"""No service has fewer ready replicas for long with Muster than without, unless its pods name an administrator's setting."""
+"""No service has fewer ready replicas for long with Muster than without, unless its pods name an administrator's setting.
+
+A seed draws four changes: rollouts, scaling, a deleted pod, a drain, the loss of a zone, or an outage of Muster. Then
+it halves or doubles the size of one service's replicas. No service may have fewer ready replicas than without Muster
+for more than a minute, unless it needs further GPUs and its pods name `--preempt`.
+"""
 
 import functools
 import itertools
