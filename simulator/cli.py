@@ -1,6 +1,7 @@
 """``muster-sim``: the command group, its exit codes, and the messages about bad input.
 
-Exit codes: 0 done, 2 bad input (one message, nothing half-written), 130 interrupted with a result that says so.
+The exit code is 0 on success, 1 if a decision log fails its check, 2 for bad input, which leaves no partial output, and
+130 after an interruption, which marks any result as partial.
 """
 
 import os

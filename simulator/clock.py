@@ -1,6 +1,6 @@
-"""Virtual time: a heap of what happens next, in a total order.
+"""The simulator's virtual clock, a priority queue of future events.
 
-After SimPy's core: time, then rank, then order of insertion. The clock never goes back.
+As in SimPy, events are ordered by time, then by rank, then by insertion. The clock never goes back.
 """
 
 import heapq
@@ -23,7 +23,7 @@ class Rank(IntEnum):
 
 @dataclass(slots=True, eq=False)
 class Clock(Generic[Item]):
-    """Things to come, earliest first; `now` is the time of the last one taken."""
+    """A heap of future events, earliest first. `now` is the time of the last event that was taken."""
 
     now: float = 0.0
     _heap: list[tuple[float, int, int, Item]] = field(default_factory=list)

@@ -1,4 +1,4 @@
-"""Two or more policies on the same jobs: paired differences with intervals, and where their decisions part."""
+"""Compares policies on the same jobs: paired differences with confidence intervals, and the first differing decision."""
 
 import itertools
 import json
@@ -122,7 +122,7 @@ def changes(a: outcomes.Outcome, b: outcomes.Outcome) -> list[Change]:
 
 @dataclass(frozen=True, slots=True)
 class Divergence:
-    """The first decision in which two logs differ: its number from 1, and what each says; None where one has ended."""
+    """The first decision in which two logs differ: its number from 1, and each log's line, or None if it has ended."""
 
     number: int
     lines: tuple[dict[str, Any] | None, dict[str, Any] | None]

@@ -1,4 +1,4 @@
-"""Whether compiled code is worth its wait, and the one compilation that serves every trace, queue and worker."""
+"""Decides whether compiling the kernel saves time, and compiles it once for all traces, queues and workers."""
 
 import functools
 

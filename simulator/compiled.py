@@ -1,7 +1,7 @@
-"""Replays plain workloads with compiled code: the same decisions as ``simulator.replay``, a few microseconds each.
+"""Replays plain workloads with compiled code, which decides as ``simulator.replay`` does, in microseconds.
 
-What is plain is said by `refusal`. The decision log and the words of refusals need the engine itself, so this path gives
-the outcome only; for one decision in full there is ``muster-sim explain``.
+A workload is plain if `refusal` returns no reason against it. The decision log and the wait messages need the engine, so
+this path gives only the outcome. ``muster-sim explain`` shows one decision in full.
 """
 
 import dataclasses
@@ -58,7 +58,7 @@ MODES = ("fifo", "skip", "easy", "quick", "backfill")
 
 
 class NeedsEngineError(ValueError):
-    """A replay has come to a decision that only the engine can make, which `refusal` could not foresee."""
+    """A compiled replay has reached a decision that only the engine can make, and `refusal` could not foresee."""
 
 
 def refusal(
@@ -153,12 +153,12 @@ def _is_uneven(gang: Gang, node_gpus: int) -> bool:
 
 
 class Compiled:
-    """A replay in compiled code, in pieces.
+    """A replay in compiled code, which the caller advances in steps.
 
     Raises
     ------
     ValueError
-        `refusal` has something to say.
+        `refusal` returns a reason why the engine is needed.
     NeedsEngineError
         Raised later, by `advance` and `finish`.
     """

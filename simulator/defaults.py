@@ -1,4 +1,4 @@
-"""What the commands replay unless a flag says otherwise: a default installation, and each peer with its own queue."""
+"""The default settings of a replay: those of a default installation for Muster, and its own queue for each other scheduler."""
 
 import functools
 from collections.abc import Iterable, Mapping

@@ -45,7 +45,7 @@ class Outage:
 
 @dataclass(frozen=True, slots=True)
 class Faults:
-    """How often things break and what that costs.
+    """The failure rates of GPUs, nodes and domains, and the time that repairs, checkpoints and restarts take.
 
     Attributes
     ----------
@@ -100,7 +100,7 @@ class Faults:
 
 @dataclass(frozen=True, slots=True)
 class Incident:
-    """Things that break, or are mended, at one moment.
+    """The failures or repairs that happen at one moment.
 
     Attributes
     ----------
@@ -218,7 +218,7 @@ def nodes_of(fleet: topologies.Topology, domain: str) -> list[str]:
 
 
 class Breakage:
-    """Draws failures one after the other: units of one kind fail independently, so together they are one process.
+    """Generates random failures in time order. Units of one kind fail independently, so their rates add up.
 
     Parameters
     ----------

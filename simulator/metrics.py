@@ -1,4 +1,4 @@
-"""How much of the time in service was work, and how tightly gangs were put together: figures from an outcome's columns.
+"""Computes from a replay's outcome how much GPU time was useful work, and how often gangs were split.
 
 Useful run time is what neither a failure undid nor a restart took: ``run_s - lost_s``.
 

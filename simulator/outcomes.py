@@ -1,4 +1,4 @@
-"""What a replay found: one row per job, a few series, and what made it."""
+"""The result of a replay: one row for each job, time series of the cluster, and the inputs that produced them."""
 
 import math
 from dataclasses import dataclass, field, fields, replace
@@ -20,7 +20,7 @@ Ints = NDArray[np.int64]
 
 
 class State(IntEnum):
-    """Where a job ended up. Exactly one holds for every job at all times."""
+    """The state of a job in a replay. Every job is in exactly one at all times."""
 
     ABSENT = 0  # not submitted yet
     PENDING = 1
@@ -118,7 +118,7 @@ class Series:
 
 @dataclass(frozen=True, slots=True)
 class GpuTime:
-    """GPU time, exact to the event.
+    """The GPU time that was in use, in service and lost. It is summed at each event, not sampled.
 
     Attributes
     ----------

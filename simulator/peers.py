@@ -1,4 +1,4 @@
-"""What a fair model of Kueue needs beside its scoring policy: flavors, a preferred level, and ties by topology path.
+"""Makes a replay behave like Kueue beyond its scoring policy: flavors, a preferred level, and ties by topology path.
 
 The configured one also uses what Muster knows about a job: its declared run time, its size, and whether it communicates.
 """

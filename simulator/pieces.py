@@ -1,4 +1,4 @@
-"""The loop of every replay: piece by piece, so that it can be watched and stopped between two events."""
+"""Advances a replay in steps, so that the caller can show progress or stop it between two events."""
 
 from collections.abc import Callable
 from typing import Protocol
@@ -10,7 +10,7 @@ Progress = Callable[[int, int], None]
 
 
 class InPieces(Protocol):
-    """A replay that goes on when it is asked to: in the engine, or in compiled code."""
+    """The interface of a replay that can be advanced in steps, by the engine or by compiled code."""
 
     trace: jobs.Trace
 

@@ -1,7 +1,7 @@
 """Drives the decision machine through a trace in virtual time.
 
-The machine decides; this file only knows how long things take: when jobs arrive, how long they run on the devices that
-they got, what breaks and what a failure costs them.
+The machine makes all decisions. This module simulates the world around it: when jobs arrive, how long they run on their
+devices, what fails, and how much work a failure costs.
 """
 
 import copy
@@ -38,7 +38,7 @@ SAMPLES = 400
 
 @dataclass(frozen=True, slots=True)
 class Finish:
-    """A job ends, unless it was evicted since: then `start` is not its last one any more."""
+    """The event that a job ends. It is ignored if `start` is no longer the job's latest start, as after an eviction."""
 
     job: int
     start: int
@@ -46,7 +46,7 @@ class Finish:
 
 @dataclass(frozen=True, slots=True)
 class EndedPod:
-    """What a pod of an ended job still holds: on a cluster its devices are free when its claim is, and that takes a while.
+    """A pod of an ended job that still holds devices. In a cluster, they are free only once its claim is deallocated.
 
     Attributes
     ----------
@@ -71,24 +71,24 @@ class EndedPod:
 
 @dataclass(frozen=True, slots=True)
 class Wake:
-    """The machine wants to know that so much time has passed."""
+    """A timer that the decision machine has requested."""
 
 
 @dataclass(frozen=True, slots=True)
 class Aging:
-    """The queue is served because of the time alone."""
+    """A timer that runs a scheduling pass although nothing but the time has changed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Withdrawal:
-    """A job is deleted, unless it has started."""
+    """The event that a job is deleted, which is ignored if it has started."""
 
     job: int
 
 
 @dataclass(frozen=True, slots=True)
 class Save:
-    """A job reports the checkpoint that it began at `began_s`, on a notice of eviction, unless that run has ended."""
+    """The event that a job reports the checkpoint that it began at `began_s`. It is ignored if that run has ended."""
 
     job: int
     start: int
@@ -697,7 +697,7 @@ def sample_interval(trace: Trace) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """Bandwidth and joined nodes of the best placement that an empty fleet has."""
+    """The bandwidth and the number of network-linked nodes of a job's best placement in the empty fleet."""
 
     bandwidth_mb_s: int
     nodes: int
@@ -705,7 +705,7 @@ class Reference:
 
 @dataclass(slots=True, eq=False)
 class References:
-    """References of job shapes, found once each with the default policy, whatever policy is replayed."""
+    """Caches the `Reference` of each job shape. It is found with the default policy, whichever policy is replayed."""
 
     fleet: topologies.Topology
     tiers: bandwidths.Tiers
@@ -720,7 +720,7 @@ class References:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Pace:
-    """How a placement really changes a job's run time, here and in the compiled replay."""
+    """Computes the factor by which a placement changes a job's run time, for the engine and the compiled replay."""
 
     references: References
     runtime: runtimes.RuntimeModel

@@ -1,4 +1,4 @@
-"""Everything that one replay is made of, and the loop that drives it so that it can be watched and stopped."""
+"""Bundles the inputs of one replay, and runs it with progress reports and the option to interrupt it."""
 
 import signal
 import threading
@@ -29,7 +29,7 @@ CHUNKS = 500
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Scenario:
-    """A trace on a fleet under a policy.
+    """The inputs of one replay: a trace, a fleet, a policy and settings.
 
     Attributes
     ----------
@@ -87,7 +87,7 @@ class Scenario:
 
 @dataclass(frozen=True, slots=True)
 class Waited:
-    """Why a job first had to wait: the reason, and the machine's words."""
+    """Why a job first had to wait: the reason code and its message."""
 
     reason: str
     says: str
@@ -95,7 +95,7 @@ class Waited:
 
 @dataclass(slots=True, eq=False)
 class Run:
-    """A replay that has ended, with what only its driver saw.
+    """The outcome of a finished replay, with the wait reasons and the busiest moment that were observed during it.
 
     Attributes
     ----------
@@ -123,7 +123,7 @@ class Run:
 
 @dataclass(slots=True, eq=False)
 class Busiest:
-    """The fleet when most GPUs were in use, among the moments looked at."""
+    """The sampled state of the fleet in which the most GPUs were in use."""
 
     snapshot: snapshots.Snapshot
     time_s: float = 0.0

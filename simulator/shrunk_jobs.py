@@ -1,4 +1,4 @@
-"""Stands in for the controller of an elastic job that has lost pods to a preemption, and requests them again."""
+"""Simulates the controller of an elastic job, which requests again the pods that a preemption has taken."""
 
 from dataclasses import dataclass
 

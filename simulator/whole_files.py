@@ -1,4 +1,4 @@
-"""Files that appear whole or not at all: written beside their place, then renamed into it."""
+"""Writes files atomically: under a temporary name in the same folder, which is then renamed."""
 
 import contextlib
 import os

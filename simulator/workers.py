@@ -1,4 +1,4 @@
-"""Runs on several processes: one answer per run, in the order of the runs, whatever their number.
+"""Distributes replays over processes. The results come in the order of the inputs, whatever the number of processes.
 
 Processes are spawned, never forked: a fork would copy locks that threads of NumPy and polars hold. Where one machine is too
 small, the processes are those of a Dask cluster.

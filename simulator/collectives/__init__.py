@@ -1,1 +1,1 @@
-"""How long a job runs where it was placed, and the measurements behind that."""
+"""Models how a job's placement changes its run time, through the speed of its collective operations."""

@@ -1,4 +1,4 @@
-"""How much longer a job really runs across domains. The costs are a parameter of a replay, which no decision reads.
+"""The extra run time of a job that spans several domains. It is a parameter of the replay, which no decision reads.
 
 A recorded run time includes the crossings that the job cannot avoid. Once costs are given, they replace what the model
 of collectives predicts for a crossing.

@@ -1,7 +1,7 @@
-"""The hardware on which run times were recorded: what the collectives of a job had there, whatever fleet it is replayed on.
+"""Determines the bandwidth that a job had on the hardware on which its run time was recorded.
 
-A run time of a trace belongs to the machines that wrote it down. So a job takes the same time on the same node in every
-fleet, and two fleets can be compared.
+Run times are scaled from that bandwidth, not from the best one of the replayed fleet. So a job takes the same time on the
+same node in every fleet, and two fleets can be compared.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ DEFAULT = "hgx-h100"
 
 @dataclass(frozen=True, slots=True)
 class Recording:
-    """Ring bandwidth that a job had when its run time was recorded, and the nodes that a network joined; 0 if unknown."""
+    """The ring bandwidth of a job's recorded run, and the number of nodes that it linked by network; 0 if unknown."""
 
     bandwidth_mb_s: int
     nodes: int

@@ -1,4 +1,4 @@
-"""How long a job runs on the placement that it got: collectives stretch with the bandwidth, the rest does not.
+"""Computes a job's run time on a placement. Only the time in collective operations depends on the bandwidth.
 
 The time of a collective is latency + bytes / bandwidth. The latencies, and the share of the nominal bandwidth that
 collectives reach, were fitted to measurements (`simulator.collectives.runtime_fit`) and are kept in ``collectives.yaml`` beside
@@ -25,14 +25,14 @@ FACTS = "collectives.yaml"
 
 
 class JoinedNodes(TypedDict, total=False):
-    """Nodes that a network joins, here and at the reference; 1 if NVLink spans them all."""
+    """How many nodes a job links by network, in this placement and in the reference one; 1 if NVLink spans them all."""
 
     nodes: int
     reference_nodes: int
 
 
 class RuntimeModel(Protocol):
-    """What the simulator asks: run time on a placement."""
+    """The interface of a model that predicts a job's run time on a placement."""
 
     def seconds(
         self,
@@ -49,7 +49,7 @@ class RuntimeModel(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class RecordedRuntimes:
-    """Run times are those of the trace, wherever a job runs."""
+    """The run time model in which every job takes its recorded time, wherever it is placed."""
 
     name: str = "none"
 
@@ -68,7 +68,7 @@ class RecordedRuntimes:
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """One class of links.
+    """The latency and efficiency of one type of link, such as NVLink.
 
     Attributes
     ----------

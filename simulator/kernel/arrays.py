@@ -1,4 +1,4 @@
-"""Fleet, requests and target as flat arrays, nodes in tie order: what compiled code reads."""
+"""Converts the fleet, the pod requests and the expected pod mix into the flat arrays that compiled code reads."""
 
 from collections.abc import Iterable
 from functools import lru_cache
@@ -22,7 +22,7 @@ WEIGHT_NAMES = tuple(scoring_policies.POD_WEIGHTS["opportunity-cost"])
 
 
 class Nodes(NamedTuple):
-    """Occupancy of every node, in tie order. The kernels change it in place.
+    """The occupancy of every node, in the order that breaks ties. The kernels change it in place.
 
     `order` holds the node number of each row; `gpus`, `model` and `shape` do not change. `unknown` marks the nodes whose
     links are unknown; it is empty if there are none.
@@ -44,7 +44,7 @@ class Nodes(NamedTuple):
 
 
 class Pods(NamedTuple):
-    """Distinct requests; `eligible` has one mask of GPUs per request and node.
+    """The distinct pod requests. `eligible` has one mask of usable GPUs for each request and node.
 
     `best` has the widest ring of the fleet for every request, then the same among the nodes whose links are unknown.
     """
@@ -59,7 +59,7 @@ class Pods(NamedTuple):
 
 
 class Target(NamedTuple):
-    """A target workload for fragmentation: `weight` pods of each kind; `models` has one bit per GPU model."""
+    """The pod mix against which fragmentation is measured: `weight` pods of each kind. `models` has a bit per GPU model."""
 
     cpu: Ints
     milli: Ints

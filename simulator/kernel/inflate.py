@@ -11,7 +11,7 @@ Ints = NDArray[np.int64]
 
 
 class Series(NamedTuple):
-    """What is logged after every submission: node (or -1) and GPU, GPU milli used, fragmentation times target total."""
+    """The values after each submission: its node (or -1) and GPU, the milli-GPUs in use, and the scaled fragmentation."""
 
     node: Ints
     gpu: Ints

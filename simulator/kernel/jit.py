@@ -1,4 +1,4 @@
-"""How functions are compiled here."""
+"""The numba decorators and options with which all kernel functions are compiled."""
 
 import atexit
 import contextlib

@@ -1,4 +1,4 @@
-"""Has LLVM optimise and translate each loop once, together with everything that it calls.
+"""Shortens compilation: LLVM optimises each top-level loop only once, together with everything that it calls.
 
 By itself, numba does both for every function, each time with a copy of all functions below it. The placement search
 would be compiled a dozen times. The methods that are overridden here are private to numba: if it stops calling them,

@@ -1,8 +1,8 @@
 """The queue and the clock, compiled: twin of ``gang.decision_machine`` and ``simulator.replay`` for plain workloads.
 
-Plain means: standalone pods, and gangs of which a node holds at most one pod, the last of which may be smaller;
- queue modes ``skip`` and ``fifo`` without quotas
-or preemption; nothing breaks. There it makes the same decisions at the same moments.
+A plain workload has standalone pods, and gangs with at most one pod on a node, whose last pod may be smaller. The
+queue is ``skip`` or ``fifo``, and there are no quotas, preemptions or failures. On such workloads, this code makes the
+same decisions as the machine, at the same moments.
 """
 
 from typing import NamedTuple
@@ -87,7 +87,7 @@ class Jobs(NamedTuple):
 
 
 class Run(NamedTuple):
-    """Everything that changes: queue, heap of ends, slots of running pods, totals.
+    """The mutable state of a replay: the queue, the heap of job ends, the slots of running pods, and totals.
 
     `head`, `tail` (class by urgency) and `next` (by job) are the queue; `blocked` marks refused classes. `heap_time`,
     `heap_order` and `heap_job` are a binary heap by (time, start number), with `NOBODY` for a wake-up. `slot_row` and

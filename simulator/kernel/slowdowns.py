@@ -1,8 +1,7 @@
 """Run time factors by placement: a table that Python extends whenever compiled code meets a new placement.
 
-A trace has few shapes and a fleet few bandwidths, so the table stays small. Any model of run times can fill it; a
-compiled twin
-of one model would have to round as Python does.
+A trace has few shapes and a fleet few bandwidths, so the table stays small. Any model of run times can fill it,
+whereas a compiled twin of one model would have to round as Python does.
 """
 
 from typing import NamedTuple
@@ -21,7 +20,7 @@ SPEEDS = 64
 
 
 class Slowdowns(NamedTuple):
-    """The `shape` of every job, and for every shape the places that it has had, `known` of them.
+    """The `shape` of every job, and for each shape the run time factors of the `known` placements so far.
 
     A `place` is a number for a bandwidth, whether a network joins the nodes, and the least `cost_rank`, `link_rank` and
     `speed_rank` of their rows. `cost_rank` has all rows for each level in turn. A table without jobs leaves all run

@@ -1,4 +1,4 @@
-"""What a standalone pod's node depends on beyond its cost row: twin of ``speed_prices`` and ``broken_domains``."""
+"""Adds GPU speeds and racks to the choice of a standalone pod's node: twin of ``speed_prices`` and ``broken_domains``."""
 
 from scheduler.placement.score.broken_domains import RADIX
 from simulator.kernel import jit, rows, rules, tree

@@ -86,7 +86,7 @@ class Tree(NamedTuple):
 
 
 class Counts(NamedTuple):
-    """What changes with every placement: wholly free GPUs per node and domain, untouched nodes, used GPUs per model."""
+    """The counters that each placement changes: free whole GPUs by node and domain, idle nodes, used GPUs by model."""
 
     free: Ints
     free_in: Ints

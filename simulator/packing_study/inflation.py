@@ -56,7 +56,7 @@ class Workload:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Run:
-    """One run of the protocol.
+    """The result of one run of the inflation protocol, with one value for each submitted pod.
 
     Attributes
     ----------

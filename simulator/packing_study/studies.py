@@ -1,4 +1,4 @@
-"""The openb packing study: policies by workloads by seeds, beside the published table."""
+"""Runs the openb packing experiment for each policy, workload and seed, and tabulates it beside the published results."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -21,7 +21,7 @@ LOADS = (100, 130)
 
 @dataclass(slots=True)
 class Study:
-    """Results so far.
+    """The results of the runs that have finished so far.
 
     Attributes
     ----------
@@ -57,7 +57,7 @@ Figures = list[tuple[NDArray[np.float64], NDArray[np.int64]]]
 
 @dataclass(slots=True, eq=False)
 class Runner:
-    """Makes the runs of one workload and seed under every policy; what is compiled for a workload is kept."""
+    """Runs one workload and seed under every policy, and caches what it has compiled for each workload."""
 
     fleet: fabrics.Fabric
     works: dict[str, inflation.Workload]
@@ -83,7 +83,7 @@ class Runner:
 
 @dataclass(frozen=True, slots=True)
 class Pool:
-    """Who does the runs.
+    """The workers that execute the runs, and the check of whether the user has interrupted them.
 
     Attributes
     ----------

@@ -1,1 +1,1 @@
-"""Answers to planning questions: what another fleet, load, quota or rule would change, and how much is enough."""
+"""Capacity planning: what another fleet, load, quota or policy would change, and how many machines meet a goal."""

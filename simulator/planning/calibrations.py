@@ -1,4 +1,4 @@
-"""Recorded waits against replayed ones: which queue rule behaves like the cluster, and whether any does."""
+"""Compares recorded waits with replayed ones, to find which queue order, if any, behaves like the real cluster."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
@@ -53,7 +53,7 @@ class Waits:
 
 @dataclass(frozen=True, slots=True)
 class Fit:
-    """The replay under one rule.
+    """How closely the replay under one queue order matches the recorded waits.
 
     Attributes
     ----------
@@ -70,7 +70,7 @@ class Fit:
 
 @dataclass(frozen=True, slots=True)
 class Calibration:
-    """What the recorded starts say about replays of a case.
+    """The fit of each queue order to the recorded waits, and the likely cause if none agrees.
 
     Attributes
     ----------

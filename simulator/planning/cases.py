@@ -1,4 +1,4 @@
-"""What is compared: a fleet with its demand and its rules, replayed as often as demand is drawn."""
+"""The cases that a plan compares. Each is a fleet, a trace and settings, and is replayed for each resampled demand."""
 
 import contextlib
 from collections.abc import Callable, Sequence
@@ -29,7 +29,7 @@ OFTEN = 10
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Case:
-    """One column of a plan.
+    """A fleet, a trace and scheduler settings, which form one column of a plan's table.
 
     Attributes
     ----------
@@ -76,7 +76,7 @@ class Case:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Result:
-    """What became of each job.
+    """The wait, run time and completion time of each job in one replay of a case.
 
     Attributes
     ----------
@@ -144,7 +144,7 @@ class Result:
 
 @dataclass(slots=True, eq=False)
 class Ready:
-    """A case whose policy is compiled for its fleet, so that it can be replayed often: `replays` times, about.
+    """A case whose policy has been prepared for its fleet, so that it is cheap to replay about `replays` times.
 
     `refusal` says why it needs the engine; "" if it does not.
     """

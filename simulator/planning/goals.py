@@ -1,4 +1,4 @@
-"""Goals such as ``wait p90 of 64 GPUs < 30min``: what is measured, over which jobs, and how much is enough."""
+"""Parses and evaluates goals such as ``wait p90 of 64 GPUs < 30min``: a statistic, a selection of jobs and a limit."""
 
 import functools
 import re
@@ -27,12 +27,12 @@ SUBMISSION, GPU_HOURS = "submission", "GPU-hours"
 
 
 class GoalError(bad_input.BadInput):
-    """Words that are no goal."""
+    """The text is not a valid goal."""
 
 
 @dataclass(frozen=True, slots=True)
 class Measure:
-    """A figure over some of the jobs.
+    """A statistic over a selection of jobs, such as the 90th percentile of the waits of one tenant.
 
     Attributes
     ----------
@@ -99,7 +99,7 @@ class Measure:
 
 @dataclass(frozen=True, slots=True)
 class Goal:
-    """A measure that shall stay below a limit, or reach it at most with ``<=``; seconds, or a share for utilisation."""
+    """An upper limit on a measure, in seconds or, for utilisation, as a fraction. With ``<=``, the limit itself is allowed."""
 
     measure: Measure
     limit: float

@@ -1,4 +1,4 @@
-"""Speed, price and power of each machine model, as the user gives them; what a fleet or a purchase costs by them."""
+"""The speed, price and power that the user states for each machine model, and the resulting cost of a fleet."""
 
 import collections
 from collections.abc import Iterable, Mapping
@@ -14,7 +14,7 @@ from simulator.planning import plan_documents, purchases
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """What is known of machine models.
+    """The speed, price and power of each machine model, and the price of energy.
 
     Attributes
     ----------

@@ -18,7 +18,7 @@ MOST_MIXES = 64
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Shop:
-    """Today's case, and for each model that may be bought the trace in pods that its machines can hold."""
+    """Builds the case, cost and power draw of a purchase. It has the trace in the pod sizes of each model on offer."""
 
     today: cases.Case
     traces: Mapping[str, jobs.Trace]
@@ -52,7 +52,7 @@ class Shop:
 
 @dataclass(frozen=True, slots=True)
 class Cheapest:
-    """The result of a search.
+    """The cheapest mix that a search has found, and the result for each model alone.
 
     Attributes
     ----------
@@ -71,7 +71,7 @@ class Cheapest:
 
 @dataclass(slots=True, eq=False)
 class Search:
-    """Tries each model alone, then only mixes that cost less than the best so far. More machines are taken to be no worse.
+    """Tries each model alone, and then only cheaper mixes. It assumes that more machines never make the result worse.
 
     Parameters
     ----------

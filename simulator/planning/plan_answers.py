@@ -1,4 +1,4 @@
-"""The sentences of a plan: what each case changes and for whom, and the assumptions on which the answers rest."""
+"""Writes the sentences of a plan's output: what each case changes and for whom, and the assumptions."""
 
 import math
 from collections.abc import Iterator, Mapping, Sequence

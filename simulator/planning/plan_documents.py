@@ -1,4 +1,4 @@
-"""The ``Plan`` document: a base and the cases that are compared with it."""
+"""The schema and reader of the ``Plan`` document, which has a base case and the cases to compare with it."""
 
 import re
 from pathlib import Path
@@ -30,7 +30,7 @@ class Outage(_Frozen):
 
 
 class Settings(_Frozen):
-    """What a case is made of; paths are relative to the document.
+    """The fleet, load and scheduler settings of a case. Paths are relative to the document.
 
     Attributes
     ----------
@@ -69,13 +69,13 @@ class Settings(_Frozen):
 
 
 class Case(Settings):
-    """A column: what it leaves out is that of the plan."""
+    """A named case. It inherits the settings that it omits from the plan."""
 
     name: Annotated[str, pydantic.Field(min_length=1, max_length=40)]
 
 
 class MachineTerms(_Frozen):
-    """What the user knows of a machine model.
+    """The speed, price and power of a machine model.
 
     Attributes
     ----------
@@ -93,7 +93,7 @@ class MachineTerms(_Frozen):
 
 
 class PlanSpec(Settings):
-    """The first column, and the other ones.
+    """The base case, the further cases, the goal, and what may be bought.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""The report of a plan: answers, calibration and assumptions, the table, then waits, GPU-hours over time and the map."""
+"""Builds the HTML report of a plan: answers, calibration, assumptions, the table of cases, plots and the fleet map."""
 
 import math
 from collections import Counter
@@ -27,7 +27,7 @@ SHOWN = 5
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Sweep:
-    """A measure by the number of machines added.
+    """The data of the plot that shows a measure against the number of added machines.
 
     Attributes
     ----------
@@ -53,7 +53,7 @@ class Months:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Plan:
-    """All that a page shows; `grounds` are the sections on which its answers rest."""
+    """The contents of a plan's report. `grounds` has the sections on calibration and assumptions."""
 
     case: cases.Case
     answers: Sequence[str]
@@ -168,7 +168,7 @@ def _map(run: scenario.Run, command: str) -> page.Drawing:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Question:
-    """What a plan is about.
+    """A plan's base case and goal, with the results of its searches for a purchase and for growth.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""What a purchase answer holds fixed, and what the answer would be otherwise. Only the recorded demand is replayed."""
+"""Finds out whether a quota, the power limit or another case changes a purchase. It replays only the recorded demand."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

@@ -1,4 +1,4 @@
-"""Fleets with more machines: new ones come in racks of their own, as large as those that are there."""
+"""Adds machines to a fleet. They go into new racks of the same size as the existing ones."""
 
 import functools
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""Quotas to start from: each tenant is guaranteed its share of the recorded GPU time, and may borrow the rest."""
+"""Proposes initial quotas: each tenant is guaranteed its share of the recorded GPU time, and may borrow the rest."""
 
 from collections.abc import Sequence
 

@@ -1,4 +1,4 @@
-"""How many machines reach a goal, and how long growing demand keeps it: one search for each draw of demand."""
+"""Searches, for each resampled demand, how many machines meet a goal, or for how many months of growth it holds."""
 
 import math
 from collections.abc import Callable, Sequence
@@ -36,7 +36,7 @@ def most_units(fleet: fabrics.Fabric, kind: str) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """Numbers that the draws of demand ask for; the first is that of the demand as recorded, None where no number is enough.
+    """One result for each demand, beginning with the recorded one. None means that no number is enough.
 
     Examples
     --------
@@ -157,7 +157,7 @@ class Lasting:
 
 @dataclass(slots=True, eq=False)
 class Sized:
-    """Measures a case with a number of machines added, on the demand of a seed."""
+    """Evaluates the goal's measure for a number of added machines, on the demand that a seed generates."""
 
     growing: Growing
 

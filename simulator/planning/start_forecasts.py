@@ -1,7 +1,7 @@
-"""Forecasts in virtual time: what a replay would have said of each gang that waits, beside when it then started.
+"""Measures the accuracy of start forecasts, by comparing those made during a replay with the actual starts.
 
-Nothing is known to a forecast that a live scheduler would not know: run times come from jobs that have ended, and the jobs that
-will come are those of the last day again.
+A forecast knows only what a live scheduler would: run times come from the jobs that have ended, and future arrivals
+repeat those of the last day.
 """
 
 from collections.abc import Sequence
@@ -14,7 +14,7 @@ from simulator import replay
 
 @dataclass(frozen=True, slots=True)
 class Judged:
-    """The first forecast of a gang, and its start."""
+    """The first forecast for a gang, and the time at which it actually started."""
 
     gang: str
     made_s: float
@@ -29,7 +29,7 @@ class Judged:
 
 @dataclass(slots=True, eq=False)
 class Forecasts:
-    """Looks at a replay from time to time.
+    """Runs a replay, and forecasts the starts of the waiting gangs at regular intervals.
 
     Parameters
     ----------

@@ -34,7 +34,7 @@ Values = Mapping[str, float]
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One figure of a plan: its name, how it is had from a result, and how it is written."""
+    """One row of a plan's table: its name, the function that computes its value, and the one that formats it."""
 
     name: str
     value: Callable[[cases.Result], float]
@@ -43,7 +43,7 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class Extras:
-    """Rows that only some plans have: the measure of a goal, work that is thrown away, and power."""
+    """The optional rows of a plan's table: the goal's measure, lost work, and power."""
 
     goal: goals.Goal | None = None
     lost: bool = False

@@ -35,7 +35,7 @@ MOST_GPU_HOURS = 1.02
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Setting:
-    """What the live scheduler would be told."""
+    """A candidate configuration of the scheduler: its queue settings and its scoring policy."""
 
     queue: queue_config.QueueConfig
     policy: scoring_policies.ScoringPolicy
@@ -81,7 +81,7 @@ class Weeks:
 
 
 class TooShortError(ValueError):
-    """A trace of which nothing can be held out."""
+    """The trace is too short to hold out a part for validation."""
 
 
 def split(trace: jobs.Trace) -> tuple[Weeks, Weeks]:
@@ -265,7 +265,7 @@ def _together(base: Setting, better: Sequence[Setting]) -> Iterator[Setting]:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Verdict:
-    """What the later weeks say of the best setting.
+    """How the best setting compares with the initial one on the held-out weeks.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Why jobs waited on a cluster for longer or shorter than in a replay, inferred from what the cluster was doing meanwhile."""
+"""Infers from the recorded jobs the likely reason why real waits differ from replayed ones."""
 
 from dataclasses import dataclass
 

@@ -1,1 +1,1 @@
-"""What a replay looks like to people and to programs."""
+"""Presents the results of replays as terminal tables, HTML pages, plots and data files."""

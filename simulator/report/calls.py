@@ -1,4 +1,4 @@
-"""The command that made a figure, and the one that explains it, as text to be typed again."""
+"""Formats the commands that reproduce or explain a result, so that a user can copy them from a report."""
 
 import shlex
 from collections.abc import Sequence
@@ -12,7 +12,7 @@ ELSEWHERE = ("--out", "--workers")
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A call of the program.
+    """A command line of ``muster-sim``.
 
     Attributes
     ----------

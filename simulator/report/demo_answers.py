@@ -1,4 +1,4 @@
-"""The demonstration's results as sentences and a picture. The words follow the figures, gain or loss."""
+"""Turns the demo's results into sentences and a chart. The wording depends on whether Muster gains or loses."""
 
 import math
 import statistics

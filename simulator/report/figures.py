@@ -1,4 +1,4 @@
-"""An outcome reduced to figures and curves."""
+"""Computes summary statistics and curves from the outcome of a replay."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ GPU_HOURS, SPLIT, UTILISATION = "GPU-hours for the same work", "split work (% of
 
 @dataclass(frozen=True, slots=True)
 class Gangs:
-    """What became of the jobs of more than one pod; every gang is in exactly one of the first five."""
+    """Counts the jobs of several pods by their outcome. Each is in exactly one of the first five fields."""
 
     whole: int
     reduced: int

@@ -53,7 +53,7 @@ def holders(several: Iterable[holdings.Holding]) -> list[Holder]:
 
 @dataclass(frozen=True, slots=True)
 class Box:
-    """One rack: its name, its nodes' cells by row, and which nodes they are where a row is a node."""
+    """The drawing of one rack: its name, its rows of GPU cells, and the node of each row."""
 
     name: str
     rows: tuple[NDArray[np.int8], ...]
@@ -72,7 +72,7 @@ class Box:
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """Who holds which GPU, and the colours of tenants: in the order of `tenants`, or else by the GPUs they hold."""
+    """The job that holds each GPU, and the tenants' colours: in the order of `tenants`, or else by their GPUs."""
 
     holders: Sequence[Holder] = ()
     tenants: Sequence[str] = ()

@@ -48,7 +48,7 @@ Block = Drawing | Paragraph | sheet.Sheet
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """A heading with what stands under it."""
+    """A heading, and the blocks below it."""
 
     heading: str
     blocks: tuple[Block, ...]
@@ -56,7 +56,7 @@ class Section:
 
 @dataclass(frozen=True, slots=True)
 class Opening:
-    """Results beside their picture, above a page that details one of them."""
+    """A summary of several results with a chart, at the top of a page that details one of them."""
 
     basis: str
     answers: Sequence[str]

@@ -1,4 +1,4 @@
-"""Curves as SVG text: the same input gives the same bytes, and the colours follow the page they are put into.
+"""Draws plots as SVG text. The same input gives the same bytes, and the colours follow the page's theme.
 
 Text and axes are drawn in placeholder colours that become CSS variables, so that one drawing reads on light and on
 dark.

@@ -1,4 +1,4 @@
-"""Which trace, fleet, policy, code and seeds made a result: enough to make it again."""
+"""Records the trace, fleet, policy, code version and seeds of a result, so that it can be reproduced."""
 
 import hashlib
 from collections.abc import Iterable
@@ -14,7 +14,7 @@ PACKAGES = ("scheduler", "simulator")
 
 @dataclass(frozen=True, slots=True)
 class Input:
-    """A file or a value that went in: its role, its name without directories, and its SHA-256."""
+    """An input file or value: its role, its name without directories, and its SHA-256."""
 
     role: str
     name: str
@@ -23,7 +23,7 @@ class Input:
 
 @dataclass(frozen=True, slots=True)
 class Provenance:
-    """Everything that determines a result; nothing that does not, so no clock time and no host."""
+    """Everything that determines a result. It has no time and no host name, so equal runs give equal files."""
 
     inputs: tuple[Input, ...]
     config: tuple[tuple[str, str], ...]

@@ -1,4 +1,4 @@
-"""A folder of results that appears whole: written beside its place, then exchanged for what was there."""
+"""Writes a folder of results atomically: under a temporary name, which then replaces the earlier folder."""
 
 import contextlib
 import json
@@ -17,7 +17,7 @@ MARK = "result.json"
 
 
 class ResultError(bad_input.BadInput):
-    """A place where results can't go."""
+    """The results cannot be written to the given folder."""
 
 
 def check(folder: Path) -> None:

@@ -1,4 +1,4 @@
-"""A run as columns: one row per job and one per sample, as CSV and Parquet."""
+"""Writes a replay's jobs and time series as CSV and Parquet tables."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""A table as a value: terminals, the HTML page and tests show the same rows."""
+"""The data type of a result table, which the terminal, the HTML page and the tests share."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """A column; figures stand right-aligned, words left-aligned and may wrap."""
+    """A column of a table. Numbers are right-aligned, and text is left-aligned and may wrap."""
 
     name: str
     figures: bool = True
@@ -14,7 +14,7 @@ class Column:
 
 @dataclass(frozen=True, slots=True)
 class Sheet:
-    """Rows of finished words under a title.
+    """A table with a title, whose cells are already formatted as text.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""The report of a replay or a comparison: which figures, drawings and tables, in which order."""
+"""Assembles the HTML report of a replay or a comparison from its figures, plots and tables."""
 
 import functools
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ Parted = tuple[sheet.Sheet, sheet.Sheet]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Lead:
-    """What a page begins with.
+    """The top of a report: its title, its answers and key figures, and the command that made it.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Sheets as rich tables for a terminal, quiet enough to be read at 80 columns."""
+"""Prints result tables with rich, in a plain style that fits a terminal of 80 columns."""
 
 import textwrap
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""Times, shares and counts as short words: every output of the simulator writes them the same way."""
+"""Formats durations, percentages and counts, in the same way for every output of the simulator."""
 
 import math
 from collections.abc import Sequence

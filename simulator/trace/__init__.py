@@ -1,1 +1,1 @@
-"""Workloads as columns: published traces, our own schema, and a seeded generator."""
+"""Reads, generates and writes job traces, which are stored in memory as columns."""

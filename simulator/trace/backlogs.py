@@ -1,4 +1,4 @@
-"""Jobs that waited for GPUs and never started: which of them are demand, and how long they would have run."""
+"""Handles jobs that never started: decides which of them count as demand, and estimates their run times."""
 
 import numpy as np
 from numpy.typing import ArrayLike, NDArray

@@ -13,14 +13,14 @@ OF_A_LOG, OF_A_TABLE = 0.5, 0.25
 
 
 class RowError(jobs.TraceError):
-    """A fault that leaves the other rows readable. `others` has the further lines with the same fault."""
+    """An error in one row, which leaves the others readable. `others` has the further lines with the same error."""
 
     others: tuple[int, ...] = ()
 
 
 @dataclass(slots=True)
 class Skipped:
-    """The errors of the rows that were left out, and their `most` share of a short file."""
+    """Collects the errors of skipped rows. `most` is the largest share of a short file that may be skipped."""
 
     most: float = OF_A_TABLE
     errors: list[RowError] = field(default_factory=list)

@@ -1,6 +1,6 @@
-"""Numbers, dates and durations as people and programs write them, column by column.
+"""Parses columns of numbers, dates and durations in the notations that spreadsheets and programs use.
 
-All cells of a column decide how it is meant. Where two readings remain, the column is refused with both.
+The notation is inferred from all cells of a column. If two remain possible, the error names both.
 """
 
 import re
@@ -33,7 +33,7 @@ EITHER_WORDS = "{0} may be a thousand and more or a decimal fraction; write it w
 
 
 class AmbiguousCells(ValueError):
-    """A column that can be read in two ways; `row` is the first cell of which this is true, the message says the remedy."""
+    """A column can be read in two ways. `row` is the first ambiguous cell, and the message has the remedy."""
 
     def __init__(self, row: int, remedy: str) -> None:
         super().__init__(remedy)
@@ -86,7 +86,7 @@ def numbers(cells: pl.Series, decimal_commas: bool | None = False) -> pl.Series:
 
 @dataclass(frozen=True, slots=True)
 class DateOrder:
-    """Formats of dates, and how people call their order."""
+    """An order of day, month and year: its usual name, and the date formats that have it."""
 
     name: str
     formats: tuple[str, ...]

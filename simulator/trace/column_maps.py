@@ -1,4 +1,4 @@
-"""Which column of a foreign table means what: guessed from names, said by the user, or kept in a ``Columns`` document."""
+"""Maps the columns of any table to job fields, by a guess from their names, an option or a ``Columns`` document."""
 
 import re
 import textwrap
@@ -55,7 +55,7 @@ WORDS = {
 
 
 class Columns(pydantic.BaseModel):
-    """One document: field by field the name of a column."""
+    """The ``Columns`` document, which names the table's column for each job field."""
 
     model_config = pydantic.ConfigDict(frozen=True, extra="forbid")
 

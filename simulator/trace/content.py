@@ -1,6 +1,6 @@
-"""What a file holds: bytes, text in whatever encoding people save it, and documents of JSON or YAML.
+"""Reads a file as bytes, as text in any common encoding, or as JSON or YAML documents.
 
-The format that can read a document decides, never the sign with which it begins.
+A document's format is the one whose parser accepts it. Its first character does not decide that.
 """
 
 import contextlib

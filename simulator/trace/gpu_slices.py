@@ -1,4 +1,4 @@
-"""Pods that ask for slices of GPUs: time slices, MPS clients, or MIG partitions under the name of whole GPUs.
+"""Converts requests for slices of GPUs: time slices, MPS clients, or MIG partitions that are advertised as whole GPUs.
 
 Only the node says how large a slice is. Nodes come from the same dump or from the fleet.
 """

@@ -1,4 +1,4 @@
-"""The templates that the live scheduler would derive from the names of a trace's jobs."""
+"""Derives from a trace's job names the templates by which the live scheduler learns run times."""
 
 import polars as pl
 

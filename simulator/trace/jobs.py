@@ -1,4 +1,4 @@
-"""A trace as columns: a million jobs in tens of megabytes, gangs made only when they are asked for.
+"""The in-memory trace. Its columns hold a million jobs in tens of megabytes, and `Gang` objects are built on demand.
 
 Nothing here reads files or draws random numbers.
 """
@@ -54,7 +54,7 @@ class TraceError(bad_input.BadInput):
 
 
 class Assumed(StrEnum):
-    """What a reader made up about a job because its record does not say it."""
+    """Flags for the properties of a job that the reader assumed, because the record lacks them."""
 
     PODS = "pods"  # how its GPUs are divided into pods
     DIVISIBLE = "divisible"  # that a pod which is too large for the machines can be split
@@ -64,7 +64,7 @@ class Assumed(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class JobShape:
-    """What many jobs of a trace have in common.
+    """The request and the communication pattern of a job, stored once for all jobs that have the same.
 
     Attributes
     ----------
@@ -238,7 +238,7 @@ class Trace:
 
 
 class Columns(TypedDict, total=False):
-    """What `build` makes a trace of: one value per job in each column, and what the trace has once.
+    """The input of `build`: columns with one value for each job, and the values that apply to the whole trace.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Where the table is in a text: its separator, the lines above its header, empty and total rows.
+"""Locates the table in a text file: its separator, its header line, and the empty rows and totals to skip.
 
 Spreadsheets and people put titles above a table, sums below it and semicolons between its cells. A regular table costs
 one look at its first lines; only others are split line by line.
@@ -34,7 +34,7 @@ Record = list[str]
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """Where a table begins.
+    """The separator of a table, and the position of its header in the text.
 
     Attributes
     ----------

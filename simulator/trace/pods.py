@@ -1,4 +1,4 @@
-"""How a number of GPUs becomes pods, for traces that know gangs only by their size."""
+"""Splits a job's total number of GPUs into pods, for traces that record no pods."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
@@ -13,7 +13,7 @@ from simulator.trace.jobs import Assumed
 
 @dataclass(frozen=True, slots=True)
 class PodSize:
-    """What a pod asks for besides its GPUs.
+    """The GPUs for each node, and the CPU and memory, that are assumed for pods that a trace does not describe.
 
     Attributes
     ----------
@@ -100,7 +100,7 @@ def of_fleet(machines: Iterable[nodes.NodeTopology], gpus_per_pod: int = 0) -> P
 
 @dataclass(frozen=True, slots=True)
 class Traffic:
-    """Collectives of a training job.
+    """The share of a training job's run time that it spends on collectives, and the size of their messages.
 
     Attributes
     ----------

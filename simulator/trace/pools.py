@@ -1,4 +1,4 @@
-"""From requests to replicas: how many GPUs an inference pool wants over time, as jobs that come and go.
+"""Converts a trace of inference requests into jobs, one for each replica that an autoscaler would start.
 
 A capacity model and not a simulation of a serving engine: every window of requests has a load, an autoscaler follows
 the load with headroom and delays, and each replica's stay becomes one job. Which replica serves which request is not
@@ -24,7 +24,7 @@ MAX_WINDOWS = 10_000_000
 
 
 class Capacity(pydantic.BaseModel):
-    """What one replica does, and how the pool follows its load.
+    """The throughput of one replica, and the autoscaler's headroom and delays.
 
     The default speeds are assumptions, of the order that published serving benchmarks show for a dense model of 70
     billion parameters on four H100.
@@ -70,7 +70,7 @@ class Capacity(pydantic.BaseModel):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Requests:
-    """Arrivals of one service.
+    """The inference requests of one service: their arrival times and token counts.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Finds the records that joined exports have several times: an export lists a job in every period that it touches."""
+"""Removes duplicate records from joined exports. An export lists a job in every period in which it ran."""
 
 import numpy as np
 import polars as pl

@@ -1,4 +1,4 @@
-"""What a trace holds, in figures."""
+"""Computes the statistics that ``muster-sim trace summary`` prints."""
 
 import math
 from collections.abc import Iterable, Mapping
@@ -39,7 +39,7 @@ def percentile(values: ArrayLike, percent: float) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """Figures of a trace.
+    """The statistics of a trace, such as its jobs, GPU-hours and tenants.
 
     Attributes
     ----------
@@ -139,7 +139,7 @@ def declarations(trace: jobs.Trace) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Demand:
-    """What jobs that insist on some GPU models ask for, beside what a fleet has.
+    """The demand of the jobs that require certain GPU models, compared with the fleet's GPUs of those models.
 
     Attributes
     ----------

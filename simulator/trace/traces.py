@@ -1,4 +1,4 @@
-"""A trace from whatever file the user names: the format is recognised by the content, and by the name only after that."""
+"""Reads a trace in any supported format. The format is detected from the content, and only then from the file name."""
 
 import functools
 import json
@@ -35,7 +35,7 @@ from simulator.trace.formats import (
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What the formats leave open.
+    """The user's settings for what a trace does not record, such as the size of pods.
 
     Attributes
     ----------

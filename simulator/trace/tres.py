@@ -1,4 +1,4 @@
-"""Trackable resources as Slurm writes them: ``billing=224,cpu=224,gres/gpu:h100=16,mem=4000G,node=2`` or ``gpu:h100:8``."""
+"""Parses Slurm's trackable resources (TRES), such as ``cpu=224,gres/gpu:h100=16,mem=4000G,node=2`` or ``gpu:h100:8``."""
 
 import re
 from typing import NamedTuple
@@ -19,7 +19,7 @@ MOST_ON_A_NODE = 64
 
 
 class Gpus(NamedTuple):
-    """GPUs of a job, and how the cluster calls them; "" if it does not say."""
+    """A job's number of GPUs, and Slurm's name of their model, or "" if it has none."""
 
     number: int
     model: str

@@ -1,4 +1,4 @@
-"""The ``Workload`` document: from what a synthetic trace is drawn."""
+"""The schema of the ``Workload`` document, from which a synthetic trace is generated."""
 
 from typing import Annotated, Literal, Self
 
@@ -38,7 +38,7 @@ class Duration(_Frozen):
 
 
 class JobClass(_Frozen):
-    """Equal jobs but for their run times.
+    """A class of generated jobs, which differ only in their run times.
 
     Attributes
     ----------
@@ -87,14 +87,14 @@ class JobClass(_Frozen):
 
 
 class Tenant(_Frozen):
-    """Who submits; `weight` is the share of the jobs."""
+    """A tenant that submits jobs. `weight` is its relative share of them."""
 
     name: Label
     weight: Weight = 1.0
 
 
 class Pool(_Frozen):
-    """An inference pool whose requests follow the day.
+    """An inference pool whose request rate follows a daily cycle.
 
     Attributes
     ----------
@@ -118,7 +118,7 @@ class Pool(_Frozen):
 
 
 class Spec(_Frozen):
-    """Jobs, when they come, and pools beside them.
+    """The number, arrival pattern, classes and tenants of the jobs, and any inference pools.
 
     Attributes
     ----------
@@ -154,7 +154,7 @@ class Spec(_Frozen):
 
 
 class Metadata(_Frozen):
-    """Name of the workload; the trace gets it."""
+    """The name of the workload, which becomes that of the trace."""
 
     name: Label
 

@@ -1,4 +1,4 @@
-"""Whether a job that fits waits, compiled: twin of ``better_placements``, ``paces`` and ``one_model``."""
+"""Decides whether a job waits for a better placement: twin of ``better_placements``, ``paces`` and ``one_model``."""
 
 import numpy as np
 

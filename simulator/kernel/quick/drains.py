@@ -1,4 +1,4 @@
-"""What reservations have cost, compiled: twin of ``gang.parts.drain_debts``.
+"""Tracks the idle GPU time that reservations have cost, compiled: twin of ``gang.parts.drain_debts``.
 
 A pool is the set of nodes that some classes of jobs can use. There is one record for each pool and urgency, because a
 second reservation of both begins only when the first has ended and is paid for.

@@ -1,4 +1,4 @@
-"""Kueue's admission: who gets quota, in which flavor, in which order, and who leaves for it.
+"""Simulates Kueue's admission: which workloads get quota, in which flavor and order, and which are preempted.
 
 The rules are those of Kueue 0.19.0 with its default feature gates (``pkg/scheduler`` and ``pkg/cache``).
 """

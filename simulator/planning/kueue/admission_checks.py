@@ -1,4 +1,4 @@
-"""Admission checks of ClusterQueues: a workload that has quota starts when they agree, and a check can close its queue."""
+"""Models admission checks. A workload with quota starts once they pass, and an inactive one stops its ClusterQueue."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ PROVISIONING = "kueue.x-k8s.io/provisioning-request"
 
 @dataclass(slots=True, eq=False)
 class Checks:
-    """All AdmissionChecks of a cluster; without any they are taken to be there and active."""
+    """The cluster's AdmissionChecks. If the input has none, those that queues name are assumed to be active."""
 
     items: Sequence[Item]
 

@@ -1,4 +1,4 @@
-"""Kueue's scheduling cycles: the first workload of every ClusterQueue is looked at, and those that fit get their quota."""
+"""Simulates Kueue's scheduling cycles. Each evaluates the head of every ClusterQueue, and admits those that fit."""
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -36,7 +36,7 @@ class Places(Protocol):
 
 @dataclass(slots=True, eq=False)
 class Line:
-    """Workloads that wait in one ClusterQueue.
+    """The pending workloads of one ClusterQueue.
 
     Attributes
     ----------
@@ -100,7 +100,7 @@ def _shape(workload: objects.Workload) -> tuple[object, ...]:
 
 @dataclass(slots=True, eq=False)
 class Entry:
-    """A workload in one cycle, with what it would get and who would leave for it.
+    """A workload that a cycle evaluates, with its flavor assignment and the workloads that it would preempt.
 
     Attributes
     ----------
@@ -144,7 +144,7 @@ class Decision:
 
 @dataclass(slots=True, eq=False)
 class Scheduler:
-    """Kueue with its queues.
+    """The simulated Kueue scheduler, with its queues and their quota usage.
 
     Parameters
     ----------

@@ -1,4 +1,4 @@
-"""Kueue's own Configuration: what it says about admission, and how pods' requests become those that quotas count."""
+"""Reads Kueue's Configuration object: its admission settings, and how pod requests are converted for quotas."""
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
@@ -21,7 +21,7 @@ UNHEEDED = ("featureGates", "waitForPodsReady")
 
 @dataclass(frozen=True, slots=True)
 class Transformation:
-    """What a resource becomes (``resources.transformations``).
+    """Converts one requested resource into others, as an entry of ``resources.transformations`` does.
 
     Attributes
     ----------
@@ -40,7 +40,7 @@ class Transformation:
 
 @dataclass(frozen=True, slots=True)
 class CountedResources:
-    """Which of the resources that pods ask for are counted, and as what."""
+    """Converts pod requests into the resources that quotas count, by Kueue's exclusions and transformations."""
 
     excluded: tuple[str, ...] = ()
     transformations: Mapping[str, Transformation] = field(default_factory=dict)

@@ -1,4 +1,4 @@
-"""Devices for workloads with quota: Kueue counts, and only a placement shows whether the pods can start."""
+"""Places admitted workloads on devices. Kueue only counts quota, so only this shows whether their pods can start."""
 
 from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager

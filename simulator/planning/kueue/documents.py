@@ -1,4 +1,4 @@
-"""Kueue's objects from YAML that people write, or from what ``kubectl get`` prints."""
+"""Reads Kueue's objects from YAML manifests, or from the output of ``kubectl get``."""
 
 import contextlib
 from collections.abc import Iterator, Mapping
@@ -39,12 +39,12 @@ KINDS = (
 
 
 class KueueError(bad_input.BadInput):
-    """Input that is no setup of Kueue."""
+    """The input is not a valid set of Kueue objects."""
 
 
 @dataclass(slots=True, eq=False)
 class Gathered:
-    """Objects by kind, in the order of their documents, and fields that nobody knows."""
+    """The objects of the input by kind, in document order, and the unknown fields that they had."""
 
     file: str
     items: dict[str, list[Item]] = field(default_factory=dict)

@@ -1,4 +1,4 @@
-"""Who leaves so that a workload gets quota: the fewest that a heuristic finds, in Kueue's order."""
+"""Chooses the workloads to preempt so that another gets quota, with Kueue's order and its heuristic for the fewest."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ class Need:
 
 
 class Claim(Enum):
-    """By what right somebody can be evicted."""
+    """The rule of Kueue that allows a candidate to be preempted."""
 
     SAME_QUEUE = 0
     CLOSER_TO_THE_QUOTA = 1
@@ -37,7 +37,7 @@ class Claim(Enum):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Candidate:
-    """Somebody who may be evicted; `common` is the lowest Cohort of both, None for the same ClusterQueue."""
+    """A possible victim. `common` is the lowest Cohort that it shares with the preemptor, or None in one ClusterQueue."""
 
     held: objects.Admitted
     claim: Claim
@@ -46,7 +46,7 @@ class Candidate:
 
 @dataclass(slots=True, eq=False)
 class Evictions:
-    """Finds those who would leave; the tree is as before when an answer is given.
+    """Searches for preemption victims. It restores the quota tree before it returns.
 
     Parameters
     ----------

@@ -1,4 +1,4 @@
-"""In which flavors a workload gets its quota: the first that fits, or the best of those that would do after evictions."""
+"""Assigns flavors to a workload: the first that fits, or else the best one that would fit after preemptions."""
 
 import math
 from collections.abc import Callable, Mapping, Sequence
@@ -10,7 +10,7 @@ from simulator.planning.kueue import objects, quota_trees
 
 
 class Fit(IntEnum):
-    """How a flavor would do for a resource, the best last."""
+    """Whether a flavor has quota for a resource, or would after preemptions. The members go from worst to best."""
 
     NO = 0
     NOBODY_TO_EVICT = 1
@@ -58,7 +58,7 @@ Choices = dict[str, Choice]
 
 @dataclass(slots=True)
 class Assignment:
-    """What a workload would get.
+    """The flavors, pod counts and quota usage with which a workload would be admitted.
 
     Attributes
     ----------

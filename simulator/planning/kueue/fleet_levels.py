@@ -1,4 +1,4 @@
-"""Levels and domains of a fleet by the node labels that Kueue's Topologies name."""
+"""Maps the node labels that Kueue's Topologies name to the levels and domains of a fleet."""
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
@@ -20,7 +20,7 @@ def labels_of(setup: objects.Setup) -> tuple[str, ...]:
 
 @dataclass(slots=True, eq=False)
 class FleetLevels:
-    """Finds levels and domains.
+    """Looks up a fleet's topology levels and domains by node label.
 
     Parameters
     ----------

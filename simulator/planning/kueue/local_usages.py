@@ -1,4 +1,4 @@
-"""Usage-based fair sharing: of one ClusterQueue's LocalQueues the one that has used least goes first."""
+"""Models admission fair sharing: within a ClusterQueue, the LocalQueue with the lowest past usage goes first."""
 
 import math
 from collections.abc import Mapping
@@ -9,7 +9,7 @@ from simulator.planning.kueue import configurations, objects
 
 @dataclass(slots=True, eq=False)
 class LocalUsages:
-    """What LocalQueues have used; what lies back longer counts less.
+    """The past usage of each LocalQueue, which decays over time.
 
     Parameters
     ----------

@@ -34,7 +34,7 @@ class ResourceGroup:
 
 @dataclass(frozen=True, slots=True)
 class Preemption:
-    """Whom the workloads of a ClusterQueue may evict, in the words of the API.
+    """The preemption policy of a ClusterQueue, with the values of Kueue's API.
 
     Attributes
     ----------
@@ -56,7 +56,7 @@ class Preemption:
 
 @dataclass(frozen=True, slots=True)
 class Fungibility:
-    """When the next flavor is tried although this one would do, and what is worse: to borrow, or to evict."""
+    """A ClusterQueue's ``flavorFungibility``: whether it tries the next flavor before it borrows or preempts."""
 
     next_before_borrowing: bool = False
     next_before_preempting: bool = True
@@ -257,7 +257,7 @@ BOTH_STRATEGIES = ("LessThanOrEqualToFinalShare", "LessThanInitialShare")
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """What Kueue's own Configuration says about admission.
+    """The settings of Kueue's Configuration object that affect admission.
 
     Attributes
     ----------
@@ -285,7 +285,7 @@ class LocalUsage:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Setup:
-    """Everything that a cluster says about its queues.
+    """All Kueue objects of a cluster: queues, Cohorts, flavors, workloads and configuration.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Pod sets of workloads: what their pods ask for, on which nodes, and in which domains of a Topology."""
+"""Reads the pod sets of workloads: their requests, node constraints and topology requests."""
 
 import json
 import math

@@ -1,4 +1,4 @@
-"""Fair sharing: how much of what a Cohort can lend each of its members borrows, by its weight."""
+"""Computes Kueue's fair share: the part of a Cohort's lendable quota that each member borrows, divided by its weight."""
 
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -10,7 +10,7 @@ from simulator.planning.kueue import objects, quota_trees
 @functools.total_ordering
 @dataclass(frozen=True, slots=True, eq=False)
 class Share:
-    """The share of the resource of which a node borrows most, per mille of what can be lent; the smaller goes first.
+    """A member's dominant resource share, in thousandths of the lendable quota. The lower share is admitted first.
 
     Attributes
     ----------

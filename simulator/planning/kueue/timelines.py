@@ -1,4 +1,4 @@
-"""Workloads over time: who gets quota when, on which devices, and who waits at the end."""
+"""Simulates Kueue over time: when each workload is admitted, on which devices, and which are still pending at the end."""
 
 import heapq
 import math
@@ -12,7 +12,7 @@ from simulator.planning.kueue import admissions, device_places, objects
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Happening:
-    """A workload gets its quota, loses it for another, or ends.
+    """An event of the simulation: a workload is admitted, is preempted, or ends.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Workloads, and Jobs that have none yet: who waits, who has quota, and whom Kueue does not look at."""
+"""Reads Workloads, and Jobs that have none yet, and sorts them into pending, admitted and ignored ones."""
 
 import datetime
 import math
@@ -30,7 +30,7 @@ BUILT_IN = {"system-cluster-critical": 2_000_000_000, "system-node-critical": 2_
 
 @dataclass(slots=True, eq=False)
 class Workloads:
-    """Makes workloads.
+    """Converts Workload and Job documents into the simulation's workloads.
 
     Parameters
     ----------

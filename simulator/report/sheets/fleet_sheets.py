@@ -1,4 +1,4 @@
-"""What a fleet consists of, as tables, a tree and a document."""
+"""Describes a fleet's levels and machines as tables, as a tree and as a document."""
 
 import itertools
 from collections import Counter

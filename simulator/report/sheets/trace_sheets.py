@@ -1,4 +1,4 @@
-"""What a trace holds, as tables."""
+"""Describes the jobs of a trace as tables."""
 
 from collections.abc import Sequence
 

@@ -1,4 +1,4 @@
-"""Lists of jobs with submission, run time and GPUs, as traces; those that neither used nor awaited GPUs are left out."""
+"""Converts lists of jobs with submit time, run time and GPUs to traces, without jobs that neither used nor awaited GPUs."""
 
 import functools
 from dataclasses import dataclass, field, replace

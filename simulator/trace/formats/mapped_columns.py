@@ -1,4 +1,4 @@
-"""Any table of jobs, by a map from fields to its columns."""
+"""Reads any table of jobs, given a mapping from job fields to its columns."""
 
 import re
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""Our own columns, as CSV or Parquet: everything that a trace holds, one row per job.
+"""Reads and writes Muster's own trace format, a CSV or Parquet table with one row for each job.
 
 A job of equal pods needs no more than ``name, submit_s, duration_s, gpus``. Gangs with several roles, or with
 constraints on a role, carry them as JSON in the column ``roles``, in place of the columns of one pod.

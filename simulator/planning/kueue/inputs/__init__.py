@@ -1,1 +1,1 @@
-"""What a file says about Kueue's objects, as the API server and Kueue's webhooks take it."""
+"""Validates and completes Kueue's objects from a file, as the API server and Kueue's webhooks would."""

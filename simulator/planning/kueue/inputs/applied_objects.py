@@ -1,4 +1,4 @@
-"""Objects as the API server keeps them: each has a name of its own, and a later document of a name replaces the earlier one."""
+"""Applies documents as ``kubectl apply`` would: a later document replaces an earlier object of the same name."""
 
 from collections.abc import Iterable, Mapping
 from typing import Any

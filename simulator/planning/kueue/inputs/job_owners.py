@@ -1,4 +1,4 @@
-"""Which Jobs Kueue queues by themselves: not those that have ended, have a Workload already, or are part of a larger job."""
+"""Finds the Jobs that Kueue would queue: those that have not ended, have no Workload, and belong to no larger job."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -20,7 +20,7 @@ PLAIN_OWNERS = ("CronJob",)
 
 @dataclass(slots=True, eq=False)
 class JobOwners:
-    """Knows the objects that have a Workload.
+    """Looks up the queue of a Job, and whether it or its owner already has a Workload.
 
     Parameters
     ----------

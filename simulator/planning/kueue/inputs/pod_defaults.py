@@ -1,4 +1,4 @@
-"""What pods ask for without saying it: defaults of their namespace's LimitRanges, and the overhead of their RuntimeClass."""
+"""Adds the implicit requests of pods: the defaults of LimitRanges, and the overhead of their RuntimeClass."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -53,7 +53,7 @@ FIELDS: Mapping[str, Any] = {
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """A field that is refused; one without a remedy is only not known here, and may be of a later Kueue."""
+    """An invalid field. Without a remedy, it is only unknown here, and may belong to a later version of Kueue."""
 
     field: str
     problem: str

@@ -1,4 +1,4 @@
-"""Domains that Kueue has chosen for the pods of a workload, of both versions of its API."""
+"""Reads the domains that Kueue has assigned to a workload's pods, in both versions of its API."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any
