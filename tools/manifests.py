@@ -130,6 +130,11 @@ def operator_rules() -> str:
     lines += "{{- end }}", '{{- define "muster.operatorSuspensionRules" -}}'
     for watch in (each for each in operators.registry().stores.values() if each.suspends):
         lines += f"- apiGroups: [{watch.group}]", f"  resources: [{watch.plural}]", "  verbs: [get, list, patch]"
+    lines += "{{- end }}", '{{- define "muster.operatorReaderRules" -}}'
+    kinds = operators.registry().kinds.values()
+    for group in dict.fromkeys(each.group for each in kinds if each.group not in ("", "apps")):
+        resources = ", ".join(dict.fromkeys(each.plural for each in kinds if each.group == group))
+        lines += f"- apiGroups: [{group}]", f"  resources: [{resources}]", "  verbs: [get]"
     # The webhook has a rule of its own for Kubernetes' kinds.
     owners = [each.watches[0] for each in operators.registry().workloads.values() if "." in each.watches[0].group]
     lines += (

@@ -111,6 +111,7 @@ class GangLine(Value, frozen=True):
     unknown. `policy` is the scoring policy that chose the placement, or would choose it now. Of the `wanted` pods,
     `pods` exist, and `placed` have a node and are not terminating. `why` has the deciding cause of a wait, and
     `furtherCauses` the others. `workload` is the object that the user created, such as "Deployment ml/chat".
+    `reason`, `cause` and `remedy` are the parts of `why`, or "" where it has no such part.
     """
 
     namespace: str
@@ -136,6 +137,9 @@ class GangLine(Value, frozen=True):
     placed: int = 0
     further_causes: list[str] = []
     workload: str = ""
+    reason: str = ""
+    cause: str = ""
+    remedy: str = ""
 
 
 class Gangs(Value, frozen=True):
@@ -190,7 +194,8 @@ class Gang(Value, frozen=True):
     nodes that are reserved for a gang past its starvation deadline. `history` has the decisions of this process, oldest
     first. A gang that has ended has the state "Ended" and its history, as long as this process remembers it. A job
     without pods can be "Suspended" or "WaitsForKueue". `queue` is null unless the gang is in the queue.
-    `blockers` are running gangs whose end gives a waiting one its quota and capacity.
+    `blockers` are running gangs whose end gives a waiting one its quota and capacity, and `blockedBy` their
+    workloads, as far as the caller may see them.
     """
 
     by: Replica
@@ -207,6 +212,7 @@ class Gang(Value, frozen=True):
     queue: QueuePosition | None = None
     run_time: RunTime | None = None
     blockers: list[str] = []
+    blocked_by: list[str] = []
 
 
 class NodesByReason(Value, frozen=True):
@@ -414,12 +420,13 @@ class Calendar(Value, frozen=True):
 
 
 class Victim(Value, frozen=True):
-    """A gang that would have to be preempted, and the GPUs that it would lose."""
+    """A gang that would have to be preempted, and the GPUs that it would lose. `workload` is its name for people, or ""."""
 
     gang: str
     tenant: str
     priority: int
     gpus: int
+    workload: str = ""
 
 
 class Clearing(Value, frozen=True):

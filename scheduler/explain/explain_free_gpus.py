@@ -18,10 +18,10 @@ NAMED = 2
 """The maximum number of workloads listed in a sentence."""
 
 OF_WAITING = {
-    Why.QUOTA: "withheld by quota from {gangs}; raise the quota or the borrowingLimit",
+    Why.QUOTA: "withheld by quota from {gangs}",
     Why.SCATTERED: "too scattered over nodes or domains for {gangs}",
-    Why.TOO_FEW: "too few for {gangs}",
-    Why.OTHER: "wanted by {gangs}, but something other than GPUs is missing; see kubectl muster gangs",
+    Why.TOO_FEW: "too few to start {gangs}",
+    Why.OTHER: "wanted by {gangs}, but something other than GPUs is missing",
     Why.UNWANTED: "wanted by no waiting gang",
 }
 
@@ -62,7 +62,7 @@ def by_cause(explainer: explain_gangs.Explain, free: free_gpus.Counts) -> list[a
         own = [part for part in parts if part.why is why]
         rows += [_of_reservation(explainer, part, part.reservation) for part in own if part.reservation]
         if others := [part for part in own if not part.reservation]:
-            rows += _on_excluded(loop, others[0]) if why is Why.EXCLUDED else [_of_waiting(loop, why, others)]
+            rows += _on_excluded(loop, others[0]) if why is Why.EXCLUDED else [_of_waiting(explainer, why, others)]
     return rows
 
 
@@ -79,9 +79,15 @@ def _on_excluded(loop: loop_views.LoopView, part: Part) -> Iterator[answer_types
         yield answer_types.FreeGpus(cause=part.why.value, gpus=gpus, text=text, nodes=list(nodes))
 
 
-def _of_waiting(loop: loop_views.LoopView, why: Why, parts: Sequence[Part]) -> answer_types.FreeGpus:
+def _of_waiting(explainer: explain_gangs.Explain, why: Why, parts: Sequence[Part]) -> answer_types.FreeGpus:
+    """Name the gangs that want some GPUs. If the GPUs would do for them, add the first one's own cause and remedy."""
+    loop = explainer.loop
     named = list(dict.fromkeys(_name(loop, part.gang.name) for part in parts if part.gang))
     text = OF_WAITING[why].format(gangs=reasons.some(named, NAMED))
+    keys = (part.gang.name for part in parts if part.gang and explainer.readable.shows(part.gang.name))
+    facts = (loop.tracked[key].status.about for key in keys if key in loop.tracked)
+    if why in (Why.QUOTA, Why.OTHER) and (first := next((each for each in facts if each.cause), None)):
+        text += f" ({'; '.join(filter(None, (first.cause, first.remedy)))})"
     return answer_types.FreeGpus(cause=why.value, gpus=sum(int(part.gpus.sum()) for part in parts), text=text)
 
 

@@ -16,7 +16,7 @@ from scheduler.cluster import caches, ownership, shared_claims
 from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.common.http import extender_messages, problems
-from scheduler.explain import answer_types, history, loop_views
+from scheduler.explain import answer_types, history, loop_views, missing_gangs
 from scheduler.explain.queue import grounds, podless_gangs
 from scheduler.gang.constraints import replacements
 from scheduler.gang.diagnosis import blockers, verdicts
@@ -115,7 +115,7 @@ class Explain:
             ended = self._ended(namespace, kind, name)
             return lambda: ended
         asked = gang.workload.gang
-        refusal = self._refusal(gang)
+        refusal = self.refusal(gang)
         placed = gang.plan is not None or gang.placement is not None or self._is_hidden(gang)
         waits = asked is not None and not placed and gang.workload.complete
         available, score = self.free_snapshot(), self.scoring()
@@ -143,9 +143,17 @@ class Explain:
             passed.sort(key=lambda each: each.level == available.topology.tree.levels[-1])  # single nodes come last
             why = explanation.decision if explanation and isinstance(explanation.decision, reasons.Rejection) else None
             blocks = bare.refusal or (refused(why) if why else None)
-            found = blockers.find(state, queued.gang) if state and queued else None
+            found = blockers.behind(state, queued.gang, refusal) if state and queued else None
+            keys = list(found.names) if found else []
             return msgspec.structs.replace(
-                bare, passed_over=passed, refusal=blocks, queue=position(), blockers=list(found.names) if found else []
+                bare,
+                passed_over=passed,
+                refusal=blocks,
+                queue=position(),
+                blockers=keys,
+                blocked_by=list(
+                    dict.fromkeys(self.workload_name(key) or key for key in keys if self.readable.shows(key))
+                ),
             )
 
         return job
@@ -232,12 +240,8 @@ class Explain:
         """Explain a finished gang from the in-memory history. Raises `NotFound` if the history does not have it."""
         identity = _named(self.past.ended_identities(), namespace, kind, name)
         if identity is None:
-            here = (gang.workload.identity for gang in self.seen())
-            others = ", ".join(sorted(other.name for other in here if other.namespace == namespace)[:8])
-            hint = f"gangs of the namespace: {others or 'none'}"
-            if not others and not self._cache.managed(namespace):
-                hint = f"Muster does not manage this namespace, which needs the label {names.MANAGED}=true"
-            raise problems.NotFound(f"{kind} {namespace}/{name}: no such gang; {hint}")
+            here = (gang.workload for gang in self.seen() if gang.workload.identity.namespace == namespace)
+            raise problems.NotFound(missing_gangs.why(self._cache, namespace, kind, name, here))
         return self._without_pods(self.past.ended_gang(identity.key), ENDED, "none of its pods is left")
 
     def _without_pods(
@@ -281,6 +285,8 @@ class Explain:
         if self._is_hidden(tracked):
             nodes = {member.pod.node for member in workload.members}
         sharing = len(shared_claims.all_followers(workload, self._cache))
+        why = _why(answered)
+        about = answered.status.about if why and why == answered.status.message else tracked_gangs.NO_FACTS
         return answer_types.GangLine(
             namespace=identity.namespace,
             kind=identity.kind,
@@ -298,7 +304,10 @@ class Explain:
             domain=place.domain if place else "",
             bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
             links_assumed=bool(place and place.links_assumed),
-            why=_why(answered),
+            why=why,
+            reason=about.reason.value if about.reason else "",
+            cause=about.cause,
+            remedy=about.remedy,
             further_causes=list(answered.status.about.further) if answered.status.message else [],
             workload=str(workload_names.of(workload, whole=True)),
             since=self._since(tracked),
@@ -368,7 +377,12 @@ class Explain:
             return gang.key in self.loop.tracked and self.loop.tracked[gang.key].hidden
         return gang.plan is None and bool(held_devices.hidden(self.loop.view.cache, gang.workload, self.loop.compiled))
 
-    def _refusal(self, gang: tracked_gangs.TrackedGang) -> reasons.Rejection | None:
+    def workload_name(self, key: str, whole: bool = True) -> str:
+        """Return what messages call a gang, or "" if it is not tracked or the caller may not see it."""
+        gang = self.loop.tracked.get(key)
+        return str(workload_names.of(gang.workload, whole)) if gang and self.readable.shows(key) else ""
+
+    def refusal(self, gang: tracked_gangs.TrackedGang) -> reasons.Rejection | None:
         """Return the reason why a queued gang cannot start, or None if it is already placed or no reason is stored."""
         refusal = self.loop.why(gang.key) if gang.plan is None else None
         if refusal is None:

@@ -217,7 +217,11 @@ def in_the_way(
     machine: decision_machine.MachineView, gang: gangs.Gang, among: Collection[str] | None = None
 ) -> preemption.Preemption | None:
     """Return a gang's blockers, with the work that they would lose if they were stopped."""
-    if (found := blockers.find(machine, gang, among)) is None:
+    return as_victims(machine, blockers.find(machine, gang, among))
+
+
+def as_victims(machine: decision_machine.MachineView, found: blockers.Blockers | None) -> preemption.Preemption | None:
+    if found is None:
         return None
     holders = machine.eviction_context(machine.now)
     lost_gpu_s = sum(holders.work_gpu_s(name) for name in found.names if name in machine.held)
@@ -424,7 +428,11 @@ def clearing(
         allowed=evicts,
         gangs=[
             answer_types.Victim(
-                gang=victim.gang.name, tenant=victim.gang.tenant, priority=victim.gang.priority, gpus=_lost_gpus(victim)
+                gang=victim.gang.name,
+                tenant=victim.gang.tenant,
+                priority=victim.gang.priority,
+                gpus=_lost_gpus(victim),
+                workload=explainer.workload_name(victim.gang.name, whole=False),
             )
             for victim in clearing.victims
         ],

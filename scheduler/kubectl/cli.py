@@ -49,6 +49,9 @@ FAILED, UNREACHABLE, MISSING, NO_CAPACITY = 1, 3, 4, 5
 STARTS = {"now": 0, "later": 3, "never": 4}
 """Exit codes of ``whatif --replicas``."""
 
+KINDS = {"jobs": "job", "deploy": "deployment", "sts": "statefulset", "po": "pod", "pods": "pod", "podgroup": ""}
+"""Other names of kinds for ``explain``. Several kinds are called PodGroup, so that name selects none."""
+
 MAX_MANIFEST = 1024 * 1024
 
 NOTHING: Mapping[str, str] = MappingProxyType({})
@@ -101,7 +104,9 @@ def common(command: Command, formats: Sequence[str] = tuple(FORMATS)) -> Command
                 "port-forward`."
             ),
         ),
-        click.option("--ca", type=file, help="PEM file with the CA certificates that verify --server."),
+        click.option(
+            "--ca", type=file, envvar="MUSTER_CA", help="PEM file with the CA certificates that verify --server."
+        ),
         click.option(
             "--server-name",
             default="",
@@ -199,7 +204,7 @@ def group() -> None:
     \b
     kubectl muster assess
     kubectl muster queue -A
-    kubectl muster explain gang train -n ml
+    kubectl muster explain job/train -n ml
     kubectl muster whatif -f jobset.yaml && kubectl apply -f jobset.yaml
     """
 
@@ -250,7 +255,7 @@ def queue(all_namespaces: bool, running: bool, watch: bool, limit: int, **values
     expected time until the start. [x20] marks a row of 20 equal gangs, and * an overridden priority.
     -o wide adds whole names and messages.
 
-    For the reasons behind a position, run: kubectl muster explain gang NAME
+    For the reasons behind a position, run: kubectl muster explain KIND/NAME -o wide
     """
     call = Call(values)
     space = "" if all_namespaces else call.namespace
@@ -280,9 +285,23 @@ def _show_queue(call: Call, answer: scheduler_client.Answer, namespace: str) -> 
         click.echo(note, err=True)
 
 
-@group.group()
+class Explain(click.Group):
+    """Commands of which `gang` may be left out."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        is_named = not args or args[0] in (*self.commands, *ctx.help_option_names)
+        return super().parse_args(ctx, args if is_named else ["gang", *args])
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        return super().get_command(ctx, "gang" if "/" in cmd_name else cmd_name)
+
+
+@group.group(cls=Explain, subcommand_metavar="KIND/NAME | COMMAND [ARGS]...")
 def explain() -> None:
-    """Explain the placement or the wait of a gang or a pod."""
+    """Explain why a workload waits, or where it runs.
+
+    KIND/NAME, such as job/train, is short for: gang KIND/NAME
+    """
 
 
 def _names(context: click.Context, _parameter: click.Parameter, begun: str) -> list[str]:
@@ -314,20 +333,30 @@ def _names(context: click.Context, _parameter: click.Parameter, begun: str) -> l
     help="Kind of the gang's owner, such as JobSet or Job. Needed only if the name is ambiguous.",
 )
 @namespaced
-@common
+@functools.partial(common, formats=("wide", *FORMATS))
 def explain_gang(name: str, kind: str, **values: Any) -> None:
     """Show why a gang was placed on its nodes, or why it is pending.
 
     NAME is the name of its GangPlacement or of its owner, such as a JobSet. For a Deployment, it shows a waiting replica.
     It can begin with the kind, as in job/train.
+
+    -o wide adds the reasons for its position, its pods and devices, the scores, the rejected domains and its history.
     """
     call = Call(values)
     if all(parts := name.partition("/")):
-        kind, name = kind if parts[0].lower() == "podgroup" else parts[0], parts[2]  # Several kinds have that name.
-    space = call.namespace
+        written = parts[0].partition(".")[0]  # kubectl prints job.batch/train
+        kind, name = KINDS.get(written.lower(), written) or kind, parts[2]
+    is_wide, space = call.output == "wide", call.namespace
+    call.output = None if is_wide else call.output
     path = f"/explain/gangs/{_quoted(space)}/{_quoted(kind)}/{_quoted(name)}"
-    answer = call.ask(path, fallback=lambda api: records.gang(api, space, name))
-    call.write(answer, lambda paper: views.gang(paper, answer))
+    try:
+        answer = call.ask(path, fallback=lambda api: records.gang(api, space, name))
+    except scheduler_client.Refused as refused:
+        if not refused.missing or kind.lower() != "pod":
+            raise
+        _explain_pod(call, name)  # It is no gang of its own.
+        return
+    call.write(answer, lambda paper: (views.gang if is_wide else views.gang_briefly)(paper, answer))
 
 
 @explain.command("pod")
@@ -336,7 +365,10 @@ def explain_gang(name: str, kind: str, **values: Any) -> None:
 @common
 def explain_pod(name: str, **values: Any) -> None:
     """Show a pod's gang and node, or the nodes that it can use."""
-    call = Call(values)
+    _explain_pod(Call(values), name)
+
+
+def _explain_pod(call: Call, name: str) -> None:
     space = call.namespace
     path = f"/explain/pods/{_quoted(space)}/{_quoted(name)}"
     answer = call.ask(path, fallback=lambda api: records.pod(api, space, name))

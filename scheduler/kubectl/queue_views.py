@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 import click
 
 from scheduler.common import scheduler_client
+from scheduler.common.apiserver import timestamps
 from scheduler.kubectl import tables, views
 from scheduler.kubectl.views import Answer
 from scheduler.model import reasons
@@ -117,7 +118,8 @@ def _waiting(row: Answer, now: str) -> dict[str, str]:
 def _start(starts: Answer, now: str) -> str:
     if not starts["median"] or "" < starts["latest"] <= now:
         return ""
-    return "soon" if starts["median"] <= now else f"~{views.age(now, starts['median'])}"
+    minutes = int(timestamps.seconds(starts["median"]) - timestamps.seconds(now)) // 60
+    return f"~{views.duration(60 * minutes)}" if minutes > 0 else "soon"
 
 
 def _running(row: Answer, now: str) -> dict[str, str]:

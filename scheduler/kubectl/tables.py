@@ -1,7 +1,9 @@
 """Borderless tables in kubectl's style. Output that is not a terminal gets no colors or wrapping."""
 
 import io
+import shutil
 import sys
+import textwrap
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TextIO
@@ -37,6 +39,13 @@ class Paper:
 
     def line(self, text: str = "", style: str = "") -> None:
         self._print(Text(clean(text), style=style))
+
+    def hanging(self, label: str, text: str) -> None:
+        """Print a text after a label. On a terminal, it continues below itself."""
+        width = max(shutil.get_terminal_size().columns, 2 * len(label)) if self.rich else PLAIN
+        wrapper = textwrap.TextWrapper(width, label, " " * len(label), break_long_words=False, break_on_hyphens=False)
+        for line in wrapper.wrap(clean(text)):
+            self.line(line)
 
     def table(self, heads: Sequence[str], rows: Iterable[Sequence[object]], last_wraps: bool = True) -> None:
         """Print a table with numeric columns right-aligned. With `last_wraps`, the last column wraps on a terminal."""

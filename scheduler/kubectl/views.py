@@ -33,21 +33,71 @@ def gangs(paper: tables.Paper, answer: Answer, everywhere: bool) -> None:
         paper.line(f"{answer['total'] - len(lines)} more; list them with --limit {answer['total']}.")
 
 
+def gang_briefly(paper: tables.Paper, answer: Answer) -> None:
+    """Print a gang's state, and why it waits and what helps, or where it runs. Older schedulers do not split `why`."""
+    gang, further = answer["gang"], answer["gang"].get("furtherCauses") or ()
+    nodes = list(dict.fromkeys(member["node"] for member in answer["members"] if member["node"]))
+    cause, is_placed = gang.get("cause"), bool(gang["domain"])
+    paper.line(_title(gang), "bold")
+    facts = [
+        ("state", _state(answer) + (f" ({gang['reason']})" if cause else "")),
+        ("placement" if is_placed and not cause else "cause", cause or gang["why"]),
+        *(("also", each) for each in further),
+        ("nodes", reasons.some(nodes, 4)),
+        ("run time", (answer.get("runTime") or {}).get("text", "") if is_placed else ""),
+        ("expected", _starts(gang)),
+        ("position", _position(answer)),
+        ("blocked by", _blocked_by(answer)),
+        ("remedy", gang.get("remedy", "")),
+    ]
+    for name, value in facts:
+        if value:
+            paper.hanging(f"  {name + ':':<11} ", value)
+
+
+def _title(gang: Answer) -> str:
+    kind = "Gang" if gang["kind"] == "Annotated" else gang["kind"]
+    return f"{kind} {gang['namespace']}/{gang.get('owner') or gang['name']}"
+
+
+def _state(answer: Answer) -> str:
+    gang = answer["gang"]
+    return str(gang["state"] + (f" for {age(gang['since'], answer['by']['at'])}" if gang["since"] else ""))
+
+
+def _why(gang: Answer) -> str:
+    """Return a gang's message without the count of its further causes."""
+    if not gang.get("cause"):
+        return str(gang["why"])
+    return f"{gang['reason']}: {'; '.join(filter(None, (gang['cause'], gang['remedy'])))}"
+
+
+def _position(answer: Answer) -> str:
+    queue = answer.get("queue")
+    return f"{queue['position']} of {queue['total']} in the cluster's queue" if queue else ""
+
+
+def _blocked_by(answer: Answer) -> str:
+    keys = answer.get("blockers", ())
+    hidden = [key for key in keys if key == readable_namespaces.ANOTHER]
+    return _blockers([*answer["blockedBy"], *hidden] if "blockedBy" in answer else keys)
+
+
 def gang(paper: tables.Paper, answer: Answer) -> None:
     """Print a gang's explanation: its state, pods, scores, rejected domains and history."""
     gang, queue = answer["gang"], answer.get("queue")
-    paper.line(f"{gang['kind']} {gang['namespace']}/{gang['owner'] or gang['name']}", "bold")
+    paper.line(_title(gang), "bold")
     _facts(
         paper,
         {
             "gang": gang["name"],
-            "state": gang["state"] + (f" for {age(gang['since'], answer['by']['at'])}" if gang["since"] else ""),
-            "why": gang["why"],
+            "state": _state(answer),
+            "why": _why(gang),
             "expected": _starts(gang),
-            "position": f"{queue['position']} of {queue['total']} in the cluster's queue" if queue else "",
+            "position": _position(answer),
             "run time": (answer.get("runTime") or {}).get("text", ""),
             "details": refusal["text"] if (refusal := answer["refusal"]) and refusal["detail"] else "",
-            "blocked by": _blockers(answer.get("blockers", ())),
+            "blocked by": _blocked_by(answer),
             "tenant": f"{gang['tenant']}, priority {gang['priority']}",
             "replica of": gang.get("pool", ""),
             "asks": "; ".join(_role(each) for each in answer["roles"]),
@@ -58,7 +108,6 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
             "decision id": answer["decisionId"],
         },
     )
-    _refusal(paper, answer["refusal"])
     _further_causes(paper, gang)
     if queue:
         paper.line()
@@ -73,7 +122,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
         paper.line()
         paper.line("What happened:", "bold")
         rows = [[entry["at"], entry["what"], entry["because"], entry["text"]] for entry in answer["history"]]
-        paper.table(["AT", "WHAT", "BECAUSE", "TEXT"], rows)
+        paper.table(["AT", "WHAT", "TRIGGER", "DETAILS"], rows)
 
 
 def pod(paper: tables.Paper, answer: Answer) -> None:
@@ -160,9 +209,10 @@ def top(paper: tables.Paper, answer: Answer) -> None:
     held = _held([use])
     paper.table([*heads, *held.values()], [[use[name] for name in (*names, *held)]], last_wraps=False)
     shares = [
-        f"{share['unusable']} ({share['share']:.0%}) for pods of {share['size']}" for share in answer["fragmentation"]
+        f"{share['unusable']} ({share['share']:.0%}) with {reasons.counted(share['size'], 'GPU')} per pod"
+        for share in answer["fragmentation"]
     ]
-    paper.line(f"Free GPUs that are left over: {', '.join(shares)}.")
+    paper.line(f"Free GPUs that pods of one size would leave unused: {', '.join(shares)}.")
     if free := answer.get("freeGpus"):  # An older scheduler and a standby do not split them.
         paper.line()
         paper.line(
@@ -202,7 +252,7 @@ def whatif(paper: tables.Paper, answer: Answer) -> None:
         else:
             fits = "would not fit now"
         style = "bold green" if gang["fits"] else "bold red"
-        paper.line(f"{gang['kind']} {gang['namespace']}/{gang['name']}: {fits}", style)
+        paper.line(f"{_title(gang)}: {fits}", style)
         others = reasons.counted(gang["ahead"] or 0, "gang waits", "gangs wait")
         ahead = f"{others} with the same or a higher priority" if gang["ahead"] else ""
         asks = "; ".join(_role(each) for each in gang["roles"])
@@ -220,7 +270,7 @@ def whatif(paper: tables.Paper, answer: Answer) -> None:
 def capacity(paper: tables.Paper, answer: Answer) -> None:
     """Write how many copies of each gang could start."""
     for gang in answer["gangs"]:
-        paper.line(f"{gang['kind']} {gang['namespace']}/{gang['name']}", "bold")
+        paper.line(_title(gang), "bold")
         facts = {
             "starts now": f"{gang['now']} of {answer['wanted']}",
             "maximum at once": _most(gang, answer["wanted"]),
@@ -315,8 +365,10 @@ def _facts(paper: tables.Paper, facts: Mapping[str, str]) -> None:
 
 
 def _role(role: Answer) -> str:
-    each = f" x {role['asks']}" if role["asks"] else ""
-    return f"{role['name']} {role['count']}{each}"
+    each = f", {'each ' * (role['count'] > 1)}with {role['asks']}" if role["asks"] else ""
+    return (
+        f"{reasons.counted(role['count'], 'pod')}{f' of role {name}' if (name := role['name']) != 'pods' else ''}{each}"
+    )
 
 
 def _blockers(keys: Sequence[str]) -> str:
@@ -347,7 +399,7 @@ def _clearing(paper: tables.Paper, clearing: Answer | None) -> None:
         return
     who = "Muster would preempt" if clearing["allowed"] else "It would fit without"
     listed = (
-        f"{each['gang']} ({reasons.counted(each['gpus'], 'GPU')}, priority {each['priority']})"
+        f"{each.get('workload') or each['gang']} ({reasons.counted(each['gpus'], 'GPU')}, priority {each['priority']})"
         for each in clearing["gangs"]
     )
     loses = f" They would lose {clearing['loses']} of work." if clearing.get("loses") else ""

@@ -71,6 +71,8 @@ class MessageFacts:
         The message for the status, where the reason has its own field. Empty to use the Event's message.
     further : tuple of str
         The causes that the message only counts.
+    cause, remedy : str
+        The parts of the message, if it has any.
     """
 
     refusal: reasons.Rejection | None = None
@@ -78,6 +80,8 @@ class MessageFacts:
     offer: JsonDict | None = None
     status: str = ""
     further: tuple[str, ...] = ()
+    cause: str = ""
+    remedy: str = ""
 
     @property
     def reason(self) -> reasons.Reason | None:

@@ -50,7 +50,7 @@ def _stops(ctx: Context, workload: ObservedGang) -> list[QueueStop]:
         lineage = ctx.machine.lineage(workload.gang.tenant if workload.gang else ctx.view.tenant(workload))
     except ValueError:  # The gang is invalid, and reports that.
         lineage = ()
-    return [each for each in stops if not each.tenant or each.tenant in lineage]
+    return [each for each in stops if each.applies_to(lineage)]
 
 
 def _has_started(ctx: Context, gang: TrackedGang) -> bool:

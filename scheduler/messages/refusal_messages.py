@@ -236,6 +236,7 @@ wording.define(
     BesideDevices=lambda units: f"it has the devices, but lacks {' and '.join(map(called, units))} on their nodes",
     OtherResources=lambda units: f"other nodes lack only {' or '.join(map(called, units))}",
     NoCommonAttribute=lambda names: f"its devices have to agree on {' and '.join(names)}, which no device here has",
+    FreeSooner="others lack less, but stay busy for longer",
     CommonAttribute=lambda names, nearest: (
         f"its devices have to agree on {' and '.join(names)}; {nearest} is the closest fit"
     ),

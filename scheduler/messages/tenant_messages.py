@@ -41,7 +41,7 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
     ModelsWithQuota=lambda tenant, models: f"tenant {tenant} has quota for it only on {some(models, NAMED)} now",
     OverFairShare=lambda tenant: (
         f"{_who(tenant)} has borrowed more for its weight than other tenants that wait, so their gangs go first; "
-        "see kubectl get tenants"
+        "kubectl muster top shows how much"
     ),
     TenantLabelIgnored=lambda label, namespace, tenant: (
         f"the gang counts for tenant {tenant}, because no Tenant {label} lists the namespace {namespace}: add it to "

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from scheduler.gang.diagnosis import closest_domains
 from scheduler.messages import (
     deciding_causes,
     refusal_messages,
@@ -23,11 +24,16 @@ LENGTH = 200
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """Why a gang waits. `further` has a sentence for each cause that the `message` only counts."""
+    """Why a gang waits. `further` has a sentence for each cause that the `message` only counts.
+
+    `cause` and `remedy` are the parts of the message. `remedy` is "" if the cause includes it, or needs none.
+    """
 
     refusal: Rejection
     message: str
     further: tuple[str, ...] = ()
+    cause: str = ""
+    remedy: str = ""
 
     @property
     def text(self) -> str:
@@ -52,15 +58,16 @@ def summarize(
     deciding = deciding_causes.choose(refusal, unavailable_nodes.without_incidental(wait, others))
     present = {each.reason for each in others}
     rest = (each for each in others if each != deciding and CONTINUES.get(each.reason) not in present)
-    further = list(dict.fromkeys(_sentence(each, others) for each in rest))
+    further = list(dict.fromkeys(_joined(*_parts(each, others)) for each in rest))
 
     checked = verdict_messages.remedies(
         [workload_names.in_cause(each, lookup, wait.workload) for each in wait.remedies]
     )
     remedy = "" if outlook else checked or deciding_causes.remedy(wait.refusal, wait.workload)
     headline = outlook or _headline
+    words, remedy = _parts(deciding, others, remedy) if deciding else ("", remedy)
     if deciding is None:
-        message = _joined(headline(refusal), remedy)
+        cause = headline(refusal)
     elif RULES[deciding.reason].alone and not outlook:
         rules = (each for each in causes.walk(named) if each.reason == "NodeRule" and each.source != deciding.source)
         further += dict.fromkeys(f"excluded for it: {wording.describe([each])}" for each in rules)
@@ -68,16 +75,16 @@ def summarize(
             further += (wording.describe([each]) for each in named if each.reason == "AllExcluded")
         later = wording.describe(each for each in named if each.reason in ("LaterStages", "Followers"))
         subject = replace(refusal, gang=wording.Named(f"{refusal.gang}, {later},")) if later else refusal
-        message = refusal_messages.because(subject, _sentence(deciding, others, remedy))
+        cause = refusal_messages.because(subject, words)
     else:
-        ending = _sentence(deciding, others, remedy)
-        message = _joined(headline(refusal), ending)
-        is_long = len(message) > LENGTH and len(refusal_messages.detail(refusal)) > len(_counted(1))
+        cause = _joined(headline(refusal), words)
+        is_long = len(_joined(cause, remedy)) > LENGTH and len(refusal_messages.detail(refusal)) > len(_counted(1))
+        is_long &= closest_domains.FREE_SOONER not in refusal.causes  # Without it, "the closest fit" would be false.
         is_long &= not (refusal_messages.is_told_by_causes(refusal) or refusal.fact("FreeButNotLent", "gpus"))
         if is_long and refusal.nearest and refusal.reason in deciding_causes.OF_USE:
-            message = _joined(headline(replace(refusal, causes=())), ending)
+            cause = _joined(headline(replace(refusal, causes=())), words)
             further.insert(0, refusal_messages.detail(refusal))
-    return Summary(wait.refusal, message + _counted(len(further)), tuple(further))
+    return Summary(wait.refusal, _joined(cause, remedy) + _counted(len(further)), tuple(further), cause, remedy)
 
 
 def _counted(further: int) -> str:
@@ -123,11 +130,11 @@ def _headline(refusal: Rejection) -> str:
     return refusal_messages.message(refusal.without(causes.TOO_FEW_NODES))
 
 
-def _sentence(cause: Cause, others: Sequence[Cause], default: str = "") -> str:
-    """Format a cause with those of `others` that continue it, and with its own remedy or the `default`."""
+def _parts(cause: Cause, others: Sequence[Cause], default: str = "") -> tuple[str, str]:
+    """Format a cause with those of `others` that continue it, and return it with its own remedy or the `default`."""
     words = wording.describe([cause, *(each for each in others if CONTINUES.get(each.reason) == cause.reason)])
     remedy = RULES[cause.reason].remedy if cause.reason in RULES else None
-    return _joined(words, default if remedy is None else remedy)
+    return words, default if remedy is None else remedy
 
 
 def _joined(first: str, second: str) -> str:

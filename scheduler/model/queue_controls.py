@@ -1,5 +1,6 @@
 """What administrators have ordered about the queue. `uid` and `created` are those of the order's own object."""
 
+from collections.abc import Container
 from dataclasses import dataclass
 
 HELD, STOPPED = "Held", "QueueStopped"
@@ -15,6 +16,10 @@ class QueueStop:
     reason: str = ""
     uid: str = ""
     created: float = 0.0
+
+    def applies_to(self, lineage: Container[str]) -> bool:
+        """Return whether it stops a tenant, given that one and its ancestors."""
+        return not self.tenant or self.tenant in lineage
 
 
 @dataclass(frozen=True, slots=True)

@@ -165,7 +165,7 @@ class Reason(Enum):
     within its tenant's nominal quota never has this reason.
 
     Remedy: Wait for the tenant's other gangs to finish, or raise its `nominal` quota or `borrowingLimit`. If the
-        message names a tenant that does not lend, raise that one's `lendingLimit`. `kubectl get tenants` shows the
+        message names a tenant that does not lend, raise that one's `lendingLimit`. `kubectl muster top` shows the
         quotas and their use.
     """
 

@@ -14,6 +14,8 @@ from scheduler.snapshot import demands, snapshots
 MOST = 5
 """The maximum number of skipped domains listed per level."""
 
+UNUSABLE = "the nodes that it may use"
+
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
@@ -120,7 +122,8 @@ def _lacks(
         if fits < role.count:
             who = f" of role {role.name}" if len(gang.roles) > 1 else ""
             who += " with their first alternative" * bool(role.request.alternatives)
-            return f"holds {fits} of {reasons.counted(role.count, 'pod')}{who}: {_allowances(snapshot, pod, capacity, vertex)}"
+            pods = f"{fits} of {reasons.counted(role.count, 'pod')}{who}"
+            return f"has capacity for {pods}, limited by {_limits(snapshot, pod, capacity, vertex, role.count)}"
     return ""
 
 
@@ -135,19 +138,26 @@ def _others_first(gang: gangs.Gang, placed: bool) -> str:
     return f"{holds}, but was not among the best by the order of the {'pod' if engine.lone(gang) else 'domain'} rule"
 
 
-def _allowances(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, capacity: domain_capacity.Capacity, vertex: int
+def _limits(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, capacity: domain_capacity.Capacity, vertex: int, need: int
 ) -> str:
-    """Describe how many pods each resource allows in a domain, and how far topology constraints reduce that."""
+    """Name each resource of which a domain has too little for `need` pods, and topology constraints that cost pods."""
     tree = snapshot.topology.tree
     part = slice(int(tree.first_node[vertex]), int(tree.last_node[vertex]))
-    words: list[str] = []
-    for limit in node_capacity.limits(snapshot, pod):
-        pods = int(limit.pods[part].sum(dtype=np.int64))
-        if limit.reason is not reasons.Reason.PODS or not words:
-            resource = "memory" if limit.reason is reasons.Reason.MEMORY else reasons.called(limit.unit)
-            words.append(f"{pods} by {resource}" if words else f"capacity for {pods} by {resource}")
-    together = int(node_capacity.pods_that_fit(snapshot, pod, part.start, part.stop).sum())
-    if int(capacity.whole[vertex]) < together:
-        words.append(f"segments, spread or a missing level leave {int(capacity.whole[vertex])} of {together}")
-    return ", ".join(words)
+    if int(np.count_nonzero(pod.eligible[part] * snapshot.up[part])) == 0:
+        return UNUSABLE
+    limits = list(node_capacity.limits(snapshot, pod))
+    fitting = node_capacity.pods_that_fit(snapshot, pod, part.start, part.stop)
+    short = [each for each in limits if int(each.pods[part].sum(dtype=np.int64)) < need]
+    if not short and int(fitting.sum()) < need:  # Each node lacks something else.
+        best = np.max([each.pods[part] for each in limits], axis=0)
+        short = [each for each in limits if ((each.pods[part] == fitting) & (fitting < best)).any()]
+    own = [each for each in short if each.reason is not reasons.Reason.PODS] or short
+    words = [_resource(each) for each in own]
+    if int(capacity.whole[vertex]) < int(fitting.sum()):
+        words.append("its segments, its spread or a missing level")
+    return " and ".join(dict.fromkeys(words)) or UNUSABLE
+
+
+def _resource(limit: node_capacity.Limit) -> str:
+    return f"free {'memory' if limit.reason is reasons.Reason.MEMORY else reasons.called(limit.unit)}"

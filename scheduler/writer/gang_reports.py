@@ -507,7 +507,8 @@ def _refused(summary: Summary, progress: str = "") -> tuple[str, MessageFacts]:
 
     Unlike the status message, it includes the reason code, for which an Event has no separate field.
     """
-    about = MessageFacts(summary.refusal, progress, status=progress + summary.message, further=summary.further)
+    status, cause = progress + summary.message, summary.cause and progress + summary.cause
+    about = MessageFacts(summary.refusal, progress, None, status, summary.further, cause, summary.remedy)
     return progress + summary.text, about
 
 

@@ -106,7 +106,7 @@ async def test_a_gang_that_waits_is_told_what_is_missing_and_where(home: live.Cl
     explained = await asker.ask("/explain/gangs/default/Annotated/gang-second")
     assert explained["refusal"]["reason"] == "InsufficientGPUs" and not explained["refusal"]["permanent"]
     assert explained["refusal"]["missing"] == 8 and explained["refusal"]["nearest"]
-    assert any("holds 1 of 2 pods" in candidate["why"] for candidate in explained["passedOver"])
+    assert any("has capacity for 1 of 2 pods" in candidate["why"] for candidate in explained["passedOver"])
     assert explained["history"][0]["what"] == "Wait"
 
 

@@ -78,12 +78,12 @@ async def test_a_job_of_an_unmanaged_namespace_gets_the_label_as_its_remedy(
         return (await asker.ask(f"/explain/gangs/{namespace}/gang/train", status=404))["detail"]
 
     async def is_managed() -> bool:
-        return (await detail("given")).endswith("gangs of the namespace: none")
+        return (await detail("given")).endswith("The namespace has no gangs")
 
     for name, labels in (("plain", {}), ("given", {"muster.dev/managed": "true"})):
         await home.api.create("/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
     await home.until(is_managed)
-    assert (await detail("plain")).endswith("needs the label muster.dev/managed=true")
+    assert (await detail("plain")).endswith("give it the label muster.dev/managed=true")
 
 
 async def test_a_gang_runs_while_its_node_publishes_no_devices(home: live.Cluster, asker: questions.Asker) -> None:

@@ -72,7 +72,7 @@ def test_a_sweep_alternates_with_another_tenant(lend):
     predicted, explained = listed(teams), grounds.position(teams.machine, last, teams.now)()
     assert [name[0] for name in predicted] == list("ababaa") and predicted == starts_after(teams, blocker)
     assert explained.why[:2] == [
-        "2 gangs are ahead by the fair share of other tenants",
+        "2 gangs are ahead because other tenants have borrowed less of their fair share",
         "1 gang is ahead by submission time",
     ]
 
@@ -84,9 +84,9 @@ def test_a_starving_gang_goes_before_a_large_one_and_that_before_a_short_one():
     short, large = teams.submit("a", expected_s=60.0), teams.submit("a", pods=5)
     why = {name: "; ".join(grounds.position(teams.machine, name, teams.now)().why) for name in listed(teams)}
     assert list(why) == [starving, large, short] == starts_after(teams, blocker)
-    assert "deadline passed 36 min ago" in why[starving] and "2 nodes are reserved" in why[starving]
+    assert "deadline, which passed 36 min ago" in why[starving] and "2 nodes are reserved" in why[starving]
     assert "half of the GPUs" in why[large] and "14 days after its submission, which is the maximum" in why[large]
-    assert "24 min after its submission, 24 times the run time assumed then (60 s)" in why[short]
+    assert "24 min after its submission, which is 24 times the run time assumed then (60 s)" in why[short]
 
 
 @pytest.mark.parametrize(

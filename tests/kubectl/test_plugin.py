@@ -85,10 +85,10 @@ async def test_programs_read_the_answer_as_the_scheduler_gives_it(home: live.Clu
 
 async def test_a_gang_and_a_pod_are_explained(home: live.Cluster, server: str) -> None:
     nodes = await two_gangs(home)
-    text = "\n".join(plain(await plugin.call("explain", "gang", "second", "-n", "default", "--server", server)))
-    assert "lacks 8 GPUs" in text and "Rejected domains:" in text and "holds 1 of 2 pods" in text
+    text = "\n".join(plain(await plugin.call("explain", "second", "-n", "default", "--server", server, "-o", "wide")))
+    assert "lacks 8 GPUs" in text and "Rejected domains:" in text and "has capacity for 1 of 2 pods" in text
     assert "closest fit is cluster" not in text
-    text = "\n".join(plain(await plugin.call("explain", "gang", "first", "-n", "default", "--server", server)))
+    text = "\n".join(plain(await plugin.call("explain", "first", "-n", "default", "--server", server, "-o", "wide")))
     assert "gpu-0,gpu-1,gpu-2,gpu-3,gpu-4,gpu-5,gpu-6,gpu-7" in text and all(node in text for node in nodes.values())
     text = "\n".join(plain(await plugin.call("explain", "pod", "first-1", "-n", "default", "--server", server)))
     assert f"it is bound to {nodes['first-1']}" in text and "1 of role" in text
@@ -168,7 +168,7 @@ async def test_what_if_tells_by_its_exit_code_too(home: live.Cluster, server: st
     assert "1 gang waits with the same or a higher priority" in said.out
     said = await plugin.call("whatif", "-f", "-", "-n", "default", "--server", server, stdin=manifest(2))
     assert said.code == 5 and "would not fit now" in said.out
-    assert "It would fit without: default/gang-first (24 GPUs, priority 0)." in said.out
+    assert "It would fit without: gang default/gang-first (24 GPUs, priority 0)." in said.out
     (tmp_path / "json.json").write_text(json.dumps(live.pod("x-0", "other", 1)))
     files = ("-f", tmp_path / "one.yaml", "-f", tmp_path / "json.json")
     said = await plugin.call("whatif", *files, "-n", "default", "--server", server)
@@ -201,7 +201,7 @@ async def test_copies_are_counted_and_the_exit_code_reports_when_all_start(home:
 async def test_errors_have_their_codes_and_name_the_remedy(home: live.Cluster, server: str, tmp_path: Path) -> None:
     await two_gangs(home)
     said = await plugin.call("explain", "gang", "thrid", "-n", "default", "--server", server)
-    assert (said.code, said.out) == (4, "") and "gang-first, gang-second" in said.err
+    assert (said.code, said.out) == (4, "") and "gang default/gang-first, gang default/gang-second" in said.err
     assert (await plugin.call("explain", "pod", "nobody", "-n", "default", "--server", server)).code == 4
     said = await plugin.call("gangs", "--sort", "name")
     assert said.code == 2 and "--sort" in said.err and "--help" in said.err

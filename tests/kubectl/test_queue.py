@@ -6,6 +6,7 @@ import io
 import itertools
 import json
 import random
+import re
 from unittest import mock
 
 import aiohttp
@@ -26,6 +27,8 @@ from tools.demo import jobset
 JOBS = paths.of("batch/v1", "jobs", "default")
 CRDS = paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions")
 TEMPLATE = {"spec": live.pod("any")["spec"]}
+LOGGED = re.compile(r"^[\d-]+ [\d:]+ \[.*\n", re.M)
+"""The scheduler runs in the same process, and logs to the same stream."""
 
 
 @pytest.fixture
@@ -41,7 +44,7 @@ class User:
     async def run(self, *words):
         self.capsys.readouterr()
         assert await asyncio.to_thread(cli.main, [*words, "--server", self.asker.server, "-n", "default"]) == 0
-        return self.capsys.readouterr().out
+        return LOGGED.sub("", self.capsys.readouterr().out)
 
     async def sees(self, *expected, section="waiting", fields=("position", "name", "reason")):
         for _ in range(int(live.WAIT_S * 20)):
@@ -88,7 +91,7 @@ async def test_the_queue_from_submission_to_the_end(home, user):
     assert "2-13" in await user.run("queue", "-A", "-o", "wide")
     assert len((await user.run("queue", "-o", "name")).split()) == 14
     assert yaml.safe_load(await user.run("queue", "--expand", "--limit=3", "-o", "yaml"))["omitted"] == 11
-    explained = await user.run("explain", "gang", "short")
+    explained = await user.run("explain", "gang", "short", "-o", "wide")
     assert "1 of 13" in explained and "10 min, as the workload declares" in explained
     stored = printed(await records.queue(home.api, "default", True, 10))
     assert "gangplacement/gang-full" in stored.partition("Running:")[2]
@@ -121,6 +124,35 @@ async def test_suspended_jobs_are_shown_as_suspended(home, user):
         assert "Suspended for" in await user.run("explain", "gang", name, "--kind", kind)
 
 
+async def test_explain_is_brief_and_takes_the_names_that_kubectl_prints(home, user):
+    await home.start(port=user.asker.port)
+    await fill(home)
+    train = await job(home, "train")
+    await home.create(*(owner_objects.indexed(f"train-{index}", train, index) for index in range(2)))
+    await user.sees((1, "train", "InsufficientGPUs"))
+    for name in ("job/train", "job.batch/train", "jobs/train", "train"):
+        title, *lines = (await user.run("explain", name)).splitlines()
+        facts = {key.strip(): value.strip() for key, value in (line.split(":", 1) for line in lines)}
+        assert title == "Job default/train"
+        assert [key for key in facts if key != "expected"] == ["state", "cause", "position", "blocked by", "remedy"]
+    assert facts["state"].endswith("(InsufficientGPUs)") and facts["blocked by"] == "gang default/gang-full"
+    line = json.loads(await user.run("explain", "job/train", "-o", "json"))["gang"]
+    assert line["why"] == f"InsufficientGPUs: {facts['cause']}; {facts['remedy']}"
+    assert "pod default/train-0" in await user.run("explain", "pod/train-0")
+
+
+async def test_a_name_without_a_gang_is_told_apart_from_a_job_without_pods(home, user):
+    await home.start(port=user.asker.port)
+    await job(home, "refused")
+    await home.create(*(live.pod(f"{letter}-pod", claim="one") for letter in "abcdefghij"))
+
+    async def says(name, words):
+        return words in (await user.asker.ask(f"/explain/gangs/default/job/{name}", status=404))["detail"]
+
+    await home.until(functools.partial(says, "refused", "kubectl describe job refused -n default"))
+    await home.until(functools.partial(says, "misspelt", "Pod default/h-pod and 2 more"))
+
+
 async def test_holds_overrides_and_stops(home, user):
     await home.start(port=user.asker.port)
     await fill(home)
@@ -131,7 +163,7 @@ async def test_holds_overrides_and_stops(home, user):
     await controls.set_priority(home.api, "default", "job/b", 9)
     await user.sees((1, "b", 0), (2, "a", None), fields=("position", "name", "ownPriority"))
     assert " 9* " in await user.run("queue")
-    assert "changed its priority from 0 to 9" in await user.run("explain", "gang", "job/b")
+    assert "changed its priority from 0 to 9" in await user.run("explain", "job/b", "-o", "wide")
     await controls.hold(home.api, "default", "job/b")
     await user.sees((1, "a", "InsufficientGPUs"), (None, "b", "Held"))
     await controls.stop(home.api, "", "")

@@ -18,10 +18,10 @@ def test_a_placement_tells_terms_runners_up_and_why_nothing_tighter() -> None:
     assert dict(story.compared[0].terms).keys() == {"bandwidth", "nodes", "domains", "span"}
     nodes = [c for c in story.passed_over if c.level == "node"]
     assert len(nodes) == explanations.MOST and all(
-        "holds 1 of 3 pods: capacity for 1 by GPUs" in c.refusal for c in nodes
+        "has capacity for 1 of 3 pods, limited by free GPUs" in c.refusal for c in nodes
     )
     racks = {c.domain: c.refusal for c in story.passed_over if c.level == "rack"}
-    assert racks.keys() == {"b0/r0", "b0/r2"} and "holds 2 of 3" in racks["b0/r0"]
+    assert racks.keys() == {"b0/r0", "b0/r2"} and "capacity for 2 of 3" in racks["b0/r0"]
 
 
 def test_a_refusal_is_reported_with_what_every_domain_lacks() -> None:
@@ -32,8 +32,8 @@ def test_a_refusal_is_reported_with_what_every_domain_lacks() -> None:
     assert isinstance(story.decision, reasons.Rejection) and not story.compared
     racks = {c.domain: c.refusal for c in story.passed_over if c.level == "rack"}
     assert racks == {
-        "b0/r0": "holds 2 of 3 pods: capacity for 2 by GPUs, 64 by CPU",
-        "b0/r1": "holds 1 of 3 pods: capacity for 1 by GPUs, 32 by CPU",
+        "b0/r0": "has capacity for 2 of 3 pods, limited by free GPUs",
+        "b0/r1": "has capacity for 1 of 3 pods, limited by free GPUs",
     }
 
 
@@ -44,7 +44,7 @@ def test_segments_and_roles_are_named() -> None:
     for row in range(4):
         snapshot.take(snapshots.Grant(row, 0b0011, 1000))
     story = explanations.explain(snapshot, split, fleets.compiled(fleet))
-    assert any("segments, spread or a missing level leave 0 of 2" in c.refusal for c in story.passed_over)
+    assert any("0 of 3 pods, limited by free GPUs and its segments" in c.refusal for c in story.passed_over)
     both = gangs.Gang("g", (split.roles[0], gangs.Role("other", 99, split.roles[0].request)))
     assert any(
         "of role worker" in c.refusal for c in explanations.explain(snapshot, both, fleets.compiled(fleet)).passed_over

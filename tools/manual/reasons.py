@@ -19,7 +19,7 @@ WRITING_A_STATUS = {
 
 INTRODUCTION = """
 A reason is a code that says why an object is in its current state. `kubectl get gangplacements` shows the reason of each
-gang, and `kubectl muster explain gang NAME` gives the details. For the reasons of Kubernetes Events, see
+gang, and `kubectl muster explain job/NAME` gives the details. For the reasons of Kubernetes Events, see
 [Events](events.md). For the reasons of the gateway's 401 responses, see [gateway identity](gateway-identity.md).
 """
 

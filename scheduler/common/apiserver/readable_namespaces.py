@@ -14,6 +14,9 @@ PATHS = re.compile(r"(?<![\w./-])\w(?:[\w.-]*\w)?(?:/\w(?:[\w.-]*\w)?)+")
 LABEL = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
 """Matches a valid namespace name."""
 
+KIND = re.compile(r"\b(?:[A-Z]\w+|gang|pod|claim) $")
+"""Matches a text that ends with the kind of an object, which its name would follow."""
+
 WORDS = re.compile(r"[a-z0-9-]+")
 
 Ask = Callable[[Iterable[str]], Awaitable[frozenset[str]]]
@@ -82,6 +85,10 @@ class ReadableNamespaces:
             if path in places or above[0] in places or (last.isdecimal() and above[-1].isdecimal()):
                 return path
             hidden = (part for part in above if LABEL.fullmatch(part) and part not in self)
-            return ANOTHER if next(hidden, None) else path
+            if not next(hidden, None):
+                return path
+            if path == text:
+                return ANOTHER
+            return f"of {ANOTHER}" if KIND.search(text, 0, match.start()) else f"a workload of {ANOTHER}"
 
         return PATHS.sub(named, text)

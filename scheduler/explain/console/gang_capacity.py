@@ -28,10 +28,10 @@ def find_capacity(
         why = f"waiting does not help: {tracked.status.message}"
         return lambda: console_types.Room(by=by, gang=key, text=why, clearing=None)
     state, entry = machine.copy(explainer.loop.clock()), machine.queue.waiting.get(key)
-    asked = entry.gang if entry else gang
+    asked, refusal = entry.gang if entry else gang, explainer.refusal(tracked)
 
     def job() -> console_types.Room:
-        found = explain_whatif.in_the_way(state, asked)
+        found = explain_whatif.as_victims(state, blockers.behind(state, asked, refusal))
         clearing = explain_whatif.clearing(found, asked, explainer, evicts=False) if found else None
         if clearing is not None:
             text = f"it would fit without: {', '.join(victim.gang for victim in clearing.gangs)}"

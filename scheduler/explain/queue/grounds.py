@@ -70,9 +70,9 @@ def position(state: state_views.StateView, key: str, now: float) -> Callable[[],
 
 def _ahead(own: queue_positions.Position, order: str) -> Iterator[str]:
     counts = {
-        "by priority": own.higher,
+        "for having a higher priority": own.higher,
         "for being within quota": own.owners,
-        "by the fair share of other tenants": own.fairer,
+        "because other tenants have borrowed less of their fair share": own.fairer,
         order: own.number - 1 - own.higher - own.owners - own.fairer,
     }
     return (f"{reasons.counted(count, 'gang is', 'gangs are')} ahead {why}" for why, count in counts.items() if count)
@@ -98,7 +98,7 @@ def _own_rules(state: state_views.StateView, entry: queues.Waiting, now: float) 
     if entry.deadline < math.inf:
         span = run_times.span(abs(entry.deadline - now))
         when = f"is in {span}" if entry.deadline > now else f"passed {span} ago"
-        yield f"its starvation deadline {when}: {_deadline_rule(state, entry)}"
+        yield f"nodes may be reserved for it after its starvation deadline, which {when}: {_deadline_rule(state, entry)}"
     if (reserved := state.reservations.of(Purpose.STARVING).get(entry.gang.name)) and reserved.nodes:
         yield f"{reasons.counted(len(reserved.nodes), 'node is', 'nodes are')} reserved for it"
 
@@ -115,5 +115,5 @@ def _deadline_rule(state: state_views.StateView, entry: queues.Waiting) -> str:
         return f"{after}, which is the maximum"
     if state.runs.own_s(gang) if stored_s is None else stored_s:
         assumed = run_times.span(delay_s / bounds.stretch)
-        return f"{after}, {bounds.stretch:g} times the run time assumed then ({assumed})"
+        return f"{after}, which is {bounds.stretch:g} times the run time assumed then ({assumed})"
     return f"{after}, as for every service" if gang.serves else f"{after}, by its GPUs, since its run time was unknown"

@@ -9,12 +9,13 @@ from typing import NamedTuple
 
 from scheduler.gang import state_views
 from scheduler.gang.constraints import followed_gangs, one_model
+from scheduler.gang.parts import holdings
 from scheduler.gang.queries import exclusions, gang_times, placing, refilling
 from scheduler.gang.reservations import node_choice
-from scheduler.model import gangs
+from scheduler.model import gangs, reasons
 from scheduler.placement import engine, placements
 from scheduler.placement.evictions import victim_search
-from scheduler.snapshot import snapshots
+from scheduler.snapshot import snapshots, trees
 
 TRIALS = 200
 """The most attempts to spare gangs. After them the result still suffices, but may name more gangs than it needs."""
@@ -37,6 +38,20 @@ class Blockers(NamedTuple):
     @property
     def names(self) -> tuple[str, ...]:
         return tuple(each.gang.name for each in self.holders)
+
+
+def behind(state: state_views.StateView, gang: gangs.Gang, refusal: reasons.Rejection | None) -> Blockers | None:
+    """Return a gang's blockers in the domain that its rejection names, or else anywhere."""
+    tree = state.scoring.topology.tree
+    named = trees.vertices(tree).get(refusal.nearest, 0) if refusal and refusal.level else 0
+    others = (tree.names[each] for each in tree.domains_at(int(tree.level[named])).tolist() if each != named)
+    return (find(state, gangs.closed_to(gang, others)) if named else None) or find(state, gang)
+
+
+def known_end(state: state_views.StateView, holding: holdings.Holding) -> float:
+    """Return when a running gang ends by its known run time or its time limit, or infinity."""
+    gang = holding.gang
+    return holding.started_at + min(gang_times.known_run_s(state, gang), gang_times.limits(state, gang).limit_s)
 
 
 def find(state: state_views.StateView, gang: gangs.Gang, among: Container[str] | None = None) -> Blockers | None:
@@ -96,8 +111,7 @@ class Check:
 
 def _holders(state: state_views.StateView, among: Container[str] | None) -> Iterator[Holder]:
     for each in (each for each in state.held if among is None or each.gang.name in among):
-        run_s = min(gang_times.known_run_s(state, each.gang), gang_times.limits(state, each.gang).limit_s)
-        yield Holder(each.counted(), each.placement.grants, each.started_at + run_s)
+        yield Holder(each.counted(), each.placement.grants, known_end(state, each))
     taken = {gang.name: grants for gang, grants in node_choice.hidden_grants(state)}
     for name, hidden in state.records.hidden.items():
         if among is None or name in among:

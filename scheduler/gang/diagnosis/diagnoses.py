@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.capacity import foreign_pods
-from scheduler.gang.diagnosis import growth, probes, relaxations, shortfalls, written_rules
+from scheduler.gang.diagnosis import closest_domains, growth, probes, relaxations, shortfalls, written_rules
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.passes import scheduling_pass
 from scheduler.model import causes, gangs
@@ -59,6 +59,7 @@ OF_CAPACITY: tuple[Step[probes.Probe], ...] = (
     (ANY, written_rules.of_selectors),
     ({Reason.SEARCH_LIMIT}, shortfalls.with_later_stages),
     (ANY, shortfalls.in_usable_domain),
+    ({Reason.GPUS, Reason.SHAPE, Reason.DOMAIN}, closest_domains.with_prospect),
     ({Reason.DOMAIN}, shortfalls.beside_devices),
     ({Reason.GPUS}, shortfalls.with_any_alternative),
     ({Reason.SEARCH_LIMIT}, shortfalls.on_usable_nodes),

@@ -198,7 +198,9 @@ class Reporter:
             channel = report_channels.WAITS_FOR_NODES
             outlook = functools.partial(scale_up_messages.waiting, scale_up, autoscaler=autoscaler)
             summary = wait_summaries.summarize(wait, own if autoscaler else advice + own, self._workload, outlook)
-        about = tracked_gangs.MessageFacts(rejection, further=summary.further)
+        about = tracked_gangs.MessageFacts(
+            rejection, further=summary.further, cause=summary.cause, remedy=summary.remedy
+        )
         self.reports.publish(gang, channel, summary.message, about)
 
     def report_waiting(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:

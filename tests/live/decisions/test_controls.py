@@ -24,9 +24,10 @@ def site(set_up_cluster: clusters.Cluster) -> Iterator[sites.Site]:
 async def test_rbac_alone_decides_who_steers_the_queue(team: teams.Team, capsys: pytest.CaptureFixture[str]) -> None:
     home, configs = team.site.home, {}
     # Bound in a namespace, cluster-admin is the most that a namespace can grant.
-    for who, role in {"researcher": "edit", "lead": "cluster-admin", "operator": "view"}.items():
+    for who, role in {"researcher": "edit", "lead": "cluster-admin", "operator": ""}.items():
         team.kubectl("create", "serviceaccount", who)
-        team.kubectl("create", "rolebinding", who, f"--clusterrole={role}", f"--serviceaccount={team.name}:{who}")
+        if role:
+            team.kubectl("create", "rolebinding", who, f"--clusterrole={role}", f"--serviceaccount={team.name}:{who}")
         token = team.kubectl("create", "token", who).strip()
         configs[who] = kubeconfig.write(home.folder / f"{who}.kubeconfig", home.server, home.authority.ca, token)
     operator = f"--serviceaccount={team.name}:operator"
@@ -55,6 +56,8 @@ async def test_rbac_alone_decides_who_steers_the_queue(team: teams.Team, capsys:
         commands = "priority job/plain -5", "priority job/plain --reset", "priority job/raised 9", "stop --cluster"
         for command in commands:
             assert await muster("operator", command) == 0
+        assert await muster("operator", "stop speach") == await muster("operator", "resume speach") == 0
+        assert "spelling" in "".join(capsys.readouterr())
         for who in ("researcher", "lead"):
             for command in (*commands, "resume --cluster"):
                 assert await muster(who, command) == cli.FAILED

@@ -219,7 +219,7 @@ async def test_the_troubleshooting_page_shows_what_is_printed(team: teams.Team) 
     await team.bound(3)
     await team.apply(*sites.manifest("examples/pytorchjob.yaml"))
     shown = transcripts.of(TROUBLESHOOTING)
-    assert len(shown) == 3 and all(shown.values())
+    assert len(shown) == 2 and all(shown.values())
     for command, lines in shown.items():
 
         async def is_printed(command: str = command, lines: list[str] = lines) -> bool:

@@ -173,8 +173,25 @@ rules:
     resources: [queuestops, priorityoverrides]
     verbs: [get, list, watch, create, patch, delete]
   - apiGroups: [muster.dev]
-    resources: [tenants]
+    resources: [tenants, gangplacements]
     verbs: [get, list]
+  # `stop` checks the spelling of a tenant, and `priority` finds a workload and its pods.
+  - apiGroups: [""]
+    resources: [namespaces, pods]
+    verbs: [get, list]
+  - apiGroups: [apps]
+    resources: [deployments, replicasets, statefulsets]
+    verbs: [get]
+  {{- include "muster.operatorReaderRules" . | nindent 2 }}
+  # `queue` and `explain` ask the scheduler, with a reader's token.
+  - apiGroups: [""]
+    resources: [services/proxy]
+    resourceNames: ["https:muster-scheduler:webhook"]
+    verbs: [get, create]
+  - apiGroups: [""]
+    resources: [serviceaccounts/token]
+    resourceNames: [muster-reader]
+    verbs: [create]
 {{- end }}
 {{- if include "muster.hasSchedulerRecords" . }}
 ---
