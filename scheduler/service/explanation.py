@@ -232,7 +232,7 @@ class Explainer:
                 self._policy,
                 reads="ScoringPolicy objects as for kubectl apply, YAML or JSON.",
             ),
-            *console_questions.Console(self._explainer, self._slow.run, self.memory).questions(),
+            *console_questions.Console(self._explainer, self._slow.run, self.memory, self._predictions).questions(),
         )
         return tuple(replace(question, ask=self._limited(question)) for question in asked)
 

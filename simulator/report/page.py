@@ -71,9 +71,12 @@ def write(
     answers: Sequence[str] = (),
     opening: Opening | None = None,
 ) -> str:
-    """Return the whole page; `answers` are the sentences for which it is read, and come first."""
+    """Return the whole page; `answers` are the sentences for which it is read, and come first.
+
+    Below an `opening`, each section is folded under its heading.
+    """
     style = resources.files(__package__).joinpath("page.css").read_text(encoding="utf-8")
-    body = "".join(_section(section) for section in sections if section.blocks)
+    body = "".join(_section(section, opening is not None) for section in sections if section.blocks)
     cards = "".join(
         f"<div><dt>{html.escape(t.label)}</dt><dd>{html.escape(t.value)}</dd><p>{html.escape(t.detail)}</p></div>"
         for t in tiles
@@ -100,9 +103,12 @@ def _answers(answers: Sequence[str]) -> str:
     return "".join(f'<p class="answer">{html.escape(answer)}</p>' for answer in answers)
 
 
-def _section(section: Section) -> str:
+def _section(section: Section, is_folded: bool) -> str:
     blocks = "".join(_block(block) for block in section.blocks)
-    return f'<section><h2>{html.escape(section.heading)}</h2><div class="blocks">{blocks}</div></section>\n'
+    heading, body = f"<h2>{html.escape(section.heading)}</h2>", f'<div class="blocks">{blocks}</div>'
+    if is_folded:
+        return f"<details><summary>{heading}</summary>{body}</details>\n"
+    return f"<section>{heading}{body}</section>\n"
 
 
 def _block(block: Block) -> str:

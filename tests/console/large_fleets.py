@@ -1,6 +1,7 @@
 """A fleet of 5,000 nodes behind the console, with the real machine and no cluster."""
 
 import asyncio
+import collections
 import types
 from collections.abc import Callable
 from typing import Any
@@ -36,7 +37,11 @@ def explainer(
     core: decision_machine.Machine, leads: bool = True, past: history.History | None = None
 ) -> explain_gangs.Explain:
     """Return who answers for a machine without a cluster."""
-    cache = types.SimpleNamespace(gangs=types.SimpleNamespace(heeded=lambda: ()))
+    cache = types.SimpleNamespace(
+        gangs=types.SimpleNamespace(heeded=lambda: ()),
+        admission=types.SimpleNamespace(stops=()),
+        store=collections.defaultdict(dict),
+    )
     compiled = types.SimpleNamespace(
         topology=core.scoring.topology, failed=(), tainted=(), closed_gpus_at=(), closed={}, rejected={}
     )

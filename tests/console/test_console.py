@@ -9,7 +9,8 @@ import pytest
 from scheduler.common.apiserver import client, paths, timestamps
 from scheduler.explain import history
 from scheduler.gang import events
-from scheduler.model.names import API_VERSION
+from scheduler.kubectl import controls
+from scheduler.model.names import API_VERSION, TENANT
 from scheduler.web import server
 from tests.console import browser, large_fleets, pictures
 from tests.placement import fleets
@@ -17,6 +18,14 @@ from tests.support import calendars, live
 from tests.web import given
 
 MARKUP = "<img src=x onerror=document.title='run'>"
+COLOUR_BY = "Object.assign(document.getElementById('colours'), {{value: '{}'}}).dispatchEvent(new Event('change'))"
+
+
+def cells(shapes):
+    """Return the GPUs among the map's shapes. They are the tallest but for the background."""
+    _, *filled = (each for each in shapes if each["kind"] == "fill")
+    area = max(each["width"] * each["height"] for each in filled if each["height"] >= each["width"])
+    return [each for each in filled if each["width"] * each["height"] == area]
 
 
 async def gang(home: live.Cluster, name: str, size: int, **settings: str) -> None:
@@ -31,13 +40,61 @@ async def test_one_click_leads_from_a_gang_that_waits_to_its_reason_and_to_what_
     await home.bound(*(f"train-{i}" for i in range(7)))
     await gang(home, "next", 3)
     await page.shows("8 free", "#use")
-    await page.click("default/next", "#list")
+    await page.click("gang-next", "#list")
     await page.shows("16 more GPUs in the cluster", "#detail")
     await page.shows("default/gang-train (56 GPUs", "#room")
     assert "Estimated start\nunknown" in await page.text("#detail")
     await page.click("default/gang-train", "#room")
     await page.shows("gpu-0 gpu-1 gpu-2 gpu-3", "#detail")
     await pictures.take(page, "gang")
+
+
+async def test_fifteen_waiting_workloads_fit_on_a_screen_beside_a_map_that_fills_its_panel(
+    home: live.Cluster, page: browser.Page
+) -> None:
+    await page.resize(1440, 900)
+    await gang(home, "train", 8)
+    await page.shows("0 free", "#use")
+    names = [f"a-long-name-of-an-experiment-{letter}{letter}" for letter in "abcdefghijklmno"]
+    for name in names:
+        await gang(home, name, 1, expected_seconds="5400")
+    await page.until("document.querySelector('.queue tr:nth-child(15)')?.innerText.includes('InsufficientGPUs')")
+    await pictures.take(page, "queue")
+    rows = await page.run("""[...document.querySelectorAll(".queue tbody tr")].map((row) =>
+        [row.getBoundingClientRect().bottom, row.getBoundingClientRect().right, row.cells[0].innerText])""")
+    assert [position for _, _, position in rows] == [str(number) for number in range(1, 16)]
+    assert max(bottom for bottom, _, _ in rows) < 900
+    assert rows[0][1] <= await page.run("document.getElementById('list').getBoundingClientRect().right")
+    assert "1h30m" in await page.text(".queue")
+    background, *_ = shapes = await pictures.painted(page)
+    for start, length in (("x", "width"), ("y", "height")):
+        assert max(each[start] + each[length] for each in cells(shapes)) > 0.75 * background[length]
+
+
+async def test_tenants_have_a_colour_each_and_bars_that_are_scaled_to_the_quota(
+    home: live.Cluster, page: browser.Page
+) -> None:
+    for name, nominal, pods in (("speech", 32, 2), ("vision", 16, 3)):
+        spec = {"quotas": [{"nominal": nominal}]}
+        item = {"apiVersion": API_VERSION, "kind": "Tenant", "metadata": {"name": name}, "spec": spec}
+        await home.api.create(paths.of(API_VERSION, "tenants"), item | {"spec": spec | {"namespaces": ["default"]}})
+        for number in range(pods):
+            pod = live.pod(f"{name}-{number}")
+            pod["metadata"].setdefault("labels", {})[TENANT] = name
+            await home.create(pod)
+    await page.shows("24 of 16, 8 borrowed", "#key")
+    await page.shows("16 of 32", "#key")
+    await controls.stop(home.api, "speech", "")
+    await page.click("Tenants")
+    await page.shows("speech Stopped", "#list")
+    assert "vision Stopped" not in await page.text("#list")
+    await pictures.take(page, "tenants")
+    half, over = await page.run("""[...document.querySelectorAll("#list .bar")].map((bar) =>
+        Object.fromEntries([...bar.children].map((part) => [part.className, part.getBoundingClientRect().width])))""")
+    quota = half["quota"]
+    assert half == pytest.approx({"quota": quota, "used": quota / 2}, abs=1)
+    assert over == pytest.approx({"quota": quota, "used": quota, "borrowed": quota / 2}, abs=1)
+    assert sorted(Counter(each["colour"] for each in cells(await pictures.painted(page))).values()) == [16, 24, 24]
 
 
 async def test_gpu_hours_are_plotted(home: live.Cluster, page: browser.Page) -> None:
@@ -57,8 +114,8 @@ async def test_excluded_and_reserved_nodes_do_not_look_free(home: live.Cluster, 
     item = {"apiVersion": API_VERSION, "kind": "Reservation", "metadata": {"name": "pdu"}, "spec": spec}
     await home.api.create(paths.of(API_VERSION, "reservations"), item)
     await page.shows("48 free, 0 failed, 8 reserved, 8 on excluded nodes", "#use")
-    cells = Counter(each["colour"] for each in await pictures.painted(page) if each["kind"] == "fill")
-    assert cells["#dfe5e1"] == 48, "only these have the colour of free GPUs"
+    colours = Counter(each["colour"] for each in cells(await pictures.painted(page)))
+    assert colours["#dfe5e1"] == 48, "only these have the colour of free GPUs"
 
     await gang(home, "train", 3)
     made = await home.api.get(f"/api/v1/nodes/{booked}")  # The pods would be collected unless their owner's UID exists.
@@ -74,7 +131,7 @@ async def test_excluded_and_reserved_nodes_do_not_look_free(home: live.Cluster, 
         pod["metadata"] |= {"labels": {"pod-template-hash": "d5b4"}, "ownerReferences": [owner]}
         pod["spec"]["nodeSelector"] = {"kubernetes.io/hostname": cordoned}
         await home.create(pod)
-    await page.shows("Deployment default/chat \N{MULTIPLICATION SIGN} 3", "#list")
+    await page.shows("deployment/chat\n\N{MULTIPLICATION SIGN} 3", "#list")
     await page.shows("24\twanted by no waiting gang", "#free")
     await pictures.take(page, "free")
     await page.run(f"location.hash = '#/node/{cordoned}'")
@@ -107,10 +164,10 @@ async def test_the_map_names_nodes_and_gangs_and_frames_the_nearest_rack(
     await page.shows("3 pods with 24 GPUs on 3 nodes in rack", "#list")
     texts = [shape.get("text") for shape in await pictures.painted(page)]
     assert set(nodes) <= set(texts) and (texts.count("gang-pretrain"), texts.count("gang-finetune")) == (3, 2)
-    await pictures.take(page, "running", for_manual=True)
+    await pictures.take(page, "running")
 
     await page.click("Waiting (1)")
-    await page.click("default/next", "#list")
+    await page.click("gang-next", "#list")
     await page.shows("default/gang-finetune (16 GPUs", "#room")
     shapes = await pictures.painted(page)
     [frame] = [shape for shape in shapes if shape["kind"] == "stroke"]
@@ -123,9 +180,9 @@ async def test_the_map_names_nodes_and_gangs_and_frames_the_nearest_rack(
     }
     assert len(framed) == 4 and framed > set(bound.values())
     assert shapes[-1]["text"] == "Closest fit: needs capacity for 1 more pod"
-    cells = "[...document.querySelectorAll('#detail table')[0].querySelectorAll('td:first-child')]"
-    assert await page.run(f"{cells}.map((cell) => cell.innerText.split(' ')[0])") == ["rack"] * 2 + ["node"] * 5
-    await pictures.take(page, "waiting", for_manual=True)
+    first = "[...document.querySelectorAll('#detail table')[0].querySelectorAll('td:first-child')]"
+    assert await page.run(f"{first}.map((cell) => cell.innerText.split(' ')[0])") == ["rack"] * 2 + ["node"] * 5
+    await pictures.take(page, "waiting")
     await page.press("Escape")
     await page.until("document.getElementById('detail').hidden")
     assert not [shape for shape in await pictures.painted(page) if shape["kind"] == "stroke"]
@@ -143,10 +200,10 @@ async def test_no_gang_has_a_colour_like_that_of_shared_or_failed_gpus(page: bro
         await page.shows("0 free", "#use")
         await page.click("Running (64)")
         await page.shows("ml/<img63", "#list")
+        await page.run(COLOUR_BY.format("workload"))
         for scheme in ("light", "dark"):
             await page.prefer(scheme)
-            shapes = await pictures.painted(page)
-            gangs = {each["colour"] for each in shapes if each["kind"] == "fill" and each["width"] == each["height"]}
+            gangs = {each["colour"] for each in cells(await pictures.painted(page))}
             assert len(gangs) > 50
             for meaning in ("shared", "failed"):
                 style = f"getComputedStyle(document.querySelector('[data-colour={meaning}]')).backgroundColor"
@@ -181,8 +238,8 @@ async def test_the_calendar_lists_reservations(home: live.Cluster, page: browser
 
 async def test_what_users_write_is_shown_as_text(home: live.Cluster, page: browser.Page) -> None:
     await gang(home, "odd", 1, required_level=MARKUP)
-    await page.shows(MARKUP, "#list")
-    await page.click("default/odd", "#list")
+    await page.until(f"document.querySelector('.queue td:last-child span')?.title.includes({MARKUP!r})")
+    await page.click("gang-odd", "#list")
     await page.shows(MARKUP, "#detail")
     assert await page.run("document.title + document.querySelectorAll('img').length") == "Muster0"
 
@@ -199,7 +256,7 @@ async def test_a_device_leads_to_its_gang_and_the_keyboard_to_each_node(home: li
     await page.until(f"""(() => {{ const map = document.getElementById("map");
         for (let y = 0; y < {size}; y += 4) {{
             map.dispatchEvent(new PointerEvent("pointermove", {{ clientX: {x} + 12, clientY: {y} + y }}));
-            if (document.getElementById("pointed").innerText.includes("GPU 0: default/gang-train")) return window.hit = y + 4;
+            if (document.getElementById("pointed").innerText.includes("GPU 0: gang default/")) return window.hit = y + 4;
         }} }})()""")
     await page.point(x + 12, y + await page.run("window.hit"))
     await page.shows("default/train", "#detail h2")
@@ -260,7 +317,7 @@ async def test_a_screen_reader_hears_each_answer_and_nothing_twice(home: live.Cl
         for (const each of document.querySelectorAll("[role=status], [role=alert], output"))
             new MutationObserver(() => said.push(each.textContent)).observe(each, { childList: true });""")
     await gang(home, "big", 9)
-    await page.click("default/big", "#list")
+    await page.click("gang-big", "#list")
     await page.until("document.activeElement.id === 'detail'")
     await page.call("Accessibility.enable")
     nodes = (await page.call("Accessibility.getFullAXTree"))["nodes"]
@@ -340,8 +397,6 @@ async def test_the_map_shows_how_full_the_memory_is_and_reports_where_nobody_kno
     core = large_fleets.machine("fleet_16")
     [first, second, *_] = core.scoring.topology.nodes[0].gpus
     size = first.model.memory_mib
-    colours = "document.getElementById('colours')"
-    choose = f"{colours}.value = 'memory'; {colours}.dispatchEvent(new Event('change'))"
     known = large_fleets.Known(**{first.uuid: size // 2, second.uuid: 0})
     for memory, text in (
         (known, "filled to the share of GPU memory in use"),
@@ -351,7 +406,7 @@ async def test_the_map_shows_how_full_the_memory_is_and_reports_where_nobody_kno
         async with given.listening(face) as url:
             await page.call("Page.navigate", url=f"{url}/console/")
             await page.shows("16 nodes", "#use")
-            await page.run(choose)
+            await page.run(COLOUR_BY.format("memory"))
             await page.shows(text, "#memory")
             await pictures.take(page, f"memory-{'known' if memory else 'unknown'}")
             await page.run(f"location.hash = '#/node/{core.scoring.topology.nodes[0].name}'")

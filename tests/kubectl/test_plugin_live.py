@@ -257,7 +257,7 @@ async def look(address: str, own: str, other: str) -> None:
     async with browser.opened() as page:
         await page.resize(1400, 900)
         await page.call("Page.navigate", url=address)
-        await page.shows("nodes with GPUs", "#use")
+        await page.shows(" free, ", "#use")
         await page.click("Decisions")
         await page.shows(f"{own}/gang-train", "#list")
         assert other not in await page.text("body")
@@ -273,7 +273,7 @@ async def test_without_the_scheduler_the_records_tell(team: teams.Team, tmp_path
     await team.event_note("Pod/train-0", "GangPlanned")  # an Event comes when nothing else is to be written
     team.site.stop_muster()
     try:
-        said = await kubectl.muster("explain", "gang", "train", "-n", team.name)
+        said = await kubectl.muster("explain", "gang", "train", "-n", team.name, "-o", "wide")
         assert said.code == 0 and "read from GangPlacements and Events instead" in said.err
         assert "gpu-0" in said.out and "GangPlanned" in said.out
         assert (await kubectl.muster("top")).code == 3

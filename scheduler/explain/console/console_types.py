@@ -7,6 +7,7 @@ import msgspec
 
 from scheduler.explain import answer_types
 from scheduler.explain.answer_types import Value
+from scheduler.explain.queue import listings
 
 
 class MapDomain(Value, frozen=True):
@@ -25,11 +26,15 @@ class MapMachine(Value, frozen=True):
 
 
 class MapGang(Value, frozen=True):
-    """A gang that holds devices, with the number by which the node rows refer to it."""
+    """A gang that holds devices, with the number by which the node rows refer to it.
+
+    `workload` is the object that the user created, such as "Deployment ml/chat", or "" if it is unknown.
+    """
 
     number: int
     gang: str
     tenant: str
+    workload: str = ""
 
 
 class MapNode(msgspec.Struct, frozen=True, array_like=True):
@@ -76,7 +81,10 @@ class Memory(Value, frozen=True):
 
 
 class TenantUse(Value, frozen=True):
-    """What a tenant holds and waits for; GPUs in thousandths. `quota` and `borrow` are null without quotas."""
+    """What a tenant holds and waits for; GPUs in thousandths. `quota` and `borrow` are null without quotas.
+
+    `stopped` is whether a QueueStop applies to it.
+    """
 
     tenant: str
     gpu_milli: int
@@ -84,6 +92,7 @@ class TenantUse(Value, frozen=True):
     waiting: int
     quota: int | None
     borrow: int | None
+    stopped: bool = False
 
 
 class Decision(Value, frozen=True):
@@ -121,6 +130,7 @@ class RunningGang(Value, frozen=True):
     level: str
     domain: str
     message: str
+    workload: str = ""
 
 
 class Overview(Value, frozen=True):
@@ -128,7 +138,8 @@ class Overview(Value, frozen=True):
 
     `total_waiting` counts gangs that do not run, also where fewer are listed. `running` has the largest of the
     `totalRunning` gangs. `freeGpus` is as in `Top`. Waiting gangs of one workload with the same message are listed
-    once, and `replicas` has their number by the `namespace/name` of that entry.
+    once, and `replicas` has their number by the `namespace/name` of that entry. `queue` has the waiting rows of
+    `/explain/queue`.
     """
 
     by: answer_types.Replica
@@ -145,6 +156,7 @@ class Overview(Value, frozen=True):
     running: list[RunningGang] = msgspec.field(default_factory=list)
     free_gpus: list[answer_types.FreeGpus] = msgspec.field(default_factory=list)
     replicas: dict[str, int] = msgspec.field(default_factory=dict)
+    queue: list[listings.Row] = msgspec.field(default_factory=list)
 
 
 class NodeDevice(Value, frozen=True):

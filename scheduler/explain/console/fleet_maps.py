@@ -77,7 +77,7 @@ class FleetMap:
             machines=_machines(topology) if whole else [],
             kinds=topology.shape[topology.gpus > 0].tolist() if whole else [],
             gangs=[
-                console_types.MapGang(number=number, gang=gang, tenant=tenant)
+                console_types.MapGang(number=number, gang=gang, tenant=tenant, workload=explainer.workload_name(gang))
                 for gang, (number, version, tenant) in self._gangs.items()
                 if version > after and shows(gang)
             ],

@@ -47,6 +47,7 @@ def overview(
                 waiting=uses[name].waiting if name in uses else 0,
                 quota=quotas[name].nominal if name in quotas else default_quota,
                 borrow=quotas[name].borrow if name in quotas else default_quota,
+                stopped=_is_stopped(explainer, name),
             )
             for name in sorted({*uses, *(quotas if shown is None else shown & quotas.keys())})
         ],
@@ -62,6 +63,11 @@ def overview(
         free_gpus=top.free_gpus,
         replicas={group[0].key: len(group) for group in groups if len(group) > 1},
     )
+
+
+def _is_stopped(explainer: explain_gangs.Explain, tenant: str) -> bool:
+    stops = explainer.loop.cache.admission.stops
+    return any(each.applies_to(explainer.loop.machine.lineage(tenant)) for each in stops)
 
 
 def _equal_replicas(waiting: Sequence[TrackedGang]) -> list[list[TrackedGang]]:
@@ -85,6 +91,7 @@ def _running_gang(explainer: explain_gangs.Explain, placement: placements.Placem
         level=placement.level,
         domain=placement.domain,
         message=tracked.status.message if tracked else "",
+        workload=explainer.workload_name(placement.gang.name, whole=False),
     )
 
 

@@ -1,7 +1,6 @@
 """The API endpoints that the web console needs in addition to those of `kubectl muster`."""
 
 import asyncio
-import itertools
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -12,6 +11,7 @@ import structlog
 
 from scheduler.explain import explain_gangs, loop_views
 from scheduler.explain.console import console_types, fleet_maps, gang_capacity, node_devices, overviews
+from scheduler.explain.queue import listings, podless_gangs
 from scheduler.gang.queries import queue_positions
 from scheduler.record import gang_records, journals
 from scheduler.service.replica import memory_uses
@@ -19,6 +19,9 @@ from scheduler.web import explain_routes
 
 FRESH_S, FRESH_STANDBY_S = 1.0, 10.0
 """How long the leader and a standby cache an overview. A standby has to derive every gang to build one."""
+
+REST = 5
+"""An overview is cached at least this many times as long as it took, which bounds the load of a long queue."""
 
 MANY = 1000
 
@@ -44,6 +47,7 @@ class Console:
     explainer: Callable[[explain_routes.ExplainRequest], explain_gangs.Explain]
     run: Callable[[Callable[[], msgspec.Struct]], Awaitable[msgspec.Struct]]
     memory: memory_uses.MemoryUses = field(default_factory=memory_uses.MemoryUses)
+    predictions: podless_gangs.Predictions = field(default_factory=podless_gangs.Predictions)
     _map: fleet_maps.FleetMap = field(default_factory=fleet_maps.FleetMap)
     _reading: "asyncio.Task[None] | None" = None
     _recorded: list[tuple[float, str]] = field(default_factory=list)
@@ -106,12 +110,18 @@ class Console:
         self._read_log(explainer.loop)
         await asked.readable.learn({key.partition("/")[0] for _, key in self._recorded})
         now, fresh_s = time.monotonic(), FRESH_S if explainer.loop.leads else FRESH_STANDBY_S
-        self._overviews = {key: kept for key, kept in self._overviews.items() if now <= kept[0] + fresh_s}
+        self._overviews = {key: kept for key, kept in self._overviews.items() if now <= kept[0]}
         key = id(explainer.loop), most, asked.readable.limits
         if key not in self._overviews:
-            positions = itertools.islice(queue_positions.of(explainer.loop.machine, explainer.loop.clock()), MANY)
-            front = await asyncio.to_thread(lambda: [each.name for each in positions])
-            self._overviews[key] = now, overviews.overview(explainer, most, self._recorded, front)
+            positions = queue_positions.of(explainer.loop.machine, explainer.loop.clock())
+            numbers = await asyncio.to_thread(lambda: {each.name: each.number for each in positions})
+            listing = listings.Listing(
+                explainer, self.predictions, "", most, running=False, finished_s=0, grouped=True, sweeps=True
+            )
+            rows = (await listing.answer(numbers)).waiting
+            overview = overviews.overview(explainer, most, self._recorded, list(numbers))
+            until = now + max(fresh_s, REST * (time.monotonic() - now))
+            self._overviews[key] = until, msgspec.structs.replace(overview, queue=rows)
         return self._overviews[key][1]
 
     def _read_log(self, loop: loop_views.LoopView) -> None:

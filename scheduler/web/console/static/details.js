@@ -21,14 +21,15 @@ export function gang(answer, room) {
   const lack = nearest(answer);
   return [
     element("div", { class: "row" }, element("h2", {}, `${line.kind === "Annotated" ? "Gang" : line.kind} ${line.namespace}/${line.owner || line.name}`), state(line.state), element("span", { class: "quiet" }, line.since && `for ${age(line.since)}`)),
-    element("p", { class: "answer", id: "why" }, line.why || refusal?.text || "Its devices are allocated."),
+    element("p", { class: "answer", id: "why" }, (line.cause ? `${line.reason}: ${[line.cause, line.remedy].filter(Boolean).join("; ")}` : line.why) || refusal?.text || "Its devices are allocated."),
     line.furtherCauses.length ? element("ul", { class: "causes", "aria-label": "Further causes" }, line.furtherCauses.map((cause) => element("li", {}, cause))) : null,
     facts({
+      "Position": answer.queue && `${answer.queue.position} of ${answer.queue.total} in the cluster's queue`,
       "Estimated start": waits && line.state !== "Rejected" ? line.starts?.text || "unknown" : "",
       "Needs": lack && `${lack.amount} in ${place("", lack.name)}`,
       "Blocked by": line.state === "Waiting" ? element("span", { id: "room" }, roomText(room)) : "",
       "Pods": line.state === "Ended" ? "" : `${line.placed} of ${line.wanted} placed`,
-      "Requests": answer.roles.map((role) => `${role.name}: ${role.count}${role.asks && ` × ${role.asks}`}`).join("; "),
+      "Requests": answer.roles.map((role) => `${count(role.count, "pod")}${role.name === "pods" ? "" : ` of role ${role.name}`}${role.asks && `, ${role.count > 1 ? "each " : ""}with ${role.asks}`}`).join("; "),
       "Tenant": line.tenant && `${line.tenant}, priority ${line.priority}`,
       "Domain": line.domain && place(line.level, line.domain),
       "Bandwidth": line.bandwidthMbS ? `${Math.round(line.bandwidthMbS / 1000)} GB/s predicted${line.linksAssumed ? " (links assumed)" : ""}` : "",
@@ -45,7 +46,7 @@ export function gang(answer, room) {
 function roomText(room) {
   if (!room) return "searching…";
   if (!room.clearing) return room.text;
-  const victims = room.clearing.gangs.map((victim) => [gangLink(victim.gang), ` (${count(victim.gpus, "GPU")}, priority ${victim.priority})`]);
+  const victims = room.clearing.gangs.map((victim) => [gangLink(victim.gang, victim.workload || victim.gang), ` (${count(victim.gpus, "GPU")}, priority ${victim.priority})`]);
   return [...joined(victims), room.clearing.allowed ? "; Muster would preempt these pods" : ""];
 }
 

@@ -1,9 +1,11 @@
 // Draws the cluster: a cell for each GPU, a block for each node, a box for each domain. Only the visible part is drawn.
 
+import * as colours from "./colours.js";
 import { FREE, HELD_BY_DRIVER, HELD_BY_PLUGIN, HIDDEN, OTHERS, SHARED } from "./fleet.js";
 import * as labels from "./labels.js";
 
-const LARGEST = 32;
+const LARGEST = 72;
+const TALLEST = 1.6; // how many times its width a cell may be high, so that a small cluster fills the panel
 const SMALLEST = 3;
 const DENSE = [4, 3, 2]; // without titles, for clusters that do not fit otherwise
 const NAMED = 9; // pixels of a cell from which boxes have names
@@ -12,21 +14,17 @@ const HEAD = 16;
 const MARGIN = 8;
 const TAGS = 60; // gangs that are named on a denser map, the largest first
 
-// Gangs have hues from orange to blue. Red means failed, and magenta means shared.
-const [FIRST_HUE, LAST_HUE] = [40, 220];
-
 export class Drawing {
   /** `open` is called with the node that was chosen, `point` with node and GPU under the pointer or null. */
   constructor({ canvas, scroller, extent, legend, fleet, open, point }) {
     Object.assign(this, { canvas, scroller, extent, legend, fleet, open, point });
     this.context = canvas.getContext("2d", { alpha: false });
     this.cell = 0; // 0 fits the whole cluster
-    this.colouring = "gang";
+    this.colouring = "tenant";
     this.marked = ""; // key of the gang that is shown
     this.nearest = null; // {name, text}: the domain or node that comes nearest to fitting the waiting gang that is shown
     this.current = -1;
     this.boxes = [];
-    this.hues = new Map();
     this.isDue = false;
     new ResizeObserver(() => this.arrange()).observe(scroller);
     scroller.addEventListener("scroll", () => this.draw(), { passive: true });
@@ -39,7 +37,7 @@ export class Drawing {
   /** Make cells larger or smaller; 0 fits the whole cluster. */
   zoom(step) {
     const share = this.scroller.scrollTop / this.height;
-    this.cell = step && Math.min(LARGEST, Math.max(SMALLEST, this.size + step));
+    this.cell = step && Math.min(LARGEST, Math.max(SMALLEST, this.size + step * Math.ceil(this.size / 24)));
     this.arrange();
     this.scroller.scrollTop = share * this.height;
     this.reveal();
@@ -60,10 +58,11 @@ export class Drawing {
     const sizes = this.cell ? [this.cell] : Array.from({ length: LARGEST - SMALLEST + 1 }, (_, step) => LARGEST - step);
     const layouts = [...sizes.map((size) => [size, true]), ...(this.cell ? [] : DENSE.map((size) => [size, false]))];
     for (const [size, isTitled] of layouts) {
-      this.size = size;
-      this.height = this.#place(size, width, isTitled);
+      [this.size, this.tall] = [size, size];
+      this.height = this.#place(width, isTitled);
       if (this.height <= height) break;
     }
+    if (!this.cell && this.size >= LABELLED && this.height <= height) this.#stretch(width, height);
     this.extent.style.height = `${Math.max(this.height, height)}px`;
     const scale = window.devicePixelRatio || 1;
     this.canvas.width = width * scale;
@@ -96,7 +95,7 @@ export class Drawing {
     if (line < 0 || column >= box.columns || place >= box.nodes) return null;
     const node = this.fleet.nodes[box.first + place];
     const across = Math.floor((x - box.x - column * box.block.width) / this.size);
-    const down = Math.floor((y - box.top - line * box.block.height - box.block.head) / this.size);
+    const down = Math.floor((y - box.top - line * box.block.height - box.block.head) / this.tall);
     const gpu = down * box.block.columns + across;
     return { number: box.first + place, node, gpu: down >= 0 && across < box.block.columns && gpu < node.owners.length ? gpu : -1 };
   }
@@ -155,32 +154,42 @@ export class Drawing {
     return this.current < 0 ? 1 : this.#boxOf(this.current).columns;
   }
 
+  /** Make the cells as high as the panel allows. */
+  #stretch(width, height) {
+    for (this.tall = Math.floor(TALLEST * this.size); ; this.tall -= 1) {
+      this.height = this.#place(width, true);
+      if (this.height <= height) return;
+    }
+  }
+
   /** Lay the boxes out in lines, those of another domain above on a line of their own; return the height of all. */
-  #place(size, width, isTitled) {
+  #place(width, isTitled) {
+    const { size, tall } = this;
+    const between = Math.min(size, 14);
     this.boxes = [];
     let [x, y, tallest, first, above] = [MARGIN, MARGIN, 0, 0, null];
     for (const domain of this.fleet.domains) {
       const parent = domain.name.slice(0, Math.max(0, domain.name.lastIndexOf("/")));
       const most = this.fleet.nodes.slice(first, first + domain.nodes).reduce((sum, node) => Math.max(sum, node.machine.gpus), 1);
       const across = most > 4 ? Math.ceil(most / 2) : most;
-      const [gap, named] = [Math.ceil(size / 2), size >= LABELLED ? labels.LINE : 0];
+      const [gap, named] = [Math.min(10, Math.ceil(size / 2)), size >= LABELLED ? labels.LINE : 0];
       const cells = Math.max(across, named ? 4 : 1); // a node with one GPU needs the same width for its name
-      const block = { columns: across, gap, head: named, width: cells * size + gap, height: named + Math.ceil(most / across) * size + gap };
-      const squared = Math.round(Math.sqrt((domain.nodes * block.height) / block.width));
+      const block = { columns: across, gap, head: named, width: cells * size + gap, height: named + Math.ceil(most / across) * tall + gap };
+      const squared = Math.round(Math.sqrt((domain.nodes * (named + Math.ceil(most / across) * size + gap)) / block.width));
       const columns = Math.max(1, Math.min(squared, Math.floor((width - 2 * MARGIN) / block.width)));
       const head = size >= NAMED ? HEAD : 0;
       const own = { width: columns * block.width, height: head + Math.ceil(domain.nodes / columns) * block.height };
       const begins = isTitled && parent !== above;
-      if (begins || x + own.width > width - MARGIN) {
+      if (begins || x + own.width - gap > width - MARGIN) {
         x = MARGIN;
-        y += tallest ? tallest + size : 0;
+        y += tallest ? tallest + between : 0;
         tallest = 0;
       }
       const title = begins && parent ? parent : "";
       if (title) y += HEAD + (named ? 4 : 0);
       above = parent;
       this.boxes.push({ ...own, x, y, top: y + head, title, head, columns, block, first, name: domain.name, nodes: domain.nodes });
-      x += own.width + size;
+      x += own.width + between;
       tallest = Math.max(tallest, own.height);
       first += domain.nodes;
     }
@@ -221,21 +230,22 @@ export class Drawing {
     if (this.boxes.length && !performance.getEntriesByName("fleet drawn").length) performance.mark("fleet drawn");
   }
 
-  /** Write the name of a node above it, and the name of each gang on its first run of cells. */
+  /** Write the name of a node above it, and the name of each workload on its first run of cells. */
   #names(node, { x, y, width }, columns, inks) {
-    const { context, size } = this;
+    const { context, size, tall } = this;
+    const workloadOf = (gpu) => (this.#isNamed(node.owners[gpu]) ? this.fleet.gangs.get(node.owners[gpu]).workload : "");
     context.fillStyle = inks.quiet;
     context.fillText(labels.fit(context, labels.nodeName(node.name), width + 2), x, y + labels.LINE - 3);
     const named = new Set();
     node.owners.forEach((owner, gpu) => {
-      if (!this.#isNamed(owner) || named.has(owner)) return;
-      const isOwn = (each) => node.owners[each] === owner && !((node.failed >> each) & 1);
+      if (!this.#isNamed(owner) || named.has(workloadOf(gpu))) return;
+      const isOwn = (each) => workloadOf(each) === workloadOf(gpu) && !((node.failed >> each) & 1);
       let run = 0;
       while ((gpu % columns) + run < columns && isOwn(gpu + run)) run += 1;
-      const text = run ? labels.fit(context, labels.gangName(this.fleet.gangs.get(owner).gang), run * size - 8) : "";
+      const text = run ? labels.fit(context, labels.workloadName(this.fleet.gangs.get(owner)), run * size - 8) : "";
       if (!text) return;
-      named.add(owner);
-      const upper = y + labels.LINE + Math.floor(gpu / columns) * size + Math.max(-1, (size - 2 - labels.LINE) / 2);
+      named.add(workloadOf(gpu));
+      const upper = y + labels.LINE + Math.floor(gpu / columns) * tall + Math.max(-1, (tall - 2 - labels.LINE) / 2);
       labels.write(context, labels.tag(context, text, x + (gpu % columns) * size, upper), this.#ink(node, owner, inks), inks.paper);
     });
   }
@@ -259,7 +269,7 @@ export class Drawing {
     const largest = [...gangs.values()].filter(({ owner }) => this.#isNamed(owner)).sort((a, b) => b.cells - a.cells);
     const written = [];
     for (const { owner, node, x, y, cells } of largest.slice(0, TAGS)) {
-      const tag = this.#inside(labels.tag(context, labels.fit(context, labels.gangName(this.fleet.gangs.get(owner).gang), 120), x, y));
+      const tag = this.#inside(labels.tag(context, labels.fit(context, labels.workloadName(this.fleet.gangs.get(owner)), 120), x, y));
       const isLarge = cells * size * size >= 1.5 * tag.width * labels.LINE;
       if (!(isLarge || this.marked) || written.some((other) => labels.overlap(tag, other))) continue;
       written.push(tag);
@@ -286,55 +296,55 @@ export class Drawing {
   }
 
   #node(node, x, y, columns, inks) {
-    const { context, size } = this;
+    const { context, size, tall } = this;
     const gap = size > 4 ? 1 : 0.5;
     if (size >= 6) {
       context.fillStyle = inks.link;
       for (const [a, b] of node.machine.joints) {
         const [left, upper] = [a % columns, Math.floor(a / columns)];
-        if (b === a + 1 && b % columns) context.fillRect(x + (left + 0.5) * size, y + (upper + 0.3) * size, size, size * 0.3);
-        if (b === a + columns) context.fillRect(x + (left + 0.3) * size, y + (upper + 0.5) * size, size * 0.3, size);
+        if (b === a + 1 && b % columns) context.fillRect(x + (left + 0.5) * size, y + (upper + 0.3) * tall, size, tall * 0.3);
+        if (b === a + columns) context.fillRect(x + (left + 0.3) * size, y + (upper + 0.5) * tall, size * 0.3, tall);
       }
     }
     const inset = size >= 6 ? gap + 1 : gap;
     for (let gpu = 0; gpu < node.owners.length; gpu += 1) {
       const isFailed = (node.failed >> gpu) & 1;
       context.fillStyle = isFailed ? inks.failed : this.#ink(node, node.owners[gpu], inks);
-      const [left, upper] = [x + (gpu % columns) * size, y + Math.floor(gpu / columns) * size];
+      const [left, upper] = [x + (gpu % columns) * size, y + Math.floor(gpu / columns) * tall];
       const isShared = !isFailed && node.owners[gpu] === SHARED;
       if (this.colouring === "memory" && !isFailed) {
-        this.#memory(node.memory[gpu] ?? -1, left, upper, size - inset, inks);
+        this.#memory(node.memory[gpu] ?? -1, left, upper, size - inset, tall - inset, inks);
         continue;
       }
-      context.fillRect(left, upper, size - inset, (size - inset) / (isShared ? 2 : 1)); // not by its colour alone
+      context.fillRect(left, upper, size - inset, (tall - inset) / (isShared ? 2 : 1)); // not by its colour alone
       const isWithheld = !isFailed && node.owners[gpu] === FREE && (!node.open || this.fleet.withheld.has(node.name));
-      if (isWithheld && size >= 6) this.#hollow(left, upper, size - inset, node.open, inks);
+      if (isWithheld && size >= 6) this.#hollow(left, upper, size - inset, tall - inset, node.open, inks);
       if (isFailed && size >= 6) {
         context.strokeStyle = inks.paper;
         context.beginPath();
         context.moveTo(left + 1, upper + 1);
-        context.lineTo(left + size - inset - 1, upper + size - inset - 1);
+        context.lineTo(left + size - inset - 1, upper + tall - inset - 1);
         context.stroke();
       }
     }
   }
 
   /** Leave only the frame of a cell, since nothing runs there. A reserved one gets a dot. */
-  #hollow(x, y, size, isReserved, inks) {
+  #hollow(x, y, size, tall, isReserved, inks) {
     const edge = size > 12 ? 2 : 1;
     this.context.fillStyle = inks.paper;
-    this.context.fillRect(x + edge, y + edge, size - 2 * edge, size - 2 * edge);
+    this.context.fillRect(x + edge, y + edge, size - 2 * edge, tall - 2 * edge);
     this.context.fillStyle = inks.reserved;
-    if (isReserved) this.context.fillRect(x + size / 3, y + size / 3, size / 3, size / 3);
+    if (isReserved) this.context.fillRect(x + size / 3, y + (tall - size / 3) / 2, size / 3, size / 3);
   }
 
   /** Fill a cell from below as far as the memory of its GPU is in use; grey where that is not known. */
-  #memory(share, x, y, size, inks) {
+  #memory(share, x, y, size, tall, inks) {
     this.context.fillStyle = share < 0 ? inks.unknown : inks.free;
-    this.context.fillRect(x, y, size, size);
-    const height = (size * Math.max(0, share)) / 100;
+    this.context.fillRect(x, y, size, tall);
+    const height = (tall * Math.max(0, share)) / 100;
     this.context.fillStyle = inks.gang;
-    this.context.fillRect(x, y + size - height, size, height);
+    this.context.fillRect(x, y + tall - height, size, height);
   }
 
   #ink(node, owner, inks) {
@@ -345,18 +355,7 @@ export class Drawing {
     if (owner === HELD_BY_PLUGIN || owner === HELD_BY_DRIVER) return inks.held;
     const gang = this.fleet.gangs.get(owner);
     if (this.marked && gang?.gang !== this.marked) return inks.faded;
-    return this.#hue(this.colouring === "tenant" ? `tenant ${gang?.tenant}` : owner, inks.isDark);
-  }
-
-  /** Return the colour of a gang or tenant; those that follow each other are far apart on the wheel. */
-  #hue(name, isDark) {
-    if (!this.hues.has(name)) {
-      const turn = this.hues.size;
-      const hue = (FIRST_HUE + ((turn * 0.618 + 0.7) % 1) * (LAST_HUE - FIRST_HUE)).toFixed();
-      const step = (turn % 3) * 6; // half of the wheel has too few hues that people can tell apart
-      this.hues.set(name, [`hsl(${hue} 58% ${37 - step}%)`, `hsl(${hue} 48% ${56 + step}%)`]);
-    }
-    return this.hues.get(name)[Number(isDark)];
+    return colours.of(this.colouring, gang?.[this.colouring])[Number(inks.isDark)];
   }
 
   /** Return the colours of the legend, as the present theme has them. */

@@ -52,6 +52,13 @@ export function age(time) {
   return size ? `${Math.floor(seconds / size)} ${unit}` : "less than 1 min";
 }
 
+/** Return a duration as kubectl writes it, but without seconds. */
+export function duration(seconds) {
+  const minutes = Math.floor(seconds / 60);
+  const parts = [[Math.floor(minutes / 1440), "d"], [Math.floor(minutes / 60) % 24, "h"], [minutes % 60, "m"]];
+  return parts.filter(([number]) => number > 0).slice(0, 2).flat().join("") || "<1m";
+}
+
 export const when = (time) => element("time", { datetime: time, title: time, class: "quiet" }, `${age(time)} ago`);
 
 export const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;

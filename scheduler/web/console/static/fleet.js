@@ -34,7 +34,7 @@ export class Fleet {
       this.nodes = map.names.map((name, at) => ({ name, machine: map.machines[map.kinds[at]], open: true, failed: 0, owners: [], memory: [] }));
     }
     this.version = map.version;
-    for (const { number, gang, tenant } of map.gangs) this.gangs.set(number, { gang, tenant });
+    for (const { number, gang, tenant, workload } of map.gangs) this.gangs.set(number, { gang, tenant, workload: workload || gang });
     for (const [at, open, failed, owners] of map.nodes) Object.assign(this.nodes[at], { open, failed, owners });
     return { isNew, isChanged: isNew || map.nodes.length > 0 };
   }
@@ -54,7 +54,8 @@ export class Fleet {
     if (owner === HIDDEN) return "used by another tenant";
     if (owner === HELD_BY_PLUGIN) return "held by the device plugin";
     if (owner === HELD_BY_DRIVER) return "held by another driver";
-    return this.gangs.get(owner)?.gang ?? "used by a gang";
+    const gang = this.gangs.get(owner);
+    return gang ? `${gang.workload}${gang.tenant && ` of tenant ${gang.tenant}`}` : "used by a gang";
   }
 
   /** Return the keys of the gangs that hold devices, and of which tenant they are. */

@@ -3,11 +3,12 @@
 export const FONT = "11px system-ui, sans-serif";
 export const LINE = 14; // pixels
 
+const SHORTEST = 3; // letters of a name that is cut
 const CACHED = 20_000;
 const fitted = new Map();
 
-/** Return a gang's name without its namespace. */
-export const gangName = (key) => key.slice(key.indexOf("/") + 1);
+/** Return the name of a gang's workload without its namespace. */
+export const workloadName = ({ workload }) => workload.slice(workload.indexOf("/") + 1);
 
 /** Return a node's name without its DNS domain. */
 export const nodeName = (name) => (/^[\d.]+$/.test(name) ? name : name.split(".")[0]);
@@ -19,7 +20,7 @@ export function fit(context, name, width) {
     if (fitted.size >= CACHED) fitted.clear();
     let [text, length] = [name, Math.min(name.length, Math.ceil(width / 3))];
     for (; length > 1 && context.measureText(text).width > width; length -= 1) text = `…${name.slice(-length)}`;
-    fitted.set(key, context.measureText(text).width > width ? "" : text);
+    fitted.set(key, context.measureText(text).width > width || (text !== name && text.length <= SHORTEST) ? "" : text);
   }
   return fitted.get(key);
 }

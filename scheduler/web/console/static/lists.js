@@ -1,6 +1,8 @@
 // The lists beside the map: waiting and running gangs, tenants, decisions, finished gangs, reservations and capacity.
 
 import { address, age, count, element, facts, gangLink, nodeLink, place, state, table, when } from "./elements.js";
+import { queue, rows, total } from "./queue.js";
+import * as tenants from "./tenants.js";
 
 const gangAddress = (gang) => address("gang", gang.namespace, gang.kind, gang.name);
 
@@ -8,17 +10,6 @@ const title = (gang) => element("a", { href: gangAddress(gang) }, `${gang.namesp
 
 function entries(items, empty) {
   return items.length ? element("ul", { class: "entries" }, items.map((item) => element("li", {}, item))) : element("p", { class: "quiet" }, empty);
-}
-
-/** Return for how many equal gangs an entry of the waiting ones stands. */
-const replicas = (news, gang) => news.replicas[`${gang.namespace}/${gang.name}`] ?? 1;
-
-const total = (news, gangs) => gangs.reduce((sum, gang) => sum + replicas(news, gang), 0);
-
-function waitingTitle(news, gang) {
-  const copies = replicas(news, gang);
-  if (gang.kind === "Annotated" && copies === 1) return title(gang);
-  return element("a", { href: gangAddress(gang) }, gang.workload, copies > 1 ? ` × ${copies}` : "");
 }
 
 function freeGpus({ freeGpus: parts }) {
@@ -29,18 +20,12 @@ function freeGpus({ freeGpus: parts }) {
 }
 
 function waiting(news) {
-  const more = news.totalWaiting - total(news, news.waiting);
+  const listed = rows(news);
+  const more = news.totalWaiting - total(listed);
   return [
-    news.totalWaiting ? freeGpus(news) : null,
-    entries(
-      news.waiting.map((gang) => [
-        element("div", { class: "row" }, waitingTitle(news, gang), state(gang.state), element("span", { class: "quiet" }, gang.since && `for ${age(gang.since)}`)),
-        element("div", {}, gang.why),
-        element("div", { class: "quiet" }, [gang.starts?.text, count(gang.gpus * replicas(news, gang), "GPU"), gang.tenant && `tenant ${gang.tenant}`].filter(Boolean).join(" · ")),
-      ]),
-      "No gangs are waiting.",
-    ),
+    listed.length ? queue(listed) : element("p", { class: "quiet" }, "No gangs are waiting."),
     more > 0 ? element("p", { class: "quiet" }, `${count(more, "more gang")} further back in the queue.`) : null,
+    news.totalWaiting ? freeGpus(news) : null,
   ];
 }
 
@@ -49,7 +34,7 @@ function running(news) {
   return [
     entries(
       news.running.map((gang) => [
-        element("div", { class: "row" }, gangLink(gang.gang), element("span", { class: "quiet" }, gang.tenant && `tenant ${gang.tenant}`)),
+        element("div", { class: "row" }, gangLink(gang.gang, gang.workload || gang.gang), element("span", { class: "quiet" }, gang.tenant && `tenant ${gang.tenant}`)),
         element("div", {}, `${count(gang.pods, "pod")} with ${count(gang.gpus, "GPU")} on `, gang.level === "node" ? nodeLink(gang.domain) : [count(gang.nodes, "node"), gang.domain && ` in ${place(gang.level, gang.domain)}`]),
         gang.message && element("div", { class: "quiet" }, gang.message),
       ]),
@@ -57,20 +42,6 @@ function running(news) {
     ),
     more > 0 ? element("p", { class: "quiet" }, `${count(more, "smaller gang")} not listed. Use the search to find one.`) : null,
   ];
-}
-
-function tenants(news) {
-  const hasQuotas = news.tenants.some((tenant) => tenant.quota !== null);
-  const rows = news.tenants.map((tenant) => {
-    const used = tenant.gpuMilli / 1000;
-    const most = hasQuotas ? tenant.quota + tenant.borrow : 0;
-    const quota = `${tenant.quota}${tenant.borrow ? ` + ${tenant.borrow}` : ""}`;
-    const bar = most ? element("meter", { min: 0, max: most, high: tenant.quota, value: used, title: `${used} of ${quota} GPUs` }) : "";
-    const cells = [element("a", { href: address("tenant", tenant.tenant) }, tenant.tenant || "(none)"), `${used}`, `${tenant.running}`, `${tenant.waiting}`];
-    return hasQuotas ? [...cells, quota, bar] : cells;
-  });
-  const heads = ["Tenant", "GPUs", "Running", "Waiting", ...(hasQuotas ? ["Quota + borrowing limit", "Used"] : [])];
-  return rows.length ? table(heads, rows) : element("p", { class: "quiet" }, "No gangs are running or waiting.");
 }
 
 const HAPPENED = {
@@ -127,7 +98,6 @@ function calendar(news) {
 function fleet(news) {
   const fragments = news.fragmentation.map((part) => [`${part.size}`, `${part.unusable}`, `${Math.round(part.share * 100)} %`]);
   return [
-    freeGpus(news),
     facts({
       "GPUs": `${news.devices.gpus}`,
       "Free": `${news.devices.free}`,
@@ -138,6 +108,7 @@ function fleet(news) {
       "Failed": `${news.devices.failed}`,
       "Free on unschedulable nodes": `${news.devices.closed}`,
     }),
+    freeGpus(news),
     element("h3", {}, "Fragmentation"),
     table(["GPUs per pod", "Free GPUs that such pods can't use", "Share of free GPUs"], fragments),
     news.leftOut.length ? element("h3", {}, "Nodes that Muster cannot use") : null,
@@ -147,9 +118,9 @@ function fleet(news) {
 
 /** Each list with its title and what it counts. */
 export const LISTS = {
-  waiting: { title: "Waiting", write: waiting, size: (news) => news.totalWaiting },
+  waiting: { title: "Waiting", write: waiting, size: (news) => Math.max(news.totalWaiting, total(rows(news))) },
   running: { title: "Running", write: running, size: (news) => news.totalRunning },
-  tenants: { title: "Tenants", write: tenants, size: (news) => news.tenants.length },
+  tenants: { title: "Tenants", write: tenants.list, size: (news) => news.tenants.length },
   decisions: { title: "Decisions", write: decisions },
   ended: { title: "Finished", write: ended, size: (news) => news.ended.length },
   calendar: { title: "Reservations", write: calendar, size: (news) => news.reservations.length },
@@ -160,13 +131,14 @@ export const LISTS = {
 export function tenant(name, news, fleet) {
   const own = news.tenants.find((each) => each.tenant === name);
   const running = fleet.running().filter((gang) => gang.tenant === name);
-  const lines = news.waiting.filter((gang) => gang.tenant === name);
-  const more = news.totalWaiting > total(news, news.waiting) ? Math.max(0, (own?.waiting ?? 0) - total(news, lines)) : 0;
+  const lines = rows(news).filter((row) => row.tenant === name);
+  const more = news.totalWaiting > total(rows(news)) ? Math.max(0, (own?.waiting ?? 0) - total(lines)) : 0;
   return [
     element("h2", {}, `Tenant ${name}`),
-    own ? facts({ "GPUs": `${own.gpuMilli / 1000}`, "Quota": own.quota === null ? "not set" : `${own.quota}, and up to ${own.borrow} borrowed` }) : element("p", {}, "This tenant has no gangs."),
+    own ? facts({ "GPUs": tenants.use(own), "New starts": own.stopped ? "stopped by an administrator" : "", "Quota": own.quota === null ? "not set" : `${own.quota}, and up to ${own.borrow} borrowed` }) : element("p", {}, "This tenant has no gangs."),
     element("h3", {}, "Waiting"),
-    lines.length || !more ? entries(lines.map((gang) => [waitingTitle(news, gang), element("div", {}, gang.why)]), "None.") : null,
+    lines.length ? queue(lines) : null,
+    lines.length || more ? null : element("p", { class: "quiet" }, "None."),
     more ? element("p", { class: "quiet" }, `${more} more, further back in the queue.`) : null,
     element("h3", {}, "Running"),
     entries(running.map((gang) => gangLink(gang.gang)), "None."),

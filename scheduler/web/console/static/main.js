@@ -1,5 +1,6 @@
 // Asks again and again, and shows what the address names.
 
+import * as colours from "./colours.js";
 import * as details from "./details.js";
 import { Drawing } from "./drawing.js";
 import { address, count, element } from "./elements.js";
@@ -7,6 +8,7 @@ import { Fleet } from "./fleet.js";
 import { LISTS, tenant } from "./lists.js";
 import { ofBrowser } from "./memories.js";
 import { ask, hasToken, useToken } from "./questions.js";
+import * as tenants from "./tenants.js";
 import { usage } from "./usage.js";
 
 const REST_MS = 1500;
@@ -61,6 +63,7 @@ function writeList() {
     return element("button", { type: "button", role: "tab", id: `tab-${name}`, "aria-selected": `${isChosen}`, "aria-controls": "list", tabindex: isChosen ? 0 : -1 }, text);
   });
   replace(document.querySelector("[role=tablist]"), tabs);
+  replace(part("key"), tenants.key(news));
   replace(part("list"), [LISTS[list].write(news)].flat());
   part("list").setAttribute("aria-labelledby", `tab-${list}`);
 }
@@ -291,6 +294,7 @@ async function refresh() {
   const map = await ask("map", { since: fleet.version });
   if (map.by.leads || map.whole || map.version !== fleet.version) {
     const { isNew, isChanged } = fleet.take(map);
+    for (const name of map.gangs.map((each) => each.tenant).sort()) colours.of("tenant", name); // the same after a reload
     if (isNew) memoryAt = -Infinity;
     if (isNew) drawing.arrange();
     else if (isChanged) drawing.draw();
@@ -303,7 +307,7 @@ async function refresh() {
   const free = news.devices.free + inMaintenance - reserved;
   const withheld = (reserved ? `, ${reserved} reserved` : "") + (closed ? `, ${closed} on excluded nodes` : "");
   const held = (heldByPlugin ? `, ${heldByPlugin} held by the device plugin` : "") + (heldByDriver ? `, ${heldByDriver} held by another driver` : "");
-  part("use").textContent = `${count(fleet.nodes.length, "node")} with GPUs, ${count(gpus, "GPU")}: ${free.toLocaleString("en")} free, ${failed} failed${held}${withheld}`;
+  part("use").textContent = `${count(fleet.nodes.length, "node")}, ${count(gpus, "GPU")}: ${free.toLocaleString("en")} free, ${failed} failed${held}${withheld}`;
   say("status", news.by.leads ? `live from ${news.by.identity}` : `${news.by.identity}: ${news.by.note}`);
   writeList();
   await refreshMemory();
