@@ -1,1 +1,1 @@
-"""The commands of ``muster-sim``, one per file; `console` is what they share: options, errors, output."""
+"""The commands of ``muster-sim``, one in each file. `console` and `inputs` have the output and options that they share."""

@@ -113,7 +113,7 @@ def command(
 
 @dataclass(frozen=True, slots=True)
 class Replayed:
-    """What one replay leaves: its measures, of the first seed also the run itself, and why it is partial if it is."""
+    """The result of one replay: its measures, the whole run for the first seed, and why it is partial if it is."""
 
     measures: dict[str, float]
     run: scenario.Run | None
@@ -122,7 +122,7 @@ class Replayed:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Replaying:
-    """Makes the replay of one policy and seed, in this process or in a spawned one.
+    """Runs the replay of one policy and seed, in this process or in a worker.
 
     Attributes
     ----------
@@ -190,7 +190,7 @@ def replays(
 
 @dataclass(frozen=True, slots=True)
 class PolicyDifference:
-    """Where another policy parts from the first: jobs that changed, first divergent decision."""
+    """How a policy differs from the first: the jobs that it treated differently, and the first differing decision."""
 
     first: str
     other: str

@@ -1,4 +1,4 @@
-"""What the commands share: which errors are the user's, the terminal, and JSON on stdout."""
+"""The output that all commands share: errors about the user's input, progress and tables on the terminal, and JSON."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ json_option = click.option(
 
 
 class Workers(click.ParamType[workers.Processes]):
-    """A number of processes, or the address of a Dask scheduler."""
+    """The type of the option ``--workers``: a number of processes, or the address of a Dask scheduler."""
 
     name = "N|ADDRESS"
 

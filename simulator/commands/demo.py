@@ -1,4 +1,4 @@
-"""``muster-sim demo``: needs nothing, shows everything."""
+"""``muster-sim demo``: compares Muster with Kueue on generated jobs, and needs no input files."""
 
 from __future__ import annotations
 

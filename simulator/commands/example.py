@@ -1,4 +1,4 @@
-"""``muster-sim example``: a document of every kind, to start from."""
+"""``muster-sim example``: prints an example document of a given kind, for the user to edit."""
 
 import click
 

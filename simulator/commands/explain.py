@@ -1,4 +1,4 @@
-"""``muster-sim explain``: one job's decision in full."""
+"""``muster-sim explain``: shows why one job of a replay waited, and why it got its placement."""
 
 from __future__ import annotations
 

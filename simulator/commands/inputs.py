@@ -1,4 +1,4 @@
-"""Options that replay, compare and explain share, and the scenario that they make."""
+"""The options that ``replay``, ``compare`` and ``explain`` share, and the loading of the files that they name."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ OPTIONAL = ("min_runtime", "soft_time_limit", "time_limit", "trace_start", "resu
 
 @dataclass(frozen=True, slots=True)
 class Arguments:
-    """What the user named, as it came from the command line."""
+    """The shared options, as they came from the command line."""
 
     trace: str
     fleet: str
@@ -265,7 +265,7 @@ OPTIONS = [
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Inputs:
-    """Everything that was read, and its provenance. `queue` is that of the default policy; see `queue_of`.
+    """The loaded input files and their provenance. `queue` is that of the default policy; see `queue_of`.
 
     `run_time` says how jobs really run. Without it, they run as the replayed policy states.
     """

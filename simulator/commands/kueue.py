@@ -1,4 +1,4 @@
-"""``muster-sim kueue``: who gets quota in which order, by Kueue's rules."""
+"""``muster-sim kueue``: simulates which workloads Kueue admits, and in which order."""
 
 from __future__ import annotations
 

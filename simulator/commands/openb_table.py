@@ -23,7 +23,7 @@ OURS = ("random", "dot-product", "clustering", "packing", "best-fit", "fgd", "mu
 
 @dataclass(frozen=True, slots=True)
 class TableArguments:
-    """What the user named, as it came from the command line."""
+    """The command's options, as they came from the command line."""
 
     folder: Path
     seeds: int

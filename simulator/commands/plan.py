@@ -1,4 +1,4 @@
-"""``muster-sim plan``: cases side by side, and how much reaches a goal."""
+"""``muster-sim plan``: compares what-if cases, and finds the number of machines that meets a goal."""
 
 from __future__ import annotations
 
@@ -310,7 +310,7 @@ Running = tuple[workers.Processes, workers.Stopped]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Reading:
-    """Reads what cases name; each fleet has the trace with pods that its machines can hold.
+    """Loads the files that a plan's cases name. It reads the trace for each fleet, so that its pods fit the machines.
 
     Parameters
     ----------
@@ -397,7 +397,7 @@ class Reading:
 
 @dataclass(slots=True, eq=False)
 class Measuring:
-    """Replays a case on a draw of demand and returns its figures; a case is made ready once in each process."""
+    """Replays a case on one resampled demand, and returns its figures. Each process prepares a case only once."""
 
     columns: Sequence[cases.Case]
     price: float

@@ -1,4 +1,4 @@
-"""``muster-sim replay``: one trace, one fleet, one policy."""
+"""``muster-sim replay``: replays one trace on one fleet under one policy, and reports the outcome."""
 
 from __future__ import annotations
 

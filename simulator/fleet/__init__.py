@@ -1,1 +1,1 @@
-"""Fleets as fabrics: from YAML documents, published node lists, dumps of real clusters, and presets."""
+"""Reads the cluster to simulate, its fleet, from YAML documents, node lists, dumps of real clusters, and presets."""

@@ -1,4 +1,4 @@
-"""Fleet document to fabric. Every refusal names the line of the document."""
+"""Builds the graph of nodes and domains from a Fleet document. Each error names its line in the document."""
 
 import uuid
 from collections import Counter
@@ -22,7 +22,7 @@ RESERVED = (CLUSTER, fabrics.NODE_LEVEL)
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One node to be: its group, the document's place of it, and the domain that it is in."""
+    """A node that is about to be created: its group, that group's position in the document, and its domain."""
 
     group: fleet_documents.NodeGroup
     place: document.Place

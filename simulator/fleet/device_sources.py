@@ -1,4 +1,4 @@
-"""The devices of a node in a dump: from the source that the live scheduler would take, by the same readers."""
+"""Reads the devices of a node in a dump, from the same source and with the same code as the live scheduler."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
@@ -14,7 +14,7 @@ Item = Mapping[str, Any]
 
 @dataclass(slots=True)
 class Sources:
-    """What the ResourceSlices of a dump publish.
+    """The devices that the ResourceSlices of a dump publish.
 
     Attributes
     ----------

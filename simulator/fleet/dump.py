@@ -1,4 +1,4 @@
-"""Fleets from ``kubectl get nodes,resourceslices -o json`` or ``-o yaml``: the very nodes, labels and devices of a cluster."""
+"""Reads a fleet with a real cluster's nodes, labels and devices from ``kubectl get nodes,resourceslices``."""
 
 import json
 from collections.abc import Iterator, Mapping

@@ -1,4 +1,4 @@
-"""A fabric as a Fleet document, the reverse of `build`."""
+"""Converts a graph of nodes and domains back into a Fleet document; the reverse of `build`."""
 
 from typing import Any
 

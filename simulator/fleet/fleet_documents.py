@@ -26,7 +26,7 @@ class _Frozen(pydantic.BaseModel):
 
 
 class Machine(_Frozen):
-    """A machine of our own: wired `like` a built-in kind, or with `gpus` of a `model` about whose links nothing is known.
+    """A user's own machine model: wired `like` a built-in one, or with `gpus` of a `model` and unknown links.
 
     `links` marks the figures of its nodes as those of a dump are marked.
     """
@@ -76,7 +76,7 @@ class NodeGroup(_Frozen):
 
 
 class Domain(_Frozen):
-    """A domain with what is inside, `count` times."""
+    """A topology domain with its subdomains and nodes, repeated `count` times."""
 
     name: Name
     level: str
@@ -86,7 +86,7 @@ class Domain(_Frozen):
 
 
 class GraphDomain(_Frozen):
-    """A domain that names the one above; without parent it is below the cluster."""
+    """A topology domain that names its parent. Without one, it is directly below the cluster."""
 
     name: Name
     level: str

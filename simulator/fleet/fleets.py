@@ -1,4 +1,4 @@
-"""A fleet from whatever the user names: a preset, a document, a list of machines, or a dump of a cluster."""
+"""Loads the fleet that ``--fleet`` names: a preset, a Fleet document, a list of machines, or a dump of a cluster."""
 
 import json
 from pathlib import Path

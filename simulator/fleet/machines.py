@@ -1,4 +1,4 @@
-"""Machines of which only GPUs, CPU and memory are known: their links are those of the known machine with the same GPUs."""
+"""Infers a machine model for nodes of which only GPUs, CPU and memory are known, from the built-in one with those GPUs."""
 
 from collections import Counter
 from collections.abc import Iterable

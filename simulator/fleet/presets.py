@@ -1,4 +1,4 @@
-"""Built-in fleets, as documents: what people can print, change and load again."""
+"""The built-in fleets. They are Fleet documents, so that users can print and edit them."""
 
 DEMO = """\
 apiVersion: muster.dev/v1alpha1

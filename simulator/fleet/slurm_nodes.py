@@ -1,4 +1,4 @@
-"""Nodes as Slurm writes them in full: ``scontrol show nodes``, and that or ``sinfo`` with ``--json``."""
+"""Reads Slurm's detailed node lists: ``scontrol show nodes``, and the JSON of that command or of ``sinfo``."""
 
 import re
 from collections.abc import Mapping

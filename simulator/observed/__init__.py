@@ -1,1 +1,1 @@
-"""What an observer recorded, beside the replay of the same arrivals under Muster: ``kubectl muster report``."""
+"""Compares a cluster's recorded jobs with their replay under Muster, for ``kubectl muster report``."""

@@ -1,8 +1,10 @@
-"""Which recorded jobs are replayed, and from when on: only the part of a wait that is for GPUs can be Muster's gain.
+"""Selects the recorded jobs to replay, and their arrival times. Only waiting for GPUs can count as Muster's gain.
 
-Three other parts are the same on both sides. The time before a job is queued (Kueue, gates, pods that are being created)
-is no part of the replay. Neither is a wait during which the job would have fitted on free GPUs: a quota or a constraint
-held it that the replay does not know. And each start takes the cluster's usual latency, for which the GPUs are held.
+Three other parts of a wait count the same in the record and in the replay:
+
+- The time before a job is queued, as behind Kueue or a gate, or while its pods are created.
+- Time in which the job would have fitted on free GPUs. A quota or constraint that the replay does not know delayed it.
+- The cluster's usual latency of a start, during which the GPUs are already held.
 """
 
 import statistics
@@ -34,7 +36,7 @@ Counts = NDArray[np.int64]
 
 
 class Treatment(StrEnum):
-    """What the replay does with a job. Those that are not `COMPARED` hold the whole GPUs that they held, when they did."""
+    """How the replay treats a job. One that is not `COMPARED` holds its whole GPUs at the recorded times."""
 
     COMPARED = "compared"
     RUNNING_AT_START = "runningAtStart"
@@ -46,7 +48,7 @@ class Treatment(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """A job that is compared.
+    """A recorded job that is replayed and compared, with the time at which it joins the replay's queue.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""What a report rests on, in sentences with the counts of this record."""
+"""Writes the sentences that state a report's assumptions, with the numbers of affected jobs."""
 
 from collections.abc import Iterator, Mapping, Sequence
 

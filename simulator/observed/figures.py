@@ -1,4 +1,4 @@
-"""The figures of a report, counted in one way for what was recorded and for the replay."""
+"""Computes the figures of a report, in the same way for the record and for the replay."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
@@ -13,7 +13,7 @@ HOUR_S = 3600
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """One side of the comparison; None where there is nothing to count.
+    """The figures of either the record or the replay. A figure is None if there is nothing to count.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""A record as values: what each job did, and when each node was in service. Times are seconds since 1970."""
+"""Loads a record: what each job did, and when each node was in service. Times are Unix seconds."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -35,7 +35,7 @@ class Job:
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """A record.
+    """The jobs and nodes of a record, with the period that it covers and its gaps.
 
     Attributes
     ----------

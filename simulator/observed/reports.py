@@ -1,4 +1,4 @@
-"""From the files of a record to the answer of ``kubectl muster report``."""
+"""Builds the output of ``kubectl muster report`` from the files of a record."""
 
 import datetime
 from typing import Any

@@ -1,4 +1,4 @@
-"""Which differences count, and the sentence that a report begins with. Losses come before gains."""
+"""Decides which differences are large enough to count, and words a report's first sentence, with losses before gains."""
 
 import math
 from collections.abc import Callable, Sequence
