@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from muster_gateway.authorisation import bodies, forms
-from muster_gateway.policies import model_routes, spellings
+from muster_gateway.policies import model_routes, pool_access, spellings
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 
@@ -47,7 +47,7 @@ def read(
     unread = body.ambiguous or _disagreement(body, parameters, sent)
     action = body.action
     is_plain = message.method in bodies.WRITING and message.content and body is not bodies.NOT_READ
-    if is_plain and not (action or unread) and model_routes.runs_model(path, bool(pool)):
+    if is_plain and not (action or unread) and model_routes.runs_model(path, pool not in ("", pool_access.NO_POOL)):
         action, unread = "infer", model_routes.UNNAMED
     near = route.get("near", "")
     return GatewayRequest(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import dataclasses
 import secrets
 import time
@@ -11,10 +12,10 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from muster_gateway.authorisation import bodies, client_requests, headers
-from muster_gateway.authorisation.decisions import Decision, Outcome
+from muster_gateway.authorisation.decisions import Cause, Decision, Outcome
 from muster_gateway.authorisation.knowledge import Knowledge
 from muster_gateway.costs import open_requests, token_counts
-from muster_gateway.endpoints import envoy_configs
+from muster_gateway.endpoints import envoy_configs, hints
 from muster_gateway.policies import (
     approval_uses,
     approvals,
@@ -39,6 +40,8 @@ LONGEST_NAME = 2048
 
 AWAY = "the API server is unreachable"
 
+UNPATCHED = "the gateway lacks Muster's filters; check that its EnvoyPatchPolicy is Programmed"
+
 
 Answer = Callable[[Decision], None]
 
@@ -60,7 +63,7 @@ class Journal(Protocol):
 
 @dataclass(slots=True, eq=False)
 class Decider:
-    """Decides.
+    """Decides the requests of one worker, and answers each only after its audit record is written.
 
     Attributes
     ----------
@@ -122,6 +125,7 @@ class Decider:
             self.decided(hook, unread, time.perf_counter() - began)
             answer(unread)
             return
+        request = policy.pools.resolved(request, envoy_configs.is_guarded(request.context))
         decision = self._decided(policy, request, now, asserted)
         if decision.key_owner and self.hold(decision.key_owner, lambda: self.begin(request, time.time(), answer, hook)):
             return
@@ -148,6 +152,13 @@ class Decider:
         else:
             record(decision)
 
+    async def report_unconfirmed(self, refused: Decision, now: float) -> None:
+        """Count and record that an allowed request may not go to the endpoint that the picker chose."""
+        self.decided("endpoints", refused, 0.0)
+        fields = {name: getattr(refused, name) for name in ("outcome", "tenant", "pool", "reason", "cause")}
+        with contextlib.suppress(OSError):  # the request is refused in any case
+            await self.journal.append({"time": now, "decision": refused.id, "hook": "endpoints", **fields})
+
     def paused(self, ticket: str) -> None:
         """Allow one more round of an approved call, whose server has requested input."""
         if approval := self.knowledge.approvals.answers.get(ticket):
@@ -157,6 +168,8 @@ class Decider:
         self, policy: CompiledPolicy, request: GatewayRequest, now: float, asserted: Principal | None
     ) -> Decision:
         number, known, degradation = secrets.token_hex(16), self.knowledge, policy.document.spec.degradation
+        if envoy_configs.is_guarded(request.context) and not request.credentials.request_id:  # a patch sets the ID
+            return Decision(number, "unavailable", pool=request.pool, reason=UNPATCHED, is_final=True)
         try:
             principal, unknown_key = (asserted, None) if asserted else self._identified(request.credentials, now)
         except UnknownPrincipal as error:
@@ -208,19 +221,18 @@ class Decider:
             return case.refused("unavailable", f"the endpoints are not known: {AWAY}", 1.0)
         choice = self.knowledge.hint(pool, tenant, request.near)
         if not choice.endpoints and choice.owner not in ("", tenant):
-            return dataclasses.replace(
-                case.refused("denied", f"pool {pool} belongs to another tenant"), rule=FOREIGN_POOL
-            )
-        # A pod that starts later is safe if Envoy has it confirmed, or if admission gives it this tenant.
-        if choice.known and (envoy_configs.is_extended(request.context) or (choice.owner and not choice.endpoints)):
+            denied = case.refused("denied", f"pool {pool} belongs to another tenant")
+            return dataclasses.replace(denied, rule=FOREIGN_POOL, cause="other-tenants")
+        # Without a hint, a request can reach a pod that starts later. That pod has to be the caller's, or be confirmed.
+        if choice.known and (envoy_configs.is_extended(request.context) or not choice.may_be_divided):
             return case.allowed(known=choice.known)
         if not choice.endpoints:
-            reason = f"pool {pool} has no healthy endpoint for tenant {tenant or 'none'}"
-            remedy = "; to let requests wait for one, give the pool a tenant in the policy" if choice.known else ""
-            return dataclasses.replace(case.refused("unavailable", reason + remedy, 1.0), is_final=True)
+            return case.unserved(*_lack(choice, pool, tenant), retry_after_s=1.0)
+        if envoy_configs.is_guarded(request.context):
+            return dataclasses.replace(case.allowed(), subset=choice.endpoints)
         if choice.header is None and request.context.get("hint") == "header":
             reason = f"the endpoints of pool {pool} do not fit into a header; configure the hint by ext_proc"
-            return dataclasses.replace(case.refused("unavailable", reason), is_final=True)
+            return case.unserved("long-hint", reason)
         return case.allowed(choice.header or "")
 
     def _approved(self, case: _Case, approval: policy_documents.Approval) -> Decision | str:
@@ -307,6 +319,9 @@ class _Case:
         needed = (*scopes.held(self.principal), *self.verdict.missing_scopes)
         return dataclasses.replace(refused, challenges=headers.challenges(shown, "insufficient_scope"), scopes=needed)
 
+    def unserved(self, cause: Cause, reason: str, retry_after_s: float = 0.0) -> Decision:
+        return dataclasses.replace(self.refused("unavailable", reason, retry_after_s), is_final=True, cause=cause)
+
     def refused(self, outcome: Outcome, reason: str, retry_after_s: float = 0.0, ticket: str = "") -> Decision:
         return Decision(
             self.number,
@@ -319,6 +334,20 @@ class _Case:
             retry_after_s=retry_after_s,
             ticket=ticket,
         )
+
+
+def _lack(choice: hints.Choice, pool: str, tenant: str) -> tuple[Cause, str]:
+    """Return why no endpoint of a pool may serve a tenant, as a word and as a sentence."""
+    cause: Cause
+    if choice.known:
+        cause, why = "no-ready-pod", "no pod is ready; to let requests wait for one, set its `callers` in the policy"
+    elif choice.faulty:
+        cause, why = "faulty-gpus", "the GPUs of its pods are faulty"
+    elif choice.foreign:
+        cause, why = "other-tenants", "its pods belong to other tenants; to share them, set its `callers` in the policy"
+    else:
+        cause, why = "unknown-pool", "there is no such InferencePool"
+    return cause, f"pool {pool} has no healthy endpoint for tenant {tenant or 'none'}: {why}"
 
 
 def _unidentified(number: str, request: GatewayRequest, error: UnknownPrincipal) -> Decision:
@@ -346,7 +375,7 @@ def _used(decision: Decision, use: approval_uses.Use) -> Decision:
         "unknown": f"the uses of the approval are not known: {AWAY}",
     }[use]
     wait = 1.0 if use == "unknown" else 0.0
-    return dataclasses.replace(decision, outcome=outcome, reason=reason, retry_after_s=wait, endpoints="")
+    return dataclasses.replace(decision, outcome=outcome, reason=reason, retry_after_s=wait, endpoints="", subset=())
 
 
 def _unlogged(decision: Decision, request: GatewayRequest, policy: CompiledPolicy, error: OSError) -> Decision:
@@ -371,6 +400,7 @@ def _record(
         "outcome": decision.outcome,
         "rule": decision.rule,
         "reason": decision.reason,
+        **({"cause": decision.cause} if decision.cause else {}),
         "policy": policy.digest,
         "tenant": decision.tenant,
         "ticket": decision.ticket,

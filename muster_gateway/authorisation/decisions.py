@@ -10,6 +10,9 @@ from muster_gateway.principals.principals import ANONYMOUS, Principal
 
 Outcome = Literal["allowed", "unauthenticated", "denied", "awaits-approval", "limited", "unavailable"]
 
+Cause = Literal["", "unknown-pool", "no-ready-pod", "other-tenants", "faulty-gpus", "long-hint", "unconfirmed-pick"]
+"""Why no endpoint may serve a request that the rules allow."""
+
 Remedy = Literal["log-in", "request-scopes", "await-approval", "retry", "none"]
 
 REMEDIES: Mapping[Outcome, Remedy] = {
@@ -51,6 +54,10 @@ class Decision:
         header would be too long, so that ``ext_proc`` has to send it.
     known : str
         Set in place of `endpoints` if the picker gets no hint: the endpoints that Envoy need not have confirmed.
+    subset : tuple of str
+        Set in place of `endpoints` for a gateway that reads the hint from the decision's metadata.
+    cause : str
+        Set if it is refused for lack of an endpoint.
     near : str
         Endpoint of the partner that was chosen already.
     challenges : str
@@ -97,6 +104,8 @@ class Decision:
     key_owner: str = ""
     login_scopes: tuple[str, ...] = ()
     scopes: tuple[str, ...] = ()
+    subset: tuple[str, ...] = ()
+    cause: Cause = ""
 
     @property
     def status(self) -> int:

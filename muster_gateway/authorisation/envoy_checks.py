@@ -12,7 +12,8 @@ import structlog
 from muster_gateway.authorisation import bodies, client_requests, headers, picked_endpoints, refusals
 from muster_gateway.authorisation.deciders import Decider
 from muster_gateway.authorisation.decisions import Decision
-from muster_gateway.endpoints.envoy_configs import RETRY_HEADER, UNCONFIRMED, VERIFIED
+from muster_gateway.endpoints import envoy_configs
+from muster_gateway.endpoints.envoy_configs import RETRY_HEADER, ROUTE_METADATA, UNCONFIRMED, VERIFIED
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 from muster_gateway.protocols.authz import authz_pb2, authz_pb2_grpc
@@ -56,6 +57,7 @@ class Authorization(authz_pb2_grpc.AuthorizationServicer):
         refused = await picked_endpoints.refusal(self._decider.knowledge, allowed, asked["picked"])
         if refused is None:
             return authz_pb2.CheckResponse()
+        await self._decider.report_unconfirmed(refused, time.time())
         await _request_retry(context)  # this replica may lag behind the picker
         answer = answered(refused, {})
         answer.ClearField("dynamic_metadata")  # the access log has to report the request that was allowed
@@ -89,7 +91,15 @@ def read(attributes: authz_pb2.AttributeContext, with_body: bool, traceparent: s
         request_id=headers.request_id(sent, route),
     )
     message = client_requests.Message(http.method, http.host, http.path, sent, content)
-    return client_requests.read(message, body, credentials, dict(route), route.get("pool", ""), traceparent)
+    return client_requests.read(message, body, credentials, dict(route), _pool(attributes), traceparent)
+
+
+def _pool(attributes: authz_pb2.AttributeContext) -> str:
+    """Return the pool that the route names, in a context extension or in an annotation of its HTTPRoute."""
+    named, metadata = attributes.context_extensions.get("pool", ""), attributes.route_metadata_context.filter_metadata
+    if named or ROUTE_METADATA not in metadata:
+        return named
+    return envoy_configs.annotated_pool({name: _value(each) for name, each in metadata[ROUTE_METADATA].fields.items()})
 
 
 def client_headers(http: authz_pb2.AttributeContext.HttpRequest) -> Mapping[str, str]:
@@ -152,6 +162,8 @@ def answered(
         *decision.accounting().items(),
     ):
         metadata[name].string_value = value
+    if decision.subset:
+        metadata["endpoints"].list_value.extend(decision.subset)
     return answer
 
 

@@ -9,8 +9,8 @@ from muster_gateway.authorisation.decisions import Decision
 from muster_gateway.endpoints import envoy_configs
 from muster_gateway.principals import api_keys, key_sets
 
-STEERING, ALSO_STEERING = envoy_configs.STEERING, (envoy_configs.PICKER_TEST_HEADER,)
-"""What Envoy removes too: its configuration may lack that."""
+STEERING, ALSO_STEERING = envoy_configs.STEERING, (envoy_configs.PICKER_TEST_HEADER, *envoy_configs.POD_HEADERS)
+"""Prefixes and names of the headers that no client may set. Muster removes them even if Envoy does not."""
 
 DECISION, ENDPOINTS = envoy_configs.DECISION_HEADER, envoy_configs.ENDPOINTS_HEADER
 LENGTH = envoy_configs.LENGTH_HEADER
@@ -57,6 +57,8 @@ def given(decision: Decision) -> Iterator[tuple[str, str]]:
     if decision.tenant:
         yield TENANT, decision.tenant
         yield from ((name, decision.tenant) for name in FAIRNESS)
+    if decision.pool:
+        yield POOL, decision.pool
     if decision.priority:
         yield PRIORITY, str(decision.priority)
     if decision.objective:

@@ -7,6 +7,7 @@ only about an endpoint that was not known when the request was allowed.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import time
 
 from muster_gateway.authorisation.decisions import Decision
@@ -24,6 +25,8 @@ async def refusal(known: Knowledge, allowed: Decision, picked: str) -> Decision 
             reason = (
                 f"the picker chose no healthy endpoint of pool {allowed.pool} for tenant {allowed.tenant or 'none'}"
             )
-            return Decision(allowed.id, "unavailable", reason=reason, retry_after_s=1.0)
+            return dataclasses.replace(
+                allowed, outcome="unavailable", reason=reason, retry_after_s=1.0, cause="unconfirmed-pick"
+            )
         await asyncio.sleep(POLL_S)
     return None

@@ -1,9 +1,14 @@
-"""``muster-gateway audit``: the log is proved, searched and decided again."""
+"""``muster-gateway audit``: verifies, searches and replays the audit log."""
 
 from __future__ import annotations
 
+import dataclasses
+import functools
 import itertools
-from collections.abc import Mapping, Sequence
+import math
+import re
+import time
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -16,12 +21,66 @@ with lazy_imports.deferred():
     import orjson
 
     from muster_gateway.audit import checkpoints, integrations, logs
-    from muster_gateway.audit.reviews import proofs, replicas, searches, verifications
+    from muster_gateway.audit.reviews import proofs, replicas, searches, task_costs, verifications
 
 FIELDS = ("tenant", "rule", "pool", "gang", "pod", "node", "domain", "claim", "endpoint", "status", "reason", "message")
 """Fields of any hook that say something by themselves, in this order."""
 
 PLACES = click.argument("places", nargs=-1, required=True, metavar="LOG...")
+
+UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
+
+
+class TimeType(click.ParamType[float]):
+    """A point in time on the command line, as seconds since 1970."""
+
+    name = "time"
+
+    def convert(self, value: object, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        """Read an age such as ``2h``, an ISO date or time, or ``@SECONDS``."""
+        text = str(value).strip()
+        if age := re.fullmatch(r"([0-9]{1,9})([smhd])", text):
+            return time.time() - int(age[1]) * UNITS_S[age[2]]
+        try:
+            if text.startswith("@") and math.isfinite(seconds := float(text[1:])):
+                return seconds
+            written = datetime.fromisoformat(text)
+        except ValueError:
+            self.fail(f"{text!r} is neither an age such as 2h nor a time such as 2027-01-31T09:00", param, ctx)
+        return written.replace(tzinfo=written.tzinfo or UTC).timestamp()
+
+
+def _conditions(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that select requests."""
+    for option in (
+        click.option("--until", type=TimeType(), help="Only requests up to this time."),
+        click.option(
+            "--since",
+            type=TimeType(),
+            help="Only requests from this time on: an age such as 2h, or 2027-01-31T09:00 in UTC. Speeds up the search.",
+        ),
+        click.option("--principal", default="", help="Only requests of this client or agent, such as api-key:planner."),
+        click.option("--trace", default="", help="Only requests with this trace ID, or that of this traceparent."),
+    ):
+        function = option(function)
+    return function
+
+
+def _query(
+    trace: str = "", principal: str = "", since: float | None = None, until: float | None = None
+) -> searches.Query:
+    start, end = -math.inf if since is None else since, math.inf if until is None else until
+    if start > end:
+        raise click.UsageError("--since is later than --until.")
+    if trace and not _trace_id(trace):
+        raise click.BadParameter("a trace ID has 32 hexadecimal digits", param_hint="--trace")
+    return searches.Query(trace=_trace_id(trace), principal=principal, since=start, until=end)
+
+
+def _trace_id(text: str) -> str:
+    """Return the trace ID that a text is, or that it holds as a traceparent; "" if it is neither."""
+    found = re.fullmatch(r"(?:[0-9a-f]{2}-)?([0-9a-f]{32})(?:-[0-9a-f]{16}-[0-9a-f]{2})?", text.strip().lower())
+    return found[1] if found else ""
 
 
 @click.group(name="audit", no_args_is_help=True)
@@ -90,7 +149,7 @@ def print_key(places: Sequence[str]) -> None:
 
 
 @command.command()
-@click.argument("decision")
+@click.argument("decision", default="", metavar="[ID]")
 @click.argument("places", nargs=-1, metavar="[LOG]...")
 @click.option(
     "--namespace",
@@ -101,26 +160,43 @@ def print_key(places: Sequence[str]) -> None:
 @click.option(
     "--json", "as_json", is_flag=True, help="Print complete records with their proofs, one JSON object per line."
 )
-def find(decision: str, places: Sequence[str], as_json: bool, namespace: str = "") -> int:
-    """Show all decisions about a request, from the gateway to the GPU.
+@_conditions
+@click.option("--total", is_flag=True, help="Print only the sums of requests, tokens and GPU time.")
+def find(
+    decision: str, places: Sequence[str], as_json: bool, namespace: str = "", total: bool = False, **conditions: Any
+) -> int:
+    """Show what happened to a request or a task, and what it cost.
 
-    DECISION can also be a ticket, to show its answer and the requests that needed it.
+    ID is a decision ID, which leads from the gateway to the GPUs, or a ticket, a trace ID or a principal. Leave it out to
+    search by the options alone.
     """
+    query = _query(**conditions)
+    if query != searches.Query() and _is_place(decision, bool(places or namespace)):
+        decision, places = "", (decision, *places)
+    if not decision and query == searches.Query():
+        raise click.UsageError("Give an ID, --trace, --principal, --since or --until.")
     if not (places or namespace):
         raise click.UsageError("Give a LOG or --namespace.")
     pods = replicas.Replicas.listed(namespace, places) if namespace else None
     opened = [] if pods else _open(places)
-    entries = searches.follow(pods.search, decision) if pods else searches.find(opened, decision)
+    select = pods.select if pods else functools.partial(searches.select, opened)
+    entries = _found(select, decision, query)
+    cost = task_costs.of(select, entries) if total or not as_json else None
     unread = pods.unread if pods else {}
     for pod, problem in unread.items():
         click.echo(f"{pod} could not be searched, so records may be missing: {problem}", err=True)
     if not entries:
-        click.echo(f"no log has decision {decision}", err=True)
+        click.echo(f"no log has decision {decision}" if decision else "no request meets these conditions", err=True)
         return 1
-    if as_json:
+    if cost is None:
         _print_json(entries, opened)
+    elif as_json:
+        click.echo(orjson.dumps(cost.document()))
     else:
-        _print_table([("TIME", "HOOK", "OUTCOME", "WHAT"), *(_row(entry.record) for entry in entries)])
+        if not total:
+            _print_table([("TIME", "HOOK", "OUTCOME", "WHAT"), *(_row(entry.record) for entry in entries)])
+        if total or cost.requests:
+            click.echo(cost.sentence())
     for entry in entries:
         if entry.index == searches.UNSIGNED:
             problem = f"the record of hook {entry.record.get('hook')!r} is only in a journal, so it has no proof yet"
@@ -128,15 +204,37 @@ def find(decision: str, places: Sequence[str], as_json: bool, namespace: str = "
     return 1 if unread else 0
 
 
+def _is_place(word: str, has_others: bool) -> bool:
+    """Return whether the first argument of `find` is a log, and not an ID."""
+    return bool(word) and (not has_others or word.startswith(("s3://", "/")) or Path(word).is_dir())
+
+
+def _found(select: task_costs.Select, name: str, query: searches.Query) -> list[searches.Match]:
+    """Return the records of the decision or ticket with this name, or else those of the trace or the principal."""
+    if not name:
+        return task_costs.requests(select, query)
+    if query.trace or query.principal:
+        return task_costs.requests(select, dataclasses.replace(query, decisions=frozenset([name])))
+    if entries := searches.follow(lambda ids: select(dataclasses.replace(query, decisions=frozenset(ids))), name):
+        return entries
+    trace = _trace_id(name)
+    return task_costs.requests(select, dataclasses.replace(query, trace=trace, principal="" if trace else name))
+
+
 @command.command(name="records")
 @PLACES
+@click.option("--decision", "decisions", multiple=True, help="A decision ID or a ticket. Can be repeated.")
 @click.option(
-    "--decision", "decisions", multiple=True, required=True, help="A decision ID or a ticket. Can be repeated."
+    "--pod", "pods", multiple=True, help="UID of a pod that served the request. Can be repeated. Omits proofs."
 )
-def print_records(places: Sequence[str], decisions: Sequence[str]) -> None:
-    """Print the records with these IDs as JSON. `find --namespace` runs this in each replica."""
+@_conditions
+def print_records(places: Sequence[str], decisions: Sequence[str], pods: Sequence[str] = (), **conditions: Any) -> None:
+    """Print the records that meet all conditions as JSON. `find --namespace` runs this in each replica."""
+    query = dataclasses.replace(_query(**conditions), decisions=frozenset(decisions), pods=frozenset(pods))
+    if query == searches.Query():
+        raise click.UsageError("Give --decision or another condition.")
     opened = _open(places)
-    _print_json(searches.search(opened, decisions), opened)
+    _print_json(searches.select(opened, query), opened, with_proofs=not pods)
 
 
 @command.command()
@@ -181,17 +279,17 @@ def replay(places: Sequence[str], decision: str) -> int:
     return 1 if result.different else 0
 
 
-def _print_json(entries: Sequence[searches.Match], opened: Sequence[logs.Log]) -> None:
+def _print_json(entries: Iterable[searches.Match], opened: Sequence[logs.Log], with_proofs: bool = True) -> None:
     by_name = {log.files.name: log for log in opened}
     for entry in entries:
-        is_signed = entry.index != searches.UNSIGNED
+        is_signed = with_proofs and entry.index != searches.UNSIGNED
         proof = (entry.proof or proofs.prove(by_name[entry.log], entry.index)) if is_signed else None
         click.echo(orjson.dumps({"log": entry.log, "record": entry.record, "proof": proof}))
 
 
 def _row(record: Mapping[str, Any]) -> tuple[str, str, str, str]:
-    time = datetime.fromtimestamp(float(record.get("time") or 0), UTC).isoformat(" ", "milliseconds")[:-6]
-    return time, str(record.get("hook", "")), str(record.get("outcome", "")), summary(record)
+    when = datetime.fromtimestamp(float(record.get("time") or 0), UTC).isoformat(" ", "milliseconds")[:-6]
+    return when, str(record.get("hook", "")), str(record.get("outcome", "")), summary(record)
 
 
 def _print_table(rows: Sequence[tuple[str, str, str, str]]) -> None:
@@ -236,4 +334,7 @@ def summary(record: Mapping[str, Any]) -> str:
     for device in record.get("devices") or ():
         parts.append(" ".join(filter(None, (device.get("device"), device.get("uuid")))))
     parts += map(str, record.get("gpus") or ())
+    parts += [f"worker {pod}" for pod in record.get("workers") or ()]
+    if record.get("prefill"):
+        parts.append(f"prefill by {summary(record['prefill'])}")
     return ", ".join(parts)

@@ -13,7 +13,7 @@ import prometheus_client
 
 from muster_gateway.costs import token_counts
 from muster_gateway.costs.token_counts import Tokens
-from muster_gateway.endpoints.envoy_configs import AUTHORISATION, DECISION_HEADER, HINT, SUBSET, USAGE
+from muster_gateway.endpoints.envoy_configs import AUTHORISATION, DECISION_HEADER, HINT, PICKER, SUBSET, USAGE
 from muster_gateway.policies import model_routes
 from muster_gateway.protocols.access_log import access_log_pb2, access_log_pb2_grpc
 
@@ -69,6 +69,10 @@ class ServedRequest:
         In which it was allowed, see `open_requests`.
     paused_ticket : str
         Of an approved MCP call that the server answered with a request for input.
+    prefill : str
+        The endpoint to which the picker sent the prompt, in a pool with separate prefill pods.
+    first_byte : float or None
+        When the response began. Prefill has ended by then.
     """
 
     decision: str
@@ -86,6 +90,8 @@ class ServedRequest:
     has_hint: bool = True
     slot: int = 0
     paused_ticket: str = ""
+    prefill: str = ""
+    first_byte: float | None = None
 
     @property
     def is_successful(self) -> bool:
@@ -161,6 +167,7 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
         needs_hint = not _text(decision, "known")
         is_hinted = needs_hint and bool(pool and endpoint) and SUBSET in hint and not is_running
         is_paused = not is_running and USAGE in metadata and "paused" in metadata[USAGE].fields
+        first_byte = _seconds(common.time_to_first_upstream_rx_byte)
         yield ServedRequest(
             decision=_text(decision, "decision"),
             tenant=_text(decision, "tenant"),
@@ -177,6 +184,8 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
             has_hint=SUBSET in hint or not needs_hint,
             slot=_number(decision, "slot"),
             paused_ticket=_text(decision, "ticket") if is_paused else "",
+            prefill=_text(metadata[PICKER].fields, "prefill").partition(",")[0].strip() if PICKER in metadata else "",
+            first_byte=start + first_byte if first_byte else None,
         )
 
 

@@ -125,7 +125,7 @@ class GpuAccounts:
                 self._heard.requests.running[report.decision] = open_requests.Running(
                     report.pool, report.slot, report.tenant, report.input_tokens, report.output_tokens, now
                 )
-            else:
+            elif not report.is_prefill:
                 self._ended(report)
             if report.server and len(self._heard.uses) < MOST:
                 self._heard.uses.append(accounts.Use(report.server, report.tenant, report.start, report.end))

@@ -40,6 +40,7 @@ class Report(NamedTuple):
     """What a worker tells the keeper of a request; `missing` is what the gateway's configuration has lost.
 
     `decision` is set only for a request that may have several reports. Each has all tokens since the request's start.
+    A report that `is_prefill` only adds the time of a second server to its request.
     """
 
     server: str
@@ -55,11 +56,12 @@ class Report(NamedTuple):
     slot: int = 0
     decision: str = ""
     is_running: bool = False
+    is_prefill: bool = False
 
 
 @dataclass(slots=True, eq=False)
 class ServedRequests:
-    """The worker's side."""
+    """Writes the audit records of served requests, and sends their usage to the keeper process."""
 
     journal: journals.Journal
     hints: Callable[[], hints.Hints | None]
@@ -87,11 +89,18 @@ class ServedRequests:
             if not request.decision:
                 continue  # the gateway refused it before it asked us
             endpoint = (known.endpoint(request.endpoint) if known else None) or UNKNOWN
+            prefill = (known.endpoint(request.prefill) if known and request.endpoint else None) or UNKNOWN
+            if prefill.uid == endpoint.uid:
+                prefill = UNKNOWN
             if len(self._uses) < MOST:
-                self._uses.append(self._use(request, endpoint))
+                use = Report(*self._use(request, endpoint))
+                self._uses.append(tuple(use))
+                if prefill is not UNKNOWN and (end := _prefill_end(request)) > use.start:
+                    own = Report(prefill.uid, use.tenant, use.pool, use.start, end, False, is_prefill=True)
+                    self._uses.append(tuple(own))
             if request.is_running:
                 continue
-            is_foreign = request.pool and endpoint.tenant not in ("", request.tenant)
+            is_foreign = request.pool and known and known.is_foreign(request.pool, request.tenant, request.endpoint)
             if is_foreign and not request.is_outside_hint:  # it had no hint, and Envoy did not follow the picker
                 access_logs.OUTSIDE_HINT.labels(request.tenant, request.pool).inc()
             if is_outside := bool(is_foreign or request.is_outside_hint):
@@ -100,7 +109,7 @@ class ServedRequests:
                     decision=request.decision,
                     endpoint=request.endpoint,
                 )
-            records.append(_record(request, endpoint) | {"outside_hint": is_outside})
+            records.append(_record(request, endpoint, prefill) | {"outside_hint": is_outside})
         self._send_soon()
         self._write_soon(records)
 
@@ -174,7 +183,29 @@ class ServedRequests:
             log.warning("it is not yet on record where requests were served", decisions=decisions, problem=str(error))
 
 
-def _record(request: access_logs.ServedRequest, endpoint: pool_views.Endpoint) -> dict[str, Any]:
+def _prefill_end(request: access_logs.ServedRequest) -> float:
+    """Return the latest time at which prefill can have ended. The gateway does not see the call to the prefill pod."""
+    return request.first_byte or (request.busy[1] if request.busy else request.end)
+
+
+def _server(endpoint: pool_views.Endpoint, start: float, end: float) -> dict[str, Any]:
+    """Return the fields of a record that describe a model server, and when it had the request."""
+    return {
+        "pod": endpoint.pod,
+        "pod_uid": endpoint.uid,
+        "placement": endpoint.decision,  # the decision that placed the pod
+        "node": endpoint.node,
+        "claims": endpoint.claims,
+        "gpus": endpoint.gpus,
+        **({"workers": endpoint.workers} if endpoint.workers else {}),
+        **({"gpu_milli": endpoint.gpu_milli, "busy": (round(start, 3), round(end, 3))} if endpoint.uid else {}),
+    }
+
+
+def _record(
+    request: access_logs.ServedRequest, endpoint: pool_views.Endpoint, prefill: pool_views.Endpoint
+) -> dict[str, Any]:
+    start, end = request.busy or (request.start, request.end)
     tokens = request.tokens
     counted = {}
     if tokens and (tokens.input or tokens.output):
@@ -190,12 +221,8 @@ def _record(request: access_logs.ServedRequest, endpoint: pool_views.Endpoint) -
         "tenant": request.tenant,
         "pool": request.pool,
         "endpoint": request.endpoint,
-        "pod": endpoint.pod,
-        "pod_uid": endpoint.uid,
-        "placement": endpoint.decision,  # the decision that placed the pod
         "plan_traceparent": endpoint.traceparent,
         "traceparent": request.traceparent,
-        "node": endpoint.node,
-        "claims": endpoint.claims,
-        "gpus": endpoint.gpus,
+        **_server(endpoint, start, end),
+        **({} if prefill is UNKNOWN else {"prefill": _server(prefill, start, _prefill_end(request))}),
     }

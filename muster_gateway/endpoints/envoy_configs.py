@@ -47,6 +47,20 @@ STEERING = ("x-muster-", "x-gateway-", "x-llm-d-", "x-slo-")
 
 PICKER_TEST_HEADER = "test-epp-endpoint-selection"
 
+POD_HEADERS = (
+    "x-prefiller-host-port",
+    "x-encoder-hosts-ports",
+    "x-kv-cache-source-host-port",
+    "x-data-parallel-host-port",
+)
+"""Headers by which llm-d's picker sends a model server to other pods. Their names lack the prefixes of `STEERING`."""
+
+PICKER = "muster.picker"
+"""Namespace in which the scripts note the picker's choices for the access log."""
+
+ROUTE_METADATA, POOL_ANNOTATION = "envoy-gateway", "muster-pool"
+"""Where Envoy Gateway puts the annotations of an HTTPRoute, and the one that names the route's pool."""
+
 PICKER_TEST_ANSWERS = ("x-conformance-test-served-endpoint", "x-went-into-resp-headers")
 """Headers in which the small picker shows clients the addresses of pods."""
 
@@ -204,6 +218,20 @@ def is_extended(context: Mapping[str, str]) -> bool:
     return context.get("muster") == "v2"
 
 
+def is_guarded(context: Mapping[str, str]) -> bool:
+    """Return whether a route promises the filters of ``envoy-gateway.yaml``.
+
+    They read the hint from the decision's metadata, and compare the final route's pool with the authorised one.
+    """
+    return context.get("hint") == "metadata"
+
+
+def annotated_pool(route_metadata: Mapping[str, Any]) -> str:
+    """Return the pool in the annotations of an HTTPRoute, given the route's metadata under `ROUTE_METADATA`."""
+    annotations = (resource.get("annotations") or {} for resource in route_metadata.get("resources") or ())
+    return next((str(each[POOL_ANNOTATION]) for each in annotations if POOL_ANNOTATION in each), "")
+
+
 def bootstrap(gateway: Gateway) -> Value:
     """Return the configuration with which Envoy starts."""
     chain: Value = {"filters": [{"name": "http", "typed_config": _connections(gateway)}]}
@@ -311,6 +339,16 @@ def token_filter() -> Value:
     return _lua("token_usage.lua")
 
 
+def guard_filter() -> Value:
+    """Return the filter that keeps a request to its authorised pool behind Envoy Gateway."""
+    return _lua("route_guard.lua") | {"clear_route_cache": False}
+
+
+def hint_filter() -> Value:
+    """Return the filter that passes the hint from the decision's metadata to the picker behind Envoy Gateway."""
+    return _lua("metadata_hint.lua")
+
+
 def _lua(name: str) -> Value:
     script = resources.files(__package__).joinpath(name).read_text()
     return {"@type": f"{TYPES}.filters.http.lua.v3.Lua", "default_source_code": {"inline_string": script}}
@@ -319,6 +357,7 @@ def _lua(name: str) -> Value:
 def _filters(gateway: Gateway) -> Mapping[str, Value | None]:
     """Return the filters in their order, which matters."""
     removed: list[Value] = [{"remove_on_match": {"key_matcher": {"prefix": prefix}}} for prefix in STEERING]
+    removed += [{"remove": name} for name in POD_HEADERS]
     answers = [{"remove": name} for name in PICKER_TEST_ANSWERS]
     length = {"header": {"key": LENGTH_HEADER, "value": "%REQ(CONTENT-LENGTH)%"}}
     plain = {"header": {"key": "accept-encoding", "value": "identity"}, "append_action": "OVERWRITE_IF_EXISTS_OR_ADD"}

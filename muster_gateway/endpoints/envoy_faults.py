@@ -1,4 +1,4 @@
-"""Finds what makes an Envoy lose a hint or an identity without a word: every request is answered, and by the wrong server.
+"""Finds Envoy settings that silently lose a hint or an identity, so that the wrong server answers a request.
 
 Reads a configuration as Envoy starts with it, or a dump of its admin interface. Fields may be in snake or camel case, as Envoy
 takes both.
@@ -10,26 +10,15 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from muster_gateway.endpoints import envoy_configs, envoy_parts
+from muster_gateway.endpoints import envoy_configs, envoy_parts, envoy_reroutes
 from muster_gateway.endpoints.envoy_configs import AUTHORISATION, HINT, LOAD_BALANCER, VERIFIED
-from muster_gateway.endpoints.envoy_parts import Part, type_of, walk
-from scheduler.common import document
-
-Place = document.Place
+from muster_gateway.endpoints.envoy_parts import Fault, Part, Scopes, type_of, walk
+from muster_gateway.endpoints.envoy_reroutes import is_confirmation
 
 FORWARDING = ("FORWARD_ONLY", "APPEND_FORWARD", "ALWAYS_FORWARD_ONLY")
 """Settings that let clients say who they are."""
 
 PREFIXES = envoy_configs.PREFIXES
-
-
-@dataclass(frozen=True, slots=True)
-class Fault:
-    """What is wrong, and where."""
-
-    place: Place
-    problem: str
-    remedy: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +32,7 @@ class _Filters:
     header_hints: Mapping[int, Part]
     stream_hints: Mapping[int, Part]
     pickers: Mapping[int, Part]
+    script_hints: Mapping[int, Part]
 
 
 def faults(value: Any, reads_body: bool = False) -> list[Fault]:
@@ -74,11 +64,9 @@ def faults(value: Any, reads_body: bool = False) -> list[Fault]:
             for fault in _unread(config, has_upgrades)
         ]
         listed += [fault for part in parts if part.get("filter_chains") for fault in _of_buffer(part)]
-    asked = [config for filters in guarded for config in filters.authorisation.values()]
-    pickers = [filters.manager.each("http_filters")[number] for filters in guarded for number in filters.pickers]
-    if all(str(config.get("http_service", "path_prefix")).startswith(PREFIXES) for config in asked):
-        pickers = []  # the prefix names the pool
-    listed += [fault for scopes in envoy_parts.routes(parts) for fault in _of_route(scopes, pickers)]
+    listed += [
+        fault for filters in guarded for fault in _of_routes(filters, envoy_parts.routes(filters.manager, parts))
+    ]
     open_pickers = any(part.get("failure_mode_allow") for filters in guarded for part in filters.pickers.values())
     listed += [fault for part in parts for fault in _of_cluster(part, open_pickers)]
     listed += [fault for part in parts if part.get("filters") for fault in _of_chain(part)]
@@ -86,7 +74,8 @@ def faults(value: Any, reads_body: bool = False) -> list[Fault]:
 
 
 def _filters(manager: Part) -> _Filters:
-    kinds: dict[str, dict[int, Part]] = {name: {} for name in ("strip", "authz", "jwt", "header", "stream", "picker")}
+    names = ("strip", "authz", "jwt", "header", "stream", "picker", "script")
+    kinds: dict[str, dict[int, Part]] = {name: {} for name in names}
     for number, entry in enumerate(manager.each("http_filters")):
         config = entry.at("typed_config")
         name = type_of(config.value)
@@ -98,14 +87,11 @@ def _filters(manager: Part) -> _Filters:
             kinds["jwt"][number] = config
         elif name.endswith(".header_to_metadata.v3.Config") and _hint_rule(config):
             kinds["header"][number] = config
+        elif envoy_parts.has_script(config, envoy_configs.hint_filter()):
+            kinds["script"][number] = config
         elif name.endswith(".ExternalProcessor"):
             kinds["picker" if _is_picker(config) else "stream"][number] = config
     return _Filters(manager, *kinds.values())
-
-
-def is_confirmation(config: Part) -> bool:
-    """Return whether an ``ext_authz`` filter checks the picker's choice, and not the request."""
-    return envoy_configs.UNCONFIRMED in (config.get("metadata_context_namespaces") or ())
 
 
 def _is_extended(part: Part) -> bool:
@@ -271,6 +257,7 @@ def _misplaced(filters: _Filters) -> Iterator[Fault]:
     order = (
         (filters.tokens, filters.authorisation, "the authorisation comes before tokens are verified"),
         (filters.authorisation, filters.header_hints, "the hint is read before the authorisation gives it"),
+        (filters.authorisation, filters.script_hints, "the hint is read before the authorisation gives it"),
         (filters.authorisation, filters.stream_hints, "the hint is asked for before the tenant is known"),
         (filters.authorisation, filters.pickers, "the picker chooses before the request is authorised"),
         (
@@ -287,13 +274,14 @@ def _misplaced(filters: _Filters) -> Iterator[Fault]:
 
 def _of_hint(filters: _Filters, by_header: bool) -> Iterator[Fault]:
     """Find hints that are not given, not taken over, or not passed on; `by_header`: Envoy reads the picker's choice there."""
-    if not filters.header_hints and not filters.stream_hints:
+    has_script = any(number < min(filters.pickers) for number in filters.script_hints)
+    if not (filters.header_hints or filters.stream_hints or has_script):
         problem = "no filter gives the picker a hint, so it chooses among the endpoints of all tenants"
         place = (*filters.manager.place, "http_filters")
         yield Fault(
             place,
             problem,
-            "add the filter `hint` of `muster-gateway envoy example`, or the first extProc of envoy-gateway.yaml",
+            "add the filter `hint` of `muster-gateway envoy example`, or `muster-hint-chat` of envoy-gateway.yaml",
         )
     for config in filters.header_hints.values():
         rule = _hint_rule(config)
@@ -324,24 +312,29 @@ def _namespace(config: Part, which: str, name: str, problem: str) -> Iterator[Fa
         yield Fault((*config.place, "metadata_options", which), problem, f"add {name} to {which}.untyped")
 
 
-def _of_route(scopes: tuple[Part, ...], pickers: list[Part]) -> Iterator[Fault]:
+def _of_routes(filters: _Filters, routes: list[Scopes]) -> Iterator[Fault]:
+    pickers = [filters.manager.each("http_filters")[number] for number in filters.pickers]
+    prefixes = (str(config.get("http_service", "path_prefix")) for config in filters.authorisation.values())
+    if all(prefix.startswith(PREFIXES) for prefix in prefixes):
+        pickers = []  # the prefix names the pool
+    for scopes in routes:
+        yield from _of_route(scopes, pickers)
+    yield from envoy_reroutes.faults(filters.manager, routes)
+
+
+def _of_route(scopes: Scopes, pickers: list[Part]) -> Iterator[Fault]:
     route = scopes[0]
     if route.get("route", "timeout") is None:
         problem = "an answer that streams for more than 15 s is cut, with status 200"
         yield Fault((*route.place, "route"), problem, "set timeout: 0s")
-    if any(envoy_parts.is_enabled(picker, scopes) for picker in pickers) and not any(map(_names_pool, scopes)):
+    is_named = envoy_reroutes.named_pool(scopes) or envoy_reroutes.skips_authorisation(scopes)
+    if any(envoy_parts.is_enabled(picker, scopes) for picker in pickers) and not is_named:
         problem = "the authorisation does not know the route's pool, so it gives no hint"
-        remedy = "add check_settings.context_extensions.pool: NAMESPACE/NAME for ext_authz in typed_per_filter_config"
+        remedy = (
+            "annotate the HTTPRoute as envoy-gateway.yaml does, or add check_settings.context_extensions.pool: "
+            "NAMESPACE/NAME for ext_authz in typed_per_filter_config"
+        )
         yield Fault(route.place, problem, remedy)
-
-
-def _names_pool(scope: Part) -> bool:
-    """Return whether a route says its pool, or that it needs no authorisation."""
-    return any(
-        config.get("check_settings", "context_extensions", "pool") or config.get("disabled")
-        for config in walk(scope.at("typed_per_filter_config"), is_dump=False)
-        if type_of(config.value).endswith(".ExtAuthzPerRoute")
-    )
 
 
 def _of_cluster(part: Part, open_pickers: bool) -> Iterator[Fault]:

@@ -6,8 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from muster_gateway.endpoints import envoy_configs, envoy_faults, envoy_parts
-from muster_gateway.endpoints.envoy_faults import Fault
-from muster_gateway.endpoints.envoy_parts import Part, type_of
+from muster_gateway.endpoints.envoy_parts import Fault, Part, type_of
 from muster_gateway.policies.policy_documents import PolicySpec
 
 DEFAULT_BREAKER, DEFAULT_IDLE_S, CLIENT_S = 1024, 300.0, 600.0
@@ -19,12 +18,12 @@ def faults(value: Any, spec: PolicySpec | None = None) -> list[Fault]:
     """Return the faults of a configuration; with a policy, also what its approvals and limits need."""
     parts = envoy_parts.of(value)
     managers = [part for part in parts if type_of(part.value).endswith(".HttpConnectionManager") and _asked(part)]
-    routes = [route for route, _, _ in envoy_parts.routes(parts)]
-    listed = [fault for manager in managers for fault in _of_manager(manager, routes)]
+    routes = [[route for route, _, _ in envoy_parts.routes(manager, parts)] for manager in managers]
+    listed = [fault for manager, own in zip(managers, routes, strict=True) for fault in _of_manager(manager, own)]
     if spec is not None:
         listed += [fault for manager in managers for fault in _of_policy(manager, spec)]
     used = {part.get("envoy_grpc", "cluster_name") for manager in managers for part in _filter_parts(manager)}
-    used |= {route.get("route", "cluster") for route in routes}
+    used |= {route.get("route", "cluster") for own in routes for route in own}
     for part in parts if managers else ():
         if part.get("connect_timeout") or part.get("load_assignment") or part.get("eds_cluster_config"):
             listed += _of_cluster(part, part.get("name") in used)

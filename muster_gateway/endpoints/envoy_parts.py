@@ -35,6 +35,19 @@ class Part:
         return [Part((*self.place, *names, i), item) for i, item in enumerate(items if isinstance(items, list) else ())]
 
 
+Scopes = tuple[Part, Part, Part]
+"""A route, its virtual host, and its route configuration."""
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """A wrong setting in an Envoy configuration: its place, its consequence and its remedy."""
+
+    place: Place
+    problem: str
+    remedy: str
+
+
 def camel(name: str) -> str:
     first, *others = name.split("_")
     return first + "".join(other.capitalize() for other in others)
@@ -62,17 +75,29 @@ def of(value: Any) -> list[Part]:
     return list(walk(Part((), value), is_dump=isinstance(value, Mapping) and "configs" in value))
 
 
-def is_enabled(entry: Part, scopes: tuple[Part, ...]) -> bool:
-    """Return whether an entry of ``http_filters`` runs for a route; `scopes` are the route and what is around it."""
+def has_script(config: Part, lua: Mapping[str, Any]) -> bool:
+    """Return whether a filter has the script of another, whatever their indentation."""
+    script = str(config.get("default_source_code", "inline_string"))
+    return bool(script.split() == lua["default_source_code"]["inline_string"].split())
+
+
+def is_enabled(entry: Part, scopes: Scopes) -> bool:
+    """Return whether an entry of ``http_filters`` acts on a route's requests."""
     for scope in scopes:
         config = (scope.get("typed_per_filter_config") or {}).get(entry.get("name"))
         if config is not None:
             return not config.get("disabled")
-    return not entry.get("disabled")
+    return not entry.get("disabled") and entry.get("typed_config", "processing_mode", "request_header_mode") != "SKIP"
 
 
-def routes(parts: list[Part]) -> Iterator[tuple[Part, Part, Part]]:
-    """Yield each route that leads to a server, with its virtual host and its route configuration."""
-    for config in parts:
-        for host in config.each("virtual_hosts"):
-            yield from ((route, host, config) for route in host.each("routes") if route.get("route") is not None)
+def routes(manager: Part, parts: list[Part]) -> list[Scopes]:
+    """Return the routes of a connection manager that lead to a server; `parts` are those of the whole configuration."""
+    name = manager.get("rds", "route_config_name")
+    configs = [part for part in parts if not name or part.get("name") == name]
+    return [
+        (route, host, config)
+        for config in ([manager.at("route_config")] if manager.get("route_config") else configs)
+        for host in config.each("virtual_hosts")
+        for route in host.each("routes")
+        if route.get("route") is not None
+    ]

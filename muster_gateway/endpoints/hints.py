@@ -1,4 +1,7 @@
-"""Chooses the endpoints that suit a request: healthy, of its tenant, and near its partner.
+"""Chooses the endpoints that suit a request: healthy, open to its tenant, and near its partner.
+
+A pod's label ``muster.dev/tenant`` says whose quota it uses. It also restricts who may call the pod, but only if it names a
+tenant of the policy and the pool has no `callers`.
 
 A worker loads the published view once and answers from tables. The endpoint picker chooses among what is left.
 """
@@ -6,7 +9,7 @@ A worker loads the published view once and answers from tables. The endpoint pic
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -47,7 +50,12 @@ class Choice:
         Set only if no endpoint of the pool is left out, so that no hint is needed: the endpoints between commas. It is
         one comma if there is none, or if they don't fit into a header.
     owner : str
-        The pool's tenant in the policy.
+        The pool's tenant in the policy, unless the pool has `callers`.
+    may_be_divided : bool
+        Whether the pool may get a pod of another tenant: the policy does not say who may call it, and it is empty or has
+        private pods already.
+    foreign, faulty : int
+        The endpoints that belong to other tenants, and those of the others whose GPUs have failed.
     """
 
     endpoints: tuple[str, ...]
@@ -55,6 +63,9 @@ class Choice:
     permitted: frozenset[str] = frozenset()
     known: str = ""
     owner: str = ""
+    may_be_divided: bool = False
+    foreign: int = 0
+    faulty: int = 0
 
 
 @dataclass(slots=True, eq=False)
@@ -63,6 +74,7 @@ class _Candidates:
 
     endpoints: tuple[str, ...]
     permitted: frozenset[str]
+    own: frozenset[str]
     places: dict[Place, list[int]] = field(default_factory=dict)
 
 
@@ -76,6 +88,8 @@ class Hints:
         By namespace and name.
     policies : mapping of str to Pool
         What the policy says of them: whose they are, and who is their partner.
+    tenants : collection of str, or None
+        The tenants of the policy. With None, every label counts as one.
     """
 
     pools: Mapping[str, Sequence[Endpoint]]
@@ -83,15 +97,21 @@ class Hints:
     _by_address: dict[str, Endpoint] = field(default_factory=dict)
     _candidates: dict[tuple[str, str], _Candidates] = field(default_factory=dict)
     _choices: dict[tuple[str, str, str], Choice] = field(default_factory=dict)
+    tenants: Collection[str] | None = None
 
     @classmethod
-    def load(cls, value: Mapping[str, Any], policies: Iterable[policy_documents.Pool] = ()) -> Hints:
+    def load(
+        cls,
+        value: Mapping[str, Any],
+        policies: Iterable[policy_documents.Pool] = (),
+        tenants: Collection[str] | None = None,
+    ) -> Hints:
         """Return the hints of a published view (topic ``endpoints``)."""
         pools = {
             name: msgspec.convert(pool["endpoints"], tuple[Endpoint, ...]) for name, pool in value["pools"].items()
         }
         by_address = {endpoint.address: endpoint for endpoints in pools.values() for endpoint in endpoints}
-        return cls(pools, {pool.name: pool for pool in policies}, by_address)
+        return cls(pools, {pool.name: pool for pool in policies}, by_address, tenants=tenants)
 
     def subset(self, pool: str, tenant: str, near: str = "") -> tuple[str, ...]:
         """Return the endpoints that a request may go to.
@@ -140,12 +160,38 @@ class Hints:
             header, known = encoded(endpoints), ""
             if pool in self.pools and len(endpoints) == len(self.pools[pool]):
                 known = f",{','.join(endpoints)}," if header else ","
-            permitted = self._usable(pool, tenant).permitted
-            choice = self._choices[question] = Choice(endpoints, header, permitted, known, self._owner(pool))
+            usable, every = self._usable(pool, tenant), self.pools.get(pool, ())
+            is_settled = self._has_callers(pool) or bool(self._owner(pool))
+            choice = self._choices[question] = Choice(
+                endpoints,
+                header,
+                usable.permitted,
+                known,
+                self._owner(pool),
+                may_be_divided=not is_settled and (not every or any(map(self._labelled, every))),
+                foreign=len(every) - len(usable.own),
+                faulty=len(usable.own - usable.permitted),
+            )
         return choice
 
+    def is_foreign(self, pool: str, tenant: str, address: str) -> bool:
+        """Return whether a known endpoint belongs to another pool or to another tenant."""
+        return address in self._by_address and address not in self._usable(pool, tenant).own
+
+    def _has_callers(self, pool: str) -> bool:
+        return pool in self.policies and self.policies[pool].callers is not None
+
     def _owner(self, pool: str) -> str:
-        return self.policies[pool].tenant if pool in self.policies else ""
+        return self.policies[pool].tenant if pool in self.policies and not self._has_callers(pool) else ""
+
+    def _labelled(self, endpoint: Endpoint) -> str:
+        """Return the tenant of the policy that an endpoint's label names, or ""."""
+        return endpoint.tenant if self.tenants is None or endpoint.tenant in self.tenants else ""
+
+    def _is_open(self, pool: str, endpoint: Endpoint, tenant: str) -> bool:
+        if self._has_callers(pool):
+            return self.policies[pool].has_caller(tenant)
+        return (self._labelled(endpoint) or self._owner(pool) or tenant) == tenant
 
     def _chosen(self, pool: str, tenant: str, near: str) -> tuple[str, ...]:
         candidates = self._usable(pool, tenant)
@@ -172,12 +218,12 @@ class Hints:
         """Return the healthy endpoints of a pool for a tenant."""
         candidates = self._candidates.get((pool, tenant))
         if candidates is None:
-            owner = self._owner(pool)
-            own = [endpoint for endpoint in self.pools.get(pool, ()) if (endpoint.tenant or owner or tenant) == tenant]
+            own = [endpoint for endpoint in self.pools.get(pool, ()) if self._is_open(pool, endpoint, tenant)]
             by_effect = [[endpoint for endpoint in own if endpoint.fault == effect] for effect in ("", "NoSchedule")]
             usable = next(filter(None, by_effect), [])
             permitted = frozenset(endpoint.address for endpoints in by_effect for endpoint in endpoints)
-            candidates = _Candidates(tuple(endpoint.address for endpoint in usable), permitted)
+            addresses = frozenset(endpoint.address for endpoint in own)
+            candidates = _Candidates(tuple(endpoint.address for endpoint in usable), permitted, addresses)
             for row, endpoint in enumerate(usable):
                 for place in filter(None, _places(endpoint)):
                     candidates.places.setdefault(place, []).append(row)

@@ -19,6 +19,8 @@ function envoy_on_request(request)
   local picked = tostring((metadata:get("envoy.lb") or {})[PICKED] or "")
   -- The access log needs the picker's own choice, which keep_to_hint extends.
   if picked ~= "" then metadata:set("muster.picker", "picked", picked) end
+  local prefill = request:headers():get("x-llm-d-prefiller-host-port") or request:headers():get("x-prefiller-host-port")
+  if prefill then metadata:set("muster.picker", "prefill", prefill) end
   if known == "" then return keep_to_hint(metadata, picked) end
   for endpoint in picked:gmatch("[^, ]+") do
     if not known:find("," .. endpoint .. ",", 1, true) then

@@ -61,6 +61,8 @@ class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True):
         Thousandths of GPUs that the server has, partitions and shares included.
     fault : str
         The worst effect of the taints on its devices: ``NoExecute``, ``NoSchedule`` or "".
+    workers : dict of str to str
+        The other pods of a server with several, each with the ID of the decision that placed it.
     """
 
     address: str
@@ -78,6 +80,7 @@ class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True):
     gpu_milli: int = 0
     fault: str = ""
     traceparent: str = ""
+    workers: dict[str, str] = {}
 
 
 @dataclass(frozen=True, slots=True)
@@ -225,6 +228,7 @@ def _facts(cluster: _Cluster, pod: JsonObject) -> Endpoint:
         gpu_milli=sum(_milli(result, device) for result, device in zip(used.values(), known, strict=True))
         or sum(map(_plugin_milli, (pod, *workers))),
         fault=max(effects, key=device_views.FAULTY.index, default=""),
+        workers={_key(each): (each["metadata"].get("annotations") or {}).get(names.DECISION, "") for each in workers},
     )
 
 

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from muster_gateway.policies import expressions, policy_documents, scopes, tenants
+from muster_gateway.policies import expressions, policy_documents, pool_access, scopes, tenants
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Principal
 from scheduler.common import document
@@ -23,6 +23,8 @@ AMBIGUOUS = policy_documents.Rule(name="ambiguous", when="true", effect="deny")
 
 FOREIGN_POOL = "(pool)"
 """Stands for the rule where the rules allow a request, but its pool is another tenant's."""
+
+NO_CALLER = NO_RULE.model_copy(update={"name": FOREIGN_POOL})
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +57,7 @@ class CompiledPolicy:
     digest : str
         Of the document's text; audit records name it.
     reads_body : bool
-        Whether a rule needs the body: for the model or the tool, or to show it to an approver.
+        Whether the body is needed: for the pool, the model or the tool, or to show it to an approver.
     wanted_scopes : tuple of str
         Those that any rule wants.
     """
@@ -68,8 +70,10 @@ class CompiledPolicy:
     reads_body: bool
     _verdicts: dict[tuple[object, ...], Verdict] = field(default_factory=dict)
     wanted_scopes: tuple[str, ...] = field(init=False)
+    pools: pool_access.PoolAccess = field(init=False)
 
     def __post_init__(self) -> None:
+        self.pools = pool_access.PoolAccess.new(self.document.spec.pools)
         self.wanted_scopes = tuple(dict.fromkeys(scope for each in self.rules for scope in scopes.wanted(*each)))
 
     def login(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
@@ -125,6 +129,9 @@ class CompiledPolicy:
                 if not denied and (missing := [scope for scope in rule.scopes if scope not in scopes.held(principal)]):
                     reason = rule.reason or f"this needs the scope {' and '.join(missing)}"
                     return Verdict(rule, tenant, reason, is_about_principal=True)
+                if not (denied or self.pools.admits(request.pool, tenant)):
+                    reason = f"tenant {tenant or 'none'} is not among the callers of pool {request.pool}"
+                    return Verdict(NO_CALLER, tenant, reason, is_about_principal=True)
                 reason = (rule.reason or "the rule denies it") if denied else ""
                 return Verdict(rule, tenant, reason, expression.reads_principal)
         return Verdict(NO_RULE, tenant, NO_RULE.reason, is_about_principal=True)
@@ -159,6 +166,7 @@ def load(file: str, text: str) -> CompiledPolicy:
             names = ", ".join((expressions.TENANT, *expressions.PRINCIPAL, *expressions.REQUEST))
             raise source.fault(("spec", "rules", row, "when"), str(error), rule.when, f"rules read {names}") from None
     reads_body = any(expression.reads_body or rule.approval for rule, expression in rules)
+    reads_body = reads_body or any(pool.models for pool in policy.spec.pools)
     digest = hashlib.sha256(text.encode()).hexdigest()
     return CompiledPolicy(policy, text, digest, rules, tenants.Tenants.new(policy.spec.tenants), reads_body)
 

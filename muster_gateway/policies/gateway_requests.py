@@ -17,7 +17,7 @@ class GatewayRequest:
     path : str
         Without the query, which may hold secrets.
     pool : str
-        Namespace and name of the InferencePool to which the route leads. The route says it, never the client.
+        Namespace and name of the InferencePool that is to serve it. The route names it, or the policy lists the model for it.
     model, tool : str
         From the body; "" where it names none.
     action : str
@@ -27,7 +27,7 @@ class GatewayRequest:
     near : str
         Endpoint of the partner that was chosen already, "" where there is none.
     ambiguous : str
-        Why the path may mean something else to the server than to us, "" where it can't. No rule is asked then.
+        Why the path or the pool is in doubt, or "". Such a request is denied before any rule is evaluated.
     unread : str
         Why model, tool and action are not known, "" where they are. The first rule whose answer depends on them refuses.
     context : mapping

@@ -20,6 +20,8 @@ Seconds = Annotated[float, pydantic.Field(ge=0, le=31_536_000)]
 Amount = Annotated[float, pydantic.Field(gt=0, le=1e12)]
 Tokens = Annotated[int, pydantic.Field(gt=0, le=10**15)]
 
+EVERYBODY = "*"
+
 
 class PolicyError(bad_input.BadInput):
     """Input that is no valid GatewayPolicy."""
@@ -134,7 +136,12 @@ class Pool(_Frozen):
     Attributes
     ----------
     tenant : str
-        Whose pool it is; its pods get this tenant.
+        Whose quota its pods use. Unless `callers` is set, only this tenant may call it.
+    models : list of str
+        The names by which requests select it.
+    callers : list of str or None
+        The tenants that may call it, or ``*`` for everybody whom the rules allow. If it is not set, a pod whose label
+        names a tenant of the policy serves only that tenant.
     priority_class : str
         Of its pods.
     gpu_hour_cost : float
@@ -146,6 +153,19 @@ class Pool(_Frozen):
     priority_class: str = ""
     partner: Partner | None = None
     gpu_hour_cost: Annotated[float, pydantic.Field(ge=0)] = 0.0
+    models: list[Annotated[str, pydantic.Field(min_length=1)]] = []
+    callers: list[str] | None = None
+
+    @pydantic.field_validator("callers", mode="before")
+    @classmethod
+    def _is_written_out(cls, callers: object) -> object:
+        if callers is None:
+            raise ValueError('list the tenants, or write ["*"] for all')
+        return callers
+
+    def has_caller(self, tenant: str) -> bool:
+        """Return whether `callers` includes a tenant."""
+        return not {tenant, EVERYBODY}.isdisjoint(self.callers or ())
 
 
 class Requirements(_Frozen):
@@ -237,7 +257,11 @@ def checked(source: document.Document) -> GatewayPolicy:
             seen.add(item.name)
     tenants = {tenant.name for tenant in policy.spec.tenants}
     for row, pool in enumerate(policy.spec.pools):
-        if pool.tenant and pool.tenant not in tenants:
-            remedy = "add it to spec.tenants"
+        for number, caller in enumerate(pool.callers or ()):
+            if caller not in (*tenants, EVERYBODY):
+                place = ("spec", "pools", row, "callers", number)
+                raise source.fault(place, "no such tenant", caller, "add it to spec.tenants")
+        if pool.tenant and pool.callers is None and pool.tenant not in tenants:
+            remedy = "add it to spec.tenants, or say who may call the pool with `callers`"
             raise source.fault(("spec", "pools", row, "tenant"), "no such tenant", pool.tenant, remedy)
     return policy

@@ -116,7 +116,7 @@ def read(path: Path) -> list[Example]:
 def run(policy: CompiledPolicy, examples: list[Example]) -> Iterator[Result]:
     """Yield each example with the policy's answer. Limits, budgets and approvals are left out: they depend on the hour."""
     for example in examples:
-        verdict = policy.verdict(example.principal.principal(), example.request.request())
+        verdict = policy.verdict(example.principal.principal(), policy.pools.resolved(example.request.request()))
         yield Result(example, verdict, "; ".join(_differences(example.expect, verdict)))
 
 

@@ -31,6 +31,13 @@ class Meters:
             buckets=BUCKETS,
             registry=registry,
         )
+        self._unserved = prometheus_client.Counter(
+            "muster_gateway_unserved_requests",
+            "Requests that the rules allow but no endpoint may serve. The cause is `unknown-pool`, `no-ready-pod`, "
+            "`other-tenants`, `faulty-gpus`, `long-hint`, or `unconfirmed-pick`, which counts each of Envoy's attempts.",
+            ["pool", "cause"],
+            registry=registry,
+        )
         self._children: dict[tuple[str, str, str], prometheus_client.Counter] = {}
         for outcome in STATUS:
             self._decisions.labels("authorisation", outcome, "")
@@ -38,6 +45,10 @@ class Meters:
 
     def decided(self, hook: str, decision: Decision, seconds: float) -> None:
         """Count a decision."""
+        if decision.cause:
+            self._unserved.labels(decision.pool, decision.cause).inc()
+        if hook not in self._timed:  # a later check of a request that was counted already
+            return
         key = (hook, decision.outcome, decision.rule)
         child = self._children.get(key)
         if child is None:

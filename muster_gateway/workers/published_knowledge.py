@@ -116,5 +116,6 @@ class PublishedKnowledge:
     def _choose(self) -> None:
         """Choose endpoints by the present policy and view."""
         if self.known.policy is not None and self._view is not None:
-            self.hints = hints.Hints.load(self._view, self.known.policy.document.spec.pools)
+            spec = self.known.policy.document.spec
+            self.hints = hints.Hints.load(self._view, spec.pools, {tenant.name for tenant in spec.tenants})
             self.known.hint = self.hints.choice

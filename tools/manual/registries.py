@@ -92,7 +92,8 @@ def driver() -> list[metrics_core.Metric]:
 def gateway(folder: Path) -> list[metrics_core.Metric]:
     """Return the metrics of a gateway that has decided, charged and missed a report."""
     registry = prometheus_client.CollectorRegistry()
-    meters.Meters(registry).decided("evaluation", decisions.Decision("7", "allowed"), 0.001)
+    unserved = decisions.Decision("7", "unavailable", pool="ml/chat", cause="faulty-gpus")
+    meters.Meters(registry).decided("evaluation", unserved, 0.001)
     costs = gpu_accounts.GpuAccounts(registry, folder / "budgets.json", lambda value, now: None)
     costs.endpoints = {"pools": {"ml/chat": {"endpoints": [{"uid": "uid", "gpu_milli": 1000}]}}}
     policy = policy_documents.PolicySpec.model_validate(

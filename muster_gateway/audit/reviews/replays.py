@@ -96,8 +96,6 @@ def by_rules(record: Mapping[str, Any], policy: str) -> str | None:
         tuple(principal.get("actors") or ()),
         claims=principal.get("claims") or {},
     )
-    if record.get("rule") == compiled_policies.FOREIGN_POOL:
-        return "denied"
     verdict = _compiled(policy).verdict(who, GatewayRequest(**{name: request[name] for name in _READ & request.keys()}))
     if verdict.reason:
         return "unauthenticated" if who.kind == "anonymous" else "denied"

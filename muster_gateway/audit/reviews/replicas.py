@@ -5,16 +5,20 @@ It goes through ``kubectl exec``, so that the cluster's RBAC decides who may rea
 
 from __future__ import annotations
 
+import math
 import subprocess
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 
 import orjson
 
-from muster_gateway.audit.reviews.searches import UNSIGNED, Match
+from muster_gateway.audit.reviews.searches import UNSIGNED, Match, Query
 from scheduler.common import bad_input
 
 SELECTOR, CONTAINER, FOLDER = "app.kubernetes.io/name=muster-gateway", "gateway", "/var/lib/muster-gateway/audit"
+
+IDS_AT_ONCE = 1000
+"""kubectl puts the command's arguments into a URL."""
 
 
 @dataclass(slots=True)
@@ -47,7 +51,19 @@ class Replicas:
 
     def search(self, decisions: Collection[str]) -> Iterator[Match]:
         """Yield the records of these decisions from each replica that answers."""
-        command = ["muster-gateway", "audit", "records", *(f"--decision={each}" for each in decisions), *self.places]
+        return self.select(Query(frozenset(decisions)))
+
+    def select(self, query: Query) -> Iterator[Match]:
+        """Yield the records that a query selects from each replica that answers."""
+        words = [f"--{name}={text}" for name in ("trace", "principal") if (text := getattr(query, name))]
+        words += [f"--{name}=@{time}" for name in ("since", "until") if math.isfinite(time := getattr(query, name))]
+        words += [f"--pod={uid}" for uid in sorted(query.pods)]
+        decisions = [f"--decision={each}" for each in sorted(query.decisions)]
+        for start in range(0, len(decisions) or 1, IDS_AT_ONCE):
+            yield from self._run([*words, *decisions[start : start + IDS_AT_ONCE]])
+
+    def _run(self, options: Sequence[str]) -> Iterator[Match]:
+        command = ["muster-gateway", "audit", "records", *options, *self.places]
         for pod in (pod for pod in self.pods if pod not in self.unread):
             try:
                 lines = _kubectl(self.namespace, "exec", pod, f"--container={CONTAINER}", "--", *command).splitlines()

@@ -93,7 +93,7 @@ def test_find_joins_the_disks_of_all_replicas(tmp_path, history, monkeypatch, ca
 
     monkeypatch.setattr(subprocess, "run", kubectl)
     assert cli.main(["audit", "find", decision, "-n", "muster-system"]) == 0
-    _, allowed, approved, served = capsys.readouterr().out.splitlines()
+    _, allowed, approved, served, _ = capsys.readouterr().out.splitlines()
     assert "tool pay" in allowed and "served" in served
     assert 'arguments {"eur":5,"password":"(removed)","to":"a\\\\xa0b"}' in approved and "by ada" in approved
     pods.append("c")

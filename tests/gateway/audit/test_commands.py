@@ -119,6 +119,7 @@ def test_find_tells_the_way_of_a_request_up_to_the_pod(folder):
         "1970-01-01 00:00:50.000  binding        bound    pod a/llm-0, node n1",
         "1970-01-01 00:01:40.000  authorisation  allowed  spiffe://example.org/planner",
         "1970-01-01 00:01:41.000  served         served   pod a/llm-0, GPU-0",
+        "Total: 1 request, 0 + 0 tokens, 0.000 GPU-seconds",
     ]
     lines = run("find", "r1", folder, "--json")[1].splitlines()
     assert [json.loads(line)["record"]["decision"] for line in lines] == ["gang", "r1", "r1"]

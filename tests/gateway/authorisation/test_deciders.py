@@ -124,6 +124,7 @@ async def test_keys_that_are_away_are_an_outage(tmp_path) -> None:
         ("sales", [], 403, 403),
         ("sales", [""], 403, 403),
         ("", ["", "research"], "no hint", "hint"),
+        ("", ["", ""], "no hint", "no hint"),
         ("", ["", "sales"], "hint", "hint"),
         ("", ["sales"], 503, 503),
     ],
@@ -142,4 +143,5 @@ async def test_a_pool_without_an_endpoint_for_the_tenant(tmp_path) -> None:
     decider = setups.decider(tmp_path)
     decider.knowledge.hint = lambda pool, tenant, near: hints.Choice((), "")
     refused = await decider.decide(request(pool="serving/llama"), NOW)
-    assert (refused.status, refused.reason) == (503, "pool serving/llama has no healthy endpoint for tenant research")
+    reason = "pool serving/llama has no healthy endpoint for tenant research: there is no such InferencePool"
+    assert (refused.status, refused.reason) == (503, reason)

@@ -326,5 +326,6 @@ def test_the_example_knows_the_workers_of_a_plain_start():
 
 def test_envoy_removes_what_the_authorisation_calls_steering():
     assert set(envoy_configs.STEERING) == set(headers.STEERING)
-    assert headers.ALSO_STEERING == (envoy_configs.PICKER_TEST_HEADER,)
+    mutations = filters(ONE_HOOK)["strip"]["mutations"]["request_mutations"]
+    assert set(headers.ALSO_STEERING) == {each["remove"] for each in mutations if "remove" in each}
     assert headers.ENDPOINTS == envoy_configs.ENDPOINTS_HEADER
