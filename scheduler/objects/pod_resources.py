@@ -38,7 +38,7 @@ KNOWN = 1024
 """The size of the parsing caches. Every pod update is parsed, and pods from one template give the same result."""
 
 OF_SPEC = ("resources", "overhead", "hostNetwork")
-OF_STATUS = ("resources", "allocatedResources", "nodeAllocatableResourceClaimStatuses")
+OF_STATUS = ("resources", "allocatedResources", "nodeAllocatableResourceClaimStatuses", "extraNodeAllocatableResources")
 OF_CONTAINER = ("name", "resources", "allocatedResources", "ports", "restartPolicy")
 """The fields that affect resource accounting. Container fields may be in the container's spec or status."""
 
@@ -278,6 +278,9 @@ def _is_used(volume: JsonObject, spec: JsonObject) -> bool:
 def _by_claims(status: JsonObject) -> Mapping[str, int]:
     """Return the node resources that a pod's DRA devices consume, in milli-units, as recorded in the pod's status."""
     taken = Counter[str]()
+    for extra in status.get("extraNodeAllocatableResources") or ():  # from Kubernetes 1.38 on
+        if not extra.get("containerName"):  # the pod's entry includes those of its containers
+            return {name: quantities.milli(amount) for name, amount in (extra.get("requests") or {}).items()}
     for claim in status.get("nodeAllocatableResourceClaimStatuses") or ():
         for name, amount in (claim.get("resources") or {}).items():  # Kubernetes 1.36 has only this field
             taken[name] += quantities.milli(amount)

@@ -41,14 +41,14 @@ class Rule:
 def read(item: JsonObject) -> Rule:
     """Parse a DeviceTaintRule. `taint` is None if the rule selects nothing or its effect does not block pods.
 
-    As in the API, a missing selector matches no device and an empty selector matches all.
+    As in the API, a missing selector matches no device and an empty selector matches all, as `all: true` does.
     """
     spec, name = item["spec"], item["metadata"]["name"]
     taints = tuple(resource_slices.barring({"taints": [spec["taint"]]}))
     selector = spec.get("deviceSelector")
     if selector is None:
         return Rule(name, None)
-    unknown = selector.keys() - {"driver", "pool", "device", "deviceClassName", "selectors"}
+    unknown = selector.keys() - {"driver", "pool", "device", "deviceClassName", "selectors", "all"}
     if unknown:  # ignoring these fields would taint too many devices
         log.warning("a taint rule selects by unknown fields, and is not followed", rule=name, fields=sorted(unknown))
         return Rule(name, None)

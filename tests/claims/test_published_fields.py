@@ -114,3 +114,6 @@ def test_what_devices_take_of_their_node_counts_for_their_pod() -> None:
     assert (needed.cpu_milli, needed.memory_mib) == (9000, 2048)
     former = {"containers": ["a", "b"], "resources": {"cpu": "8", "memory": "2Gi"}}
     assert pod_resources.read(spec, {"nodeAllocatableResourceClaimStatuses": [former]}) == needed
+    of_pod = {"containerName": "", "requests": {"cpu": "8", "memory": "2Gi"}, "limits": {"cpu": "9"}}
+    of_container = {"containerName": "a", "requests": {"memory": "512Mi"}}
+    assert pod_resources.read(spec, {"extraNodeAllocatableResources": [of_container, of_pod]}) == needed

@@ -351,6 +351,8 @@ def test_taint_rules_fail_the_devices_that_they_select() -> None:
     rule = taint_rules.read({"metadata": {"name": "r"}, "spec": spec})
     live.update(rule)
     assert live.compile(MUSTER).failed == (("a1", 2),)
+    live.update(taint_rules.read({"metadata": {"name": "r"}, "spec": spec | {"deviceSelector": {"all": True}}}))
+    assert len(live.compile(MUSTER).failed) == 16
     live.remove(rule)
     live.update(taint_rules.read({"metadata": {"name": "r"}, "spec": {"taint": spec["taint"]}}))
     assert live.compile(MUSTER).failed == ()

@@ -53,7 +53,7 @@ BY_STORE: Mapping[str, Fields] = {
         "spec": POD_SPEC,
         "status": _fields(
             "phase reason startTime nominatedNodeName resources allocatedResources resourceClaimStatuses "
-            "extendedResourceClaimStatus nodeAllocatableResourceClaimStatuses",
+            "extendedResourceClaimStatus nodeAllocatableResourceClaimStatuses extraNodeAllocatableResources",
             conditions=_fields("type status reason"),
             containerStatuses=CONTAINER_STATUS,
             initContainerStatuses=CONTAINER_STATUS,
