@@ -130,6 +130,9 @@ driver:
   # Create the DeviceClasses gpu.nvidia.com and mig.nvidia.com for Muster's devices, so that claims written for NVIDIA's
   # DRA driver work unchanged. That driver must no longer serve GPUs in the cluster.
   nvidiaClasses: false
+  # Give a claim that requests `memory` but no `milli` a share of that size, as NVIDIA's DRA driver does with consumable
+  # shares. By default, it gets a whole GPU with at least that much memory.
+  sharesByMemory: false
 
 # The StatefulSet of muster-gateway. It tells Envoy, or a gateway built on Envoy, who sent a request, whether it is
 # allowed and which endpoints suit it (docs/reference/gateway.md).
@@ -215,6 +218,8 @@ protectQueue: auto
 # written for NVIDIA's device plugin then get exact devices without a change. Gangs that run on the device plugin need
 # no entry. Namespaces with the label muster.dev/device-plugin=true stay on the plugin regardless.
 #   extendedResources: {nvidia.com/gpu: gpu.muster.dev}
+# After a colon, a size in thousandths makes each unit a share, as for the plugin's time slices.
+#   extendedResources: {nvidia.com/gpu.shared: "shared.muster.dev:250"}
 extendedResources: {}
 
 # Whether only Muster may allocate the devices of its driver: `true`, `false` or `auto`. A device taint keeps

@@ -198,11 +198,21 @@ def exact_choices(
         raise RequestError(
             where, f"can't be planned by Muster; {owner}: {shown!r}: {error}; rewrite the selector"
         ) from error
+    if own.shares_by_memory and not milli and _is_memory_of_shares(wanted, catalog):
+        milli = 1  # the size of a share is the largest fraction that it requests
     if len(match.profiles) < 2:
         return _of_filter(name, request, wanted, milli, catalog)
     each = (_of_filter(name, request, replace(wanted, profile=profile), milli, catalog) for profile in match.profiles)
     alike = tuple(itertools.chain.from_iterable(each))
     return tuple(_all_partitions(alike, wanted, catalog)) if request.mode == "All" else alike
+
+
+def _is_memory_of_shares(wanted: device_catalog.DeviceFilter, catalog: device_catalog.Catalog) -> bool:
+    """Return whether a filter requests memory of GPUs that are divided in thousandths, as those of Muster's driver are."""
+    if not any(name.rpartition("/")[2] == "memory" for name, _ in wanted.capacity):
+        return False
+    matching = zip(catalog.shapes, catalog.match(wanted).devices, strict=True)
+    return any(MILLI in shape.devices[name].divided for shape, names in matching for name in names)
 
 
 def _all_partitions(

@@ -38,7 +38,7 @@ class Options:
     drivers : tuple of str
         The DRA drivers whose devices Muster allocates.
     claimed : mapping
-        The DeviceClass of each extended resource that the webhook turns into a claim.
+        The DeviceClass of each extended resource that the webhook turns into a claim, with ``:MILLI`` for a share.
     binds : bool
         Whether Muster may bind the pods that name it as their scheduler.
     spreads_services : bool

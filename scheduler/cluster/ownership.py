@@ -9,7 +9,7 @@ from scheduler.claims import claim_drivers, needs, passthrough_requests, plugin_
 from scheduler.cluster import caches, claimed_resources, ownership_rules
 from scheduler.model import names
 from scheduler.model.claims import DRIVER
-from scheduler.objects import claims, device_classes, node_selection, pods
+from scheduler.objects import claims, device_classes, extended_claims, node_selection, pods
 from scheduler.workloads import operators
 
 
@@ -182,7 +182,7 @@ def _missed(pod: pods.Pod, resource: str, cache: caches.ClusterCache) -> device_
     if not cache.managed(pod.namespace) or cache.keeps_resource(pod.namespace, resource):
         return None
     device_class: device_classes.DeviceClass | None = cache.store["classes"].get(
-        ("", cache.options.claimed.get(resource, ""))
+        ("", extended_claims.class_of(cache.options.claimed.get(resource, "")))
     )
     return device_class
 

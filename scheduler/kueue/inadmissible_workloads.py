@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from scheduler.cluster import caches, mirror
 from scheduler.model import names
-from scheduler.objects import kueue, pods
+from scheduler.objects import extended_claims, kueue, pods
 from scheduler.writer import kubernetes_events
 
 MANUAL = 'see "GPUs that are only in ResourceSlices" in docs/reference/kueue.md'
@@ -36,7 +36,8 @@ def obstacle(workload: kueue.Workload, cache: caches.ClusterCache) -> str:
                 f"check keeps the topology; {MANUAL}"
             )
     unmapped, uncovered = _UNMAPPED.findall(workload.refusal), set(_UNCOVERED.findall(workload.refusal)) - asked
-    for resource, device_class in sorted(cache.options.claimed.items()):
+    for resource, target in sorted(cache.options.claimed.items()):
+        device_class = extended_claims.class_of(target)
         if any(device_class in _claimed_classes(template) for template in templates):
             cause = f"Muster's webhook has turned {resource} into claims of DeviceClass {device_class}"
             mapping = f"{{name: {resource}, deviceClassNames: [{device_class}]}}"

@@ -15,7 +15,8 @@ def whole_gpus(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang
     """Return a warning for each claim request that gets a whole GPU because it specifies memory but no milli share."""
     texts = {
         f"request {name} asks for {capacity['memory']} of memory without {claims.MILLI}, so it gets a whole GPU with "
-        f'that much memory; for a share of that size, add {claims.MILLI}: "1" to its capacity.requests'
+        f'that much memory; for a share of that size, add {claims.MILLI}: "1" to its capacity.requests, or set '
+        "the chart's driver.sharesByMemory"
         for name, capacity in _by_memory(cache, workload, requests.RequestKind.WHOLE)
         if claims.MILLI not in capacity
     }

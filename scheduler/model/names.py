@@ -55,6 +55,16 @@ Set by: administrator
 Values: any text, such as the time of the repair
 """
 
+SHARE_BY_MEMORY = "muster.dev/share-by-memory"
+"""Gives a request of this class that states `memory` but no `milli` a share of that size, instead of a whole GPU. It
+applies to the claims that Muster allocates on its own driver. The chart sets it with `driver.sharesByMemory`.
+
+Kind: annotation
+Object: DeviceClass
+Set by: administrator
+Values: `"true"`
+"""
+
 MACHINE_MODEL = "muster.dev/machine-model"
 """Names the machine model of a node whose GPUs Muster's driver does not serve. Muster assumes the NVLinks and NICs of
 that model.
@@ -705,7 +715,9 @@ Values: an eviction reason such as `PreemptedByPriority`
 CLAIM_FINALIZER = "resource.kubernetes.io/delete-protection"
 """The finalizer that a claim needs before allocation. kube-controller-manager removes it after the last use."""
 
-CLAIM_TEMPLATE = re.compile(r"muster-(?P<count>[1-9][0-9]{0,2})-(?P<device_class>[a-z0-9][a-z0-9.-]*)")
+CLAIM_TEMPLATE = re.compile(
+    r"muster-(?P<count>[1-9][0-9]{0,2})(?:x(?P<milli>[1-9][0-9]{0,2})m)?-(?P<device_class>[a-z0-9][a-z0-9.-]*)"
+)
 """The name pattern of ResourceClaimTemplates for extended resources, which the leader creates when a pod needs one."""
 
 MANAGER = "muster-scheduler"

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import names
 
 IMPLICIT = "deviceclass.resource.kubernetes.io/"
 """The prefix of implicit extended resource names. The rest of the name is a DeviceClass."""
@@ -29,6 +30,8 @@ class DeviceClass:
         Unparsed API objects, which are copied to allocations with source FromClass.
     extended : str
         The ``extendedResourceName``, or "".
+    shares_by_memory : bool
+        Whether it has the annotation `names.SHARE_BY_MEMORY`.
     """
 
     name: str
@@ -36,6 +39,7 @@ class DeviceClass:
     config: tuple[JsonObject, ...] = ()
     extended: str = ""
     created: str = field(default="", compare=False)
+    shares_by_memory: bool = False
 
 
 class Selecting(Protocol):
@@ -64,6 +68,7 @@ def read(item: JsonObject) -> DeviceClass:
         tuple(spec.get("config") or ()),
         spec.get("extendedResourceName") or "",
         item["metadata"].get("creationTimestamp") or "",
+        (item["metadata"].get("annotations") or {}).get(names.SHARE_BY_MEMORY) == "true",
     )
 
 

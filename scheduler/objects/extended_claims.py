@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 
 from scheduler.model import names, quantities
+from scheduler.model.claims import MILLI
 
 Spec = dict[str, Any]
 Operation = dict[str, Any]
@@ -29,9 +30,15 @@ class Unclaimable(ValueError):
     """An extended resource quantity cannot be expressed as a claim."""
 
 
+def class_of(target: str) -> str:
+    """Return the DeviceClass of what a resource is converted to: ``CLASS``, or ``CLASS:MILLI`` for shares of that size."""
+    return target.partition(":")[0]
+
+
 def template_name(count: int, device_class: str) -> str:
-    """Return the name of the template for `count` devices of a class."""
-    return f"muster-{count}-{device_class}"
+    """Return the name of the template for `count` devices of a class, or for as many shares of ``CLASS:MILLI``."""
+    name, _, milli = device_class.partition(":")
+    return f"muster-{count}x{milli}m-{name}" if milli else f"muster-{count}-{name}"
 
 
 def template(name: str) -> dict[str, Any] | None:
@@ -39,7 +46,10 @@ def template(name: str) -> dict[str, Any] | None:
     match = names.CLAIM_TEMPLATE.fullmatch(name)
     if match is None:
         return None
-    request = {"name": "devices", "exactly": {"deviceClassName": match["device_class"], "count": int(match["count"])}}
+    exactly: dict[str, Any] = {"deviceClassName": match["device_class"], "count": int(match["count"])}
+    if match["milli"]:
+        exactly["capacity"] = {"requests": {MILLI: match["milli"]}}
+    request = {"name": "devices", "exactly": exactly}
     return {
         "apiVersion": "resource.k8s.io/v1",
         "kind": "ResourceClaimTemplate",
@@ -146,7 +156,7 @@ class _Rewriting:
         """Yield the names of the pod's claims that were already generated for a DeviceClass."""
         for claim in self.spec.get("resourceClaims") or ():
             match = names.CLAIM_TEMPLATE.fullmatch(claim.get("resourceClaimTemplateName") or "")
-            if match is not None and match["device_class"] == device_class:
+            if match is not None and match[0] == template_name(int(match["count"]), device_class):
                 yield claim["name"]
 
     def _free_name(self) -> str:
@@ -164,7 +174,7 @@ def rewritten(
     Parameters
     ----------
     classes
-        The DeviceClass of each extended resource to replace.
+        The DeviceClass of each extended resource to replace, with ``:MILLI`` after it for shares.
     limited
         Resources to set to 0 instead of removing, because a LimitRange covers them.
 

@@ -229,12 +229,13 @@ class Config(pydantic.BaseModel):
         ),
     )
     extended_resources: Annotated[
-        str, pydantic.Field(pattern=r"^(\s*[^=,\s]+/[^=,\s]+=[a-z0-9][a-z0-9.-]*\s*(,|$))*$")
+        str, pydantic.Field(pattern=r"^(\s*[^=,\s]+/[^=,\s]+=[a-z0-9][a-z0-9.-]*(:[1-9][0-9]{0,2})?\s*(,|$))*$")
     ] = pydantic.Field(
         "",
         description=(
             "Comma-separated RESOURCE=DEVICECLASS pairs, such as nvidia.com/gpu=gpu.muster.dev. In managed "
-            "namespaces, requests for these extended resources are converted to claims."
+            "namespaces, requests for these extended resources are converted to claims. With DEVICECLASS:MILLI, such "
+            "as shared.muster.dev:250, each unit becomes a share of 1 to 999 thousandths of a GPU."
         ),
     )
     extra_accelerators: Annotated[str, pydantic.Field(pattern=plugin_resources.NAMES)] = pydantic.Field(
@@ -313,7 +314,7 @@ class Config(pydantic.BaseModel):
 
     @property
     def claimed_resources(self) -> dict[str, str]:
-        """Return the device class of each extended resource that becomes a claim."""
+        """Return the device class of each extended resource that becomes a claim, with ``:MILLI`` for a share."""
         pairs = (pair.partition("=") for pair in self.extended_resources.split(",") if pair.strip())
         return {resource.strip(): device_class.strip() for resource, _, device_class in pairs}
 

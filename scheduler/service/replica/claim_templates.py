@@ -13,7 +13,7 @@ from scheduler.objects import extended_claims, pods
 RETRY_S = 0.5
 
 USUAL = (1, 2, 4, 8)
-"""The common GPU counts, whose templates are created in advance. For MIG partitions, only a count of 1 is."""
+"""The common GPU counts, whose templates are created in advance. For MIG partitions and shares, only a count of 1 is."""
 
 NO_RIGHT = "cannot create resource"
 """The text that identifies an RBAC denial. An exceeded quota or a terminating namespace also gives status 403."""
@@ -38,7 +38,7 @@ async def _supply_usual(api: client.Client, cache: caches.ClusterCache) -> None:
     usual = {
         extended_claims.template_name(count, device_class)
         for resource, device_class in cache.options.claimed.items()
-        for count in (USUAL[:1] if "/mig-" in resource else USUAL)
+        for count in (USUAL[:1] if "/mig-" in resource or ":" in device_class else USUAL)
     }
     namespaces: asyncio.Queue[str] = asyncio.Queue()
 

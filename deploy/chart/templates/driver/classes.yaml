@@ -4,6 +4,9 @@ apiVersion: resource.k8s.io/v1
 kind: DeviceClass
 metadata:
   name: gpu.muster.dev
+  {{- if .Values.driver.sharesByMemory }}
+  annotations: {muster.dev/share-by-memory: "true"}
+  {{- end }}
 spec:
   # Pods may ask for `resources.limits: {muster.dev/gpu: 1}` instead of a claim, from 1.36 on. Older servers
   # drop the name, and Argo CD would write it for ever. Write
@@ -29,6 +32,9 @@ apiVersion: resource.k8s.io/v1
 kind: DeviceClass
 metadata:
   name: shared.muster.dev
+  {{- if .Values.driver.sharesByMemory }}
+  annotations: {muster.dev/share-by-memory: "true"}
+  {{- end }}
 spec:
   selectors:
     - cel:
@@ -41,6 +47,9 @@ apiVersion: resource.k8s.io/v1
 kind: DeviceClass
 metadata:
   name: nvlink.muster.dev
+  {{- if .Values.driver.sharesByMemory }}
+  annotations: {muster.dev/share-by-memory: "true"}
+  {{- end }}
 spec:
   selectors:
     - cel:

@@ -5,6 +5,9 @@ apiVersion: resource.k8s.io/v1
 kind: DeviceClass
 metadata:
   name: gpu.nvidia.com
+  {{- if .Values.driver.sharesByMemory }}
+  annotations: {muster.dev/share-by-memory: "true"}
+  {{- end }}
 spec:
   selectors:
     - cel:

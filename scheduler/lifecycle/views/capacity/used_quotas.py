@@ -15,7 +15,7 @@ from scheduler.lifecycle.views import gang_views, running_parts
 from scheduler.model import gangs, names, quantities
 from scheduler.model.causes import Cause
 from scheduler.model.claims import MAX_RESULTS
-from scheduler.objects import claims, device_classes, pods
+from scheduler.objects import claims, device_classes, extended_claims, pods
 from scheduler.workloads import observed_gangs, operators, recognition, well_known
 
 COUNTS = ("pods", "count/pods")
@@ -107,7 +107,8 @@ def bypassed(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) 
     quotas = _of_namespace(cache, workload)
     limited = {resource for quota in quotas if _is_for_all(quota) for resource in _hard(quota)}
     implicit = {f"{device_classes.IMPLICIT}{name}": name for name in sorted(used)}
-    for resource, name in {**cache.options.claimed, **implicit}.items():
+    for resource, target in {**cache.options.claimed, **implicit}.items():
+        name = extended_claims.class_of(target)
         own: device_classes.DeviceClass | None = cache.store["classes"].get(("", name))
         if own is None or name not in used or limited.intersection(device_classes.quota_resources(name, own.extended)):
             continue
