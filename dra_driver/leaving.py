@@ -1,4 +1,4 @@
-"""The end of the process if calls into the hardware never return: the interpreter would wait for them for ever."""
+"""Forces the process to exit if calls into the hardware hang, because the interpreter would wait for their threads."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whether this node's devices are Muster's: the driver's one rule of ownership, as a pure function of what the API shows.
+"""Decides whether the driver serves the node or stands by, as a pure function of the Node, its pods and its slices.
 
 While a device plugin or another DRA driver serves accelerators of the node, or pods that got devices from one remain, the
 driver stands by: it publishes nothing, prepares no new claim and changes no hardware. `ownership_observer` gathers the facts.
@@ -60,7 +60,7 @@ class Pod:
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """What the API server says about one node.
+    """The inputs of the decision, as read from the API server for one node.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Searches among the host's files, whose results are kept until something changes where they looked.
+"""Caches searches among the host's files until a path that they examined changes.
 
 Each claim with GPUs needs some hundred names of files and links, which hardly ever change. To look for them took most of
 the time of a prepare.

@@ -21,7 +21,7 @@ _CALLS: dict[futures.Future[Any], str] = {}
 
 
 class Threads(futures.ThreadPoolExecutor):
-    """An executor whose calls are known."""
+    """An executor that tracks its running calls, so that shutdown need not wait for those that hang."""
 
     def __init__(self, count: int, name: str) -> None:
         super().__init__(count, name)

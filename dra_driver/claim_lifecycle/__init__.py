@@ -1,1 +1,1 @@
-"""Prepares and unprepares claims on the hardware, and brings records and hardware into agreement."""
+"""Prepares and unprepares claims on the hardware, and reconciles the hardware with the checkpoint."""

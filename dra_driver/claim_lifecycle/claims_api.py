@@ -1,4 +1,4 @@
-"""Claims as the API server has them, and the status that the driver writes to them."""
+"""Reads ResourceClaims from the API server, and writes the status of their devices."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ async def asked(what: str, request: Awaitable[Any], limit_s: float | None = None
 
 
 class ApiClaims:
-    """Reads claims; a `claim_owner.Claims`. Given a `pool`, it lists only claims with a device of that."""
+    """Implements `claim_owner.Claims`. Given a `pool`, it lists only the claims with a device of that pool."""
 
     def __init__(self, api: client.Client, pool: str = "") -> None:
         self._api, self._pool = api, pool

@@ -1,4 +1,4 @@
-"""Bad conditions of the node that last: each has one Event while it lasts, however often the work is tried again."""
+"""Deduplicates Events about ongoing problems of the node, so that a retry does not record another one."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ log = structlog.get_logger()
 
 
 class LastingConditions:
-    """What is wrong now, by what it is about."""
+    """The node's current problems, keyed by their subject."""
 
     def __init__(self, record: RecordEvent) -> None:
         self._record = record

@@ -1,4 +1,4 @@
-"""Events about the node, for people who look at it with kubectl."""
+"""Records Kubernetes Events on the driver's Node."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Claims as values: what was allocated, how to prepare it, and the checkpoint of what is prepared."""
+"""Data types and rules for claims: their allocation, the steps that prepare them, and the checkpoint."""

@@ -1,4 +1,4 @@
-"""A ResourceClaim as the driver reads it: what was allocated to us, and with which configuration."""
+"""Parses a ResourceClaim into the devices and configurations that are allocated to this driver."""
 
 import re
 from collections.abc import Mapping
@@ -24,12 +24,12 @@ FROM_CLAIM = "FromClaim"
 
 
 class ClaimError(ValueError):
-    """This claim cannot be prepared as it stands; the message names it and says what is missing."""
+    """The claim cannot be prepared. The message names it and the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """A claim as the kubelet names it."""
+    """The identity of a claim in a request of the kubelet."""
 
     namespace: str
     name: str
@@ -49,7 +49,7 @@ def reference(namespace: str, name: str, uid: str) -> Reference:
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """One device that was allocated to us.
+    """One device of this driver in a claim's allocation.
 
     Attributes
     ----------
@@ -76,7 +76,7 @@ class Result:
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where the claim's pod stands in its gang, as the scheduler wrote it on the claim.
+    """The gang and rank of the claim's pod, from the scheduler's annotations on the claim.
 
     Attributes
     ----------
@@ -91,7 +91,7 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Opaque:
-    """An opaque configuration for us, not decoded yet.
+    """An opaque device configuration for this driver, before it is decoded.
 
     Attributes
     ----------
@@ -113,7 +113,7 @@ class Opaque:
 
 @dataclass(frozen=True, slots=True)
 class ResourceClaim:
-    """A claim with the part of its allocation that is ours.
+    """A claim, reduced to the part of its allocation that concerns this driver.
 
     Attributes
     ----------

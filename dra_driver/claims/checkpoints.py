@@ -1,4 +1,4 @@
-"""The file that remembers what is prepared: versioned, checked, replaced atomically, shared by two driver instances.
+"""The checkpoint file, which stores the prepared claims. It is replaced atomically, and two driver instances can share it.
 
 During an upgrade the kubelet may prepare through one instance and unprepare through the other. So the truth is on disk:
 every change reads the file under a lock, and changes that wait for one write go to disk together.
@@ -34,7 +34,7 @@ _Signature = tuple[int, int, int]
 
 
 class CheckpointError(ValueError):
-    """The file is not what a driver of this version writes; the message names it."""
+    """The checkpoint file is corrupt or unreadable for this version. The message names the file."""
 
 
 class VersionError(CheckpointError):
@@ -120,7 +120,7 @@ class _Waiting:
 
 
 class Store:
-    """The checkpoint of one state folder.
+    """Reads and updates the checkpoint file in the driver's folder.
 
     `change` is the only way to alter it. The file is read again whenever another instance replaced it.
 

@@ -1,4 +1,4 @@
-"""Changes to a container as the Container Device Interface words them: variables, device nodes, mounts, hooks."""
+"""The container edits of the Container Device Interface (CDI): variables, device nodes, mounts and hooks."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class Hook:
 
 @dataclass(frozen=True, slots=True)
 class Edits:
-    """All changes that belong together."""
+    """A set of variables, device nodes, mounts and hooks that CDI applies to a container together."""
 
     env: tuple[str, ...] = ()
     device_nodes: tuple[DeviceNode, ...] = ()

@@ -1,4 +1,4 @@
-"""A claim's configurations by the rules of `sharing_configs`, whose errors become errors of the claim."""
+"""Decodes a claim's opaque configurations with `sharing_configs`, and reports invalid ones as errors of the claim."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Locks on claims and GPUs that hold within this process and against another instance of the driver.
+"""Locks on claims and GPUs, which exclude both other tasks and another instance of the driver.
 
 Claims on different GPUs are prepared side by side. An instance that dies lets go of its locks by itself, since they are
 the kernel's.

@@ -1,4 +1,4 @@
-"""The decision how to prepare a claim, and what to undo afterwards; pure, so that every case can be tried.
+"""Computes the steps that prepare and unprepare a claim. It is pure: `claim_owner` carries the steps out.
 
 `decide` turns a claim into the record of what shall be prepared; `steps` and `undo` name the changes of the hardware
 that the record asks for. A record is written before its first step, so a crash at any place can be continued from it.
@@ -17,12 +17,12 @@ OTHER_GPUS = 'switch MIG mode off, or select GPUs with !device.attributes["gpu.m
 
 
 class DeviceError(allocated_claims.ClaimError):
-    """A device of the claim cannot be given out; the message names it and the reason."""
+    """A device of the claim cannot be prepared. The message names it and the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class EnsurePartition:
-    """Make the MIG instance of a device exist."""
+    """The step that creates the MIG instance of a device, unless it exists."""
 
     device: prepared_claims.Device
     partition: prepared_claims.Partition
@@ -30,7 +30,7 @@ class EnsurePartition:
 
 @dataclass(frozen=True, slots=True)
 class DestroyPartition:
-    """Remove the MIG instance of a device."""
+    """The step that removes the MIG instance of a device."""
 
     device: prepared_claims.Device
     partition: prepared_claims.Partition
@@ -38,7 +38,7 @@ class DestroyPartition:
 
 @dataclass(frozen=True, slots=True)
 class SetTimeSlices:
-    """Set the length of the turns on a GPU; 0 is the default."""
+    """The step that sets the length of a GPU's time slices; 0 is the default."""
 
     gpu_uuid: str
     interval: int
@@ -46,7 +46,7 @@ class SetTimeSlices:
 
 @dataclass(frozen=True, slots=True)
 class EnsureMps:
-    """Make an MPS control daemon serve the devices of a claim."""
+    """The step that starts an MPS control daemon for a claim's devices, unless it runs."""
 
     settings: prepared_claims.Mps
     devices: tuple[prepared_claims.Device, ...]
@@ -54,7 +54,7 @@ class EnsureMps:
 
 @dataclass(frozen=True, slots=True)
 class StopMps:
-    """End an MPS control daemon."""
+    """The step that stops an MPS control daemon."""
 
     daemon: str
     devices: tuple[prepared_claims.Device, ...]

@@ -1,4 +1,4 @@
-"""What is prepared on this node, as values: the contents of the checkpoint.
+"""The data types of the checkpoint: the node's prepared claims and their devices.
 
 Device nodes and other facts of the moment are not recorded; they are derived again whenever a CDI file is written,
 because minor numbers may change with a reset or a boot.
@@ -22,7 +22,7 @@ class Phase(enum.StrEnum):
 
 
 class Kind(enum.StrEnum):
-    """What a device is."""
+    """The type of a prepared device."""
 
     GPU = "gpu"
     MIG = "mig"
@@ -32,7 +32,7 @@ class Kind(enum.StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Partition:
-    """Place of a MIG device on its GPU, in memory slices."""
+    """The position of a MIG device on its GPU, in memory slices."""
 
     profile: str
     profile_id: int
@@ -46,7 +46,7 @@ class Partition:
 
 @dataclass(frozen=True, slots=True)
 class TimeSlices:
-    """Length of the turns on a GPU; 0 is the default."""
+    """The length of a GPU's time slices; 0 is the default."""
 
     interval: int
 

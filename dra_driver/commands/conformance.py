@@ -1,4 +1,4 @@
-"""The command ``conformance``: does a DRA driver, of whoever made it, do what kubelets rely on?"""
+"""The command ``conformance``, which tests any vendor's DRA driver against the behaviour that kubelets rely on."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def command(junit: Path | None, **values: Any) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The options that say what is tried."""
+    """The options of the command."""
 
     driver: str
     node: str

@@ -1,4 +1,4 @@
-"""The command ``health``: what the driver knows of each GPU, and an operator's word that faults of one are over."""
+"""The command ``health``, which lists the faults of each GPU, clears them, and releases a GPU for a reset."""
 
 from __future__ import annotations
 

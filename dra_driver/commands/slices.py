@@ -1,4 +1,4 @@
-"""The command ``slices``: what the driver would publish for this node."""
+"""The command ``slices``, which prints the ResourceSlices that the driver would publish for this node."""
 
 from __future__ import annotations
 

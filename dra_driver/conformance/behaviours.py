@@ -1,4 +1,4 @@
-"""What a kubelet, and the pods behind it, rely on of each DRA driver: one function for each rule."""
+"""The conformance rules: one function for each behaviour that kubelets and pods expect of a DRA driver."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class NotTried(Exception):
 
 @dataclass(slots=True, eq=False)
 class Bench:
-    """A driver with what is needed to try it.
+    """The driver under test, with the clients and claims that the rules use.
 
     Attributes
     ----------

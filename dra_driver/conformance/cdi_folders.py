@@ -13,7 +13,7 @@ import yaml
 
 @dataclass(frozen=True, slots=True)
 class CdiFolders:
-    """Folders in which runtimes look."""
+    """The folders in which container runtimes search for CDI files."""
 
     paths: Sequence[Path]
 

@@ -1,4 +1,4 @@
-"""Claims for a driver under test: allocated by hand to devices of the node that nobody has."""
+"""Creates claims for the driver under test, and allocates free devices to them without a scheduler."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class TooFewDevices(LookupError):
 
 @dataclass(slots=True, eq=False)
 class ClaimMaker:
-    """Makes claims in a namespace, and takes them away again.
+    """Creates test claims in a namespace, and deletes them afterwards.
 
     Attributes
     ----------

@@ -26,7 +26,7 @@ SERVICES: dict[str, tuple[Any, Any]] = {
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """A claim as the kubelet names it."""
+    """The identity of a claim in a request to the driver."""
 
     namespace: str
     name: str
@@ -35,7 +35,7 @@ class Reference:
 
 @dataclass(frozen=True, slots=True)
 class PreparedDevice:
-    """A device of an answer."""
+    """A device in the driver's response to NodePrepareResources."""
 
     requests: tuple[str, ...]
     pool: str
@@ -45,7 +45,7 @@ class PreparedDevice:
 
 @dataclass(frozen=True, slots=True)
 class Prepared:
-    """What a driver says of one claim; `error` is "" if its devices are ready."""
+    """The driver's response for one claim; `error` is "" if its devices are ready."""
 
     devices: tuple[PreparedDevice, ...]
     error: str
@@ -53,7 +53,7 @@ class Prepared:
 
 @dataclass(frozen=True, slots=True)
 class Registration:
-    """What a driver says of itself."""
+    """The driver's response to the registration call GetInfo."""
 
     type: str
     name: str

@@ -1,4 +1,4 @@
-"""Tries a driver rule by rule, and reports what came of it."""
+"""Runs the conformance rules against a driver, and reports the results."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Verdict = Literal["passed", "failed", "skipped"]
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """What came of one rule; `rule` says it in words, `detail` what the driver did, or what was missing."""
+    """The result of one rule. `rule` describes it, and `detail` says what the driver did or why it was skipped."""
 
     name: str
     rule: str

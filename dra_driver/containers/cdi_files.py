@@ -81,7 +81,7 @@ def _device(name: str, changes: container_edits.Edits) -> dict[str, Any]:
 
 
 class CdiFolder:
-    """Our files in the CDI folder."""
+    """Writes, lists and removes this driver's files in the CDI folder."""
 
     def __init__(self, path: Path, driver: str) -> None:
         self.path = path

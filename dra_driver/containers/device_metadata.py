@@ -1,4 +1,4 @@
-"""Device metadata files (KEP-5304): what a container may know of its devices, mounted read-only.
+"""Device metadata files (KEP-5304), which describe a container's devices and are mounted read-only.
 
 One file for each request of a claim, a stream of JSON objects, one for each version of the format, newest first.
 """

@@ -1,6 +1,6 @@
-"""What programs need where others than the GPU itself read and write its memory directly.
+"""The device nodes and files that containers need for GPUDirect Storage and GDRCopy.
 
-GDRCopy lets the processor do so, and GPUDirect Storage disks. Without their nodes programs copy through the host's memory.
+Both access GPU memory directly, from disks or from the processor. Without the nodes, programs copy through host memory.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What Vulkan, EGL and OpenCL need beside the GPU driver's libraries: files that name them, and the kernel's graphics nodes."""
+"""The configuration files and graphics device nodes that containers need for Vulkan, EGL and OpenCL."""
 
 from __future__ import annotations
 

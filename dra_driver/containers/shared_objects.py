@@ -1,4 +1,4 @@
-"""What a shared library says of itself: the name under which programs ask for it."""
+"""Reads the SONAME and the processor architecture from the ELF header of a shared library."""
 
 from __future__ import annotations
 

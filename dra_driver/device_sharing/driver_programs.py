@@ -1,4 +1,4 @@
-"""Programs of the GPU driver, run where their libraries are: below the root of the GPU driver."""
+"""Runs the GPU driver's programs, such as ``nvidia-smi``, inside its root folder, where their libraries are."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class SharingError(RuntimeError):
 
 @dataclass(frozen=True)
 class Programs:
-    """Where the programs are.
+    """The paths of the GPU driver's programs, and the root and environment in which they run.
 
     Attributes
     ----------
@@ -74,7 +74,7 @@ class Programs:
 
 @dataclass(frozen=True)
 class HostPrograms(Programs):
-    """Programs that a driver container or an installer may bring later, or to another place: `now` looks for them.
+    """Programs that an installer may add or move while the driver runs; `now` searches for them again.
 
     Attributes
     ----------

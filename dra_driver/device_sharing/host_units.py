@@ -1,4 +1,4 @@
-"""Programs that outlive the driver's container: transient units of the host's systemd.
+"""Runs programs as transient units of the host's systemd, so that they outlive the driver's container.
 
 All processes of a container end with it, whatever session or group they have.
 """
@@ -21,7 +21,7 @@ FOLDERS = ("usr/bin", "bin")
 
 @dataclass(frozen=True)
 class HostUnits:
-    """The host's systemd.
+    """Manages transient units of the host's systemd.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""The calls that change the GPUs of a node, their values and their error."""
+"""The interface through which the driver changes GPUs, with its data types and its error."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class HardwareError(RuntimeError):
 
 @dataclass(frozen=True, slots=True)
 class Instance:
-    """A GPU instance as the hardware has it, with its compute instance.
+    """An existing MIG GPU instance, with its compute instance.
 
     Attributes
     ----------
@@ -39,7 +39,7 @@ class Instance:
 
 
 class Hardware(Protocol):
-    """What the driver changes about GPUs; every call raises `HardwareError` if the hardware refuses."""
+    """The calls that change GPUs. Each raises `HardwareError` if the hardware refuses."""
 
     def is_usable(self, gpu_uuid: str) -> bool:
         """Return whether a GPU is there and answers; nothing can be undone on one that is not."""

@@ -1,4 +1,4 @@
-"""MIG instances made and removed on demand, so that a crash at any place can be continued.
+"""Creates and removes MIG instances. Each operation can be repeated after a crash at any point.
 
 An instance may lack its compute instance, and lists of MIG devices do not show it then. `mig_records` says whose it is.
 All functions block on the hardware and are called in threads, under the lock of the GPU.
@@ -16,7 +16,7 @@ __all__ = ["Hardware", "HardwareError", "InTheWayError", "Instance", "destroy", 
 
 
 class InTheWayError(preparation.DeviceError):
-    """Another instance has memory slices of the one that is asked for, and no claim has that one."""
+    """An instance that belongs to no claim occupies memory slices of the requested one."""
 
 
 def find(hardware: Hardware, gpu_uuid: str, place: prepared_claims.Partition) -> Instance | None:

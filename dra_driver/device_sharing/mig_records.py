@@ -1,4 +1,4 @@
-"""The MIG instances that this driver has created: the only ones that it removes unasked.
+"""Records the MIG instances that this driver created, which are the only ones that it removes by default.
 
 An instance is recorded before it is created and until it is gone, so a kill at any point leaks none. The records are apart
 from the checkpoint, so they survive its loss, and earlier releases ignore them.

@@ -1,4 +1,4 @@
-"""GPUs that could not be used when a claim gave them back, and what is still to be undone on each.
+"""Remembers the settings that remain to be undone on GPUs that did not answer when their claim was unprepared.
 
 A pod ends only once its claims are given back, and an administrator resets a GPU only once its pods have ended; so does the
 GPU Operator before it installs a GPU driver. So nothing waits for a GPU that does not answer. What is left on it is undone

@@ -1,1 +1,1 @@
-"""The devices of the node as discovery returned them, with names that last."""
+"""The node's discovered devices, under names that stay the same across restarts."""

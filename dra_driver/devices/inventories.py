@@ -1,4 +1,4 @@
-"""The devices of the node as discovery returned them last, refreshed beside the kubelet's calls, which never wait for it."""
+"""Caches the latest discovery and refreshes it in the background, so that the kubelet's calls never wait for it."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ NOT_DISCOVERED = "the devices are not discovered yet: the driver does that when 
 
 
 class Inventory:
-    """What one probe finds, under the names that the devices have for good; a `claim_owner.Machine`.
+    """The devices that a probe found, under their stable names. It implements `claim_owner.Machine`.
 
     Attributes
     ----------

@@ -31,7 +31,7 @@ Names = Mapping[str, str]
 
 @dataclass(frozen=True, slots=True)
 class KnownNode:
-    """What is known of a node from before.
+    """The devices that earlier discoveries found on the node.
 
     Other versions of the driver read it too: fields that they add are passed over, and ones that are missing have their
     defaults.
@@ -49,7 +49,7 @@ class KnownNode:
 
 
 class File:
-    """The file; without a folder everything is forgotten at the end of the process.
+    """Reads and writes the file of known devices. Without a folder, they are kept only in memory.
 
     Parameters
     ----------

@@ -1,4 +1,4 @@
-"""What a discovered node is called and what it had before: pure, so that every loss and return can be tried."""
+"""Gives discovered devices their stable names, by comparing them with the node's known devices. It is pure."""
 
 from __future__ import annotations
 

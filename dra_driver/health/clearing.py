@@ -1,4 +1,4 @@
-"""An operator's word that the faults of a GPU are over, as one file for each GPU in the driver's folder.
+"""Passes the requests of ``health clear`` to the running driver, as one file for each GPU.
 
 The driver takes a request with its next poll, or at its start, and writes into the file what it ended. The file stays, so
 that a second instance, as there is during an upgrade, ends the faults that it knows too: each does so once for a request.
@@ -26,7 +26,7 @@ UUID = re.compile(r"[A-Za-z0-9-]{1,96}")
 
 
 class Request(msgspec.Struct, frozen=True):
-    """What an operator asked for one GPU.
+    """An administrator's request to clear the faults of one GPU.
 
     Attributes
     ----------
@@ -52,7 +52,7 @@ class Request(msgspec.Struct, frozen=True):
 
 
 class RequestFolder:
-    """The files."""
+    """Reads and writes the files of the requests."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -101,7 +101,7 @@ class RequestFolder:
 
 
 class Clearing:
-    """One instance's part; make it before the faults are read from their file, which has what was taken till then."""
+    """Carries out requests in one driver instance. Create it before reading the faults file, which reflects earlier requests."""
 
     def __init__(self, folder: RequestFolder) -> None:
         self._folder, self._problem = folder, ""

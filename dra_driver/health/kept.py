@@ -1,4 +1,4 @@
-"""The file of the faults, with the boot's identity: a restart keeps them, and a reboot does not.
+"""Stores the faults with the boot ID, so that they survive a restart of the driver but not a reboot.
 
 Faults that readings show are in it too. The first reading after a restart ends them, and so shows whether the GPU was reset in
 between. What each GPU had earlier in this boot stands beside them.
@@ -27,7 +27,7 @@ MAX_FILE = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class EarlierHealth:
-    """What a GPU had: see `model.Health`."""
+    """A GPU's earlier error count, NVLinks and fabric state; see `model.Health`."""
 
     ecc_uncorrected: int | None = None
     links: tuple[int, ...] = ()
@@ -36,7 +36,7 @@ class EarlierHealth:
 
 @dataclass(frozen=True, slots=True)
 class FaultsFile:
-    """What the file has: faults by GPU UUID; `earlier` is missing in files of 0.1.0."""
+    """The contents of the file: faults by GPU UUID. Files of 0.1.0 lack `earlier`."""
 
     boot_id: str
     faults: dict[str, list[model.Fault]]
@@ -64,7 +64,7 @@ def decoded(data: bytes) -> FaultsFile:
 
 
 class Faults:
-    """The file, as the driver keeps it."""
+    """Reads and writes the faults file."""
 
     def __init__(self, path: Path, boot_id: str) -> None:
         self.path, self.boot_id = path, boot_id
@@ -99,7 +99,7 @@ class Faults:
 
 
 class Files:
-    """What a restart needs: the faults, and since when each taint is there.
+    """The files that a restarted driver reads: the faults, and the time at which each taint was added.
 
     Attributes
     ----------

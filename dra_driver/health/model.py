@@ -1,4 +1,4 @@
-"""What is wrong with each GPU, from events and readings: pure, the time is passed in.
+"""Derives the faults of each GPU from events and readings. It is pure: the caller passes the time.
 
 A reading replaces what the one before it said, so a state that ends clears its fault. What a reading shows is a fault
 where it is worse than what this GPU had earlier in this boot, or than what other GPUs of the node have. It ends with a
@@ -53,7 +53,7 @@ UNHEALTHY = 2
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One thing that is wrong.
+    """One fault of a GPU, with its severity and message.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Faults by the place that they are about: a GPU, or the memory slices of one of its MIG instances."""
+"""Assigns each fault to what it affects: a whole GPU, or the memory slices of one of its MIG instances."""
 
 from __future__ import annotations
 

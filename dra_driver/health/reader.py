@@ -1,4 +1,4 @@
-"""Reads GPUs beside each other, so that one whose calls hang holds up nothing but itself."""
+"""Polls GPUs concurrently, so that a hanging GPU does not delay the others."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Took = Callable[[devices.Gpu, probes.Reading, Sequence[mig_instances.Instance] |
 
 
 class Reader:
-    """Gives each reading to `took` when it is there, with the MIG instances or None where they are unknown."""
+    """Passes each reading to the callback `took`, with the GPU's MIG instances, or None if they are unknown."""
 
     def __init__(
         self, probe: probes.Probe, took: Took, threads: futures.Executor | None = None, limit_s: float = LIMIT_S

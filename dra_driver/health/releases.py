@@ -1,4 +1,4 @@
-"""GPUs that an administrator needs although nothing is wrong with them: one file each, with the time until when.
+"""Passes the requests of ``health release`` to the running driver: one file for each GPU, with an expiry time.
 
 A GPU that asks for a reset, or waits for another MIG mode, is closed between readings without this.
 """
@@ -30,14 +30,14 @@ Values: none; the effect is `NoSchedule`
 
 
 class Release(msgspec.Struct, frozen=True):
-    """One GPU, and the second since 1970 at which the driver takes it back."""
+    """A released GPU, and the Unix time at which the release expires."""
 
     gpu_uuid: str
     until_s: float
 
 
 class Releases:
-    """The files; the command writes them, and each instance of the driver reads them with every poll."""
+    """The files of the releases. The command writes them, and each driver instance reads them at every poll."""
 
     def __init__(self, path: Path) -> None:
         self.path = path

@@ -1,4 +1,4 @@
-"""What is known of each GPU and what would end each fault, for a person: from the files that the driver writes."""
+"""Builds the output of ``health`` from the driver's files: the faults of each GPU, and what ends each."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class FaultReport:
 
 @dataclass(frozen=True, slots=True)
 class Gpu:
-    """What is known of one GPU; `state` is ``ok``, ``degraded`` (gets no new work) or ``failed`` (loses its work)."""
+    """The health of one GPU; `state` is ``ok``, ``degraded`` (gets no new pods) or ``failed`` (its pods are evicted)."""
 
     name: str
     uuid: str

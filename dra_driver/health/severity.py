@@ -13,7 +13,7 @@ from collections.abc import Iterable
 
 
 class Severity(enum.IntEnum):
-    """How bad, in rising order."""
+    """The severity of a fault, in rising order."""
 
     INFORM = 0
     """The fault of a program: the GPU itself is well."""

@@ -1,7 +1,7 @@
-"""The health of all published devices as the health stream sends it; a partition has the faults of its GPU but those
-of other MIG instances.
+"""Provides the health of all published devices to the health stream for the kubelet.
 
-A NIC is as healthy as its link was at the last discovery. Other accelerators are listed as unknown.
+A partition has the faults of its GPU, except those of other MIG instances. A NIC is as healthy as its link was at the
+last discovery. Other accelerators are listed as unknown.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ UNWATCHED = "the driver does not watch devices of this kind"
 
 
 class Source:
-    """Holds what is known last; `update` and `current` may be called from any thread.
+    """Holds the latest health of each device; `update` and `current` may be called from any thread.
 
     Parameters
     ----------

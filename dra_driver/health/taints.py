@@ -1,4 +1,4 @@
-"""Taints of the faults, with times that stay as they are over restarts of the driver.
+"""Turns faults into device taints, whose `timeAdded` survives restarts of the driver.
 
 A changed time would look like a new fault to a controller that counts `tolerationSeconds`.
 """

@@ -1,1 +1,1 @@
-"""The kubelet's side: registration, sockets, calls and the health stream."""
+"""The driver's gRPC services for the kubelet: registration, sockets, claim calls and the health stream."""

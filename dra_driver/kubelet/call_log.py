@@ -1,4 +1,4 @@
-"""The log of all gRPC calls: number, method, duration, outcome; at level debug also what is said."""
+"""Logs each gRPC call with its number, method, duration and outcome, and at level debug its messages."""
 
 from __future__ import annotations
 

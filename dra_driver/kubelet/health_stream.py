@@ -25,7 +25,7 @@ MAX_MESSAGE = 1024  # bytes; the kubelet cuts longer ones to 1021 and "..."
 
 
 class Health(enum.IntEnum):
-    """As the kubelet numbers them."""
+    """The health states, with the numbers of the kubelet's protocol."""
 
     UNKNOWN = 0
     HEALTHY = 1
@@ -53,7 +53,7 @@ class DeviceHealth:
 
 
 class Source(Protocol):
-    """Where the health comes from."""
+    """The interface that provides the devices' health to the stream."""
 
     def current(self) -> Sequence[DeviceHealth]:
         """Return the health of all devices of the node."""

@@ -1,4 +1,4 @@
-"""One running instance of the driver, as the kubelet sees it: its two sockets, and what happens before and after."""
+"""One running instance of the driver: opens its two sockets for the kubelet, and shuts them down in order."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class Hooks:
-    """Who wants to know what happens."""
+    """Callbacks through which other parts observe an instance."""
 
     prepared_claim: Callable[[prepared_claims.Claim], None] = lambda entry: None
     call_ended: Callable[[plugin.Call], None] = lambda call: None
@@ -38,7 +38,7 @@ class Hooks:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What may differ between instances.
+    """The options of a driver instance.
 
     Attributes
     ----------

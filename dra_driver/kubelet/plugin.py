@@ -1,4 +1,4 @@
-"""The kubelet's calls: batches of claims, each with its own answer, within the kubelet's timeout.
+"""Serves the kubelet's prepare and unprepare calls: answers for each claim of a batch within the kubelet's timeout.
 
 A call fails as a whole only when no claim can be answered. Work that is not done at the deadline goes on, and the
 kubelet's next call waits for the same work instead of starting it again.

@@ -1,4 +1,4 @@
-"""How the kubelet learns of this instance, and what it answers."""
+"""The registration service, through which the kubelet discovers this instance and reports whether it accepted it."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ log = structlog.get_logger()
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """What the kubelet said last.
+    """The result of the kubelet's latest registration attempt.
 
     Attributes
     ----------

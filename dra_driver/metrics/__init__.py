@@ -1,1 +1,1 @@
-"""What the driver offers to Prometheus: use and health of its devices with who uses them, and its own work."""
+"""The driver's Prometheus metrics: the use, health and users of its devices, and its own work."""

@@ -25,7 +25,7 @@ LATE = b"HTTP/1.1 408 Request Timeout\r\nContent-Length: 0\r\nConnection: close\
 
 
 class LimitedConnection(asyncio.Protocol):
-    """A connection that another protocol serves, with a time for each thing that it waits for."""
+    """Wraps an HTTP connection, and closes it if the client exceeds a timeout."""
 
     def __init__(self, served: asyncio.Protocol, others: set[LimitedConnection]) -> None:
         self._served, self._others = served, others

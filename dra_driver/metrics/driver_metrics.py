@@ -1,4 +1,4 @@
-"""Metrics and probes as parts of a running driver."""
+"""Connects the metrics and the health probes to the parts of a running driver."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from scheduler.common.apiserver import client
 
 
 class Service:
-    """Knows the state of the driver; `services` are to be run beside it, none if no address is configured."""
+    """Collects the driver's state for metrics and probes. Run its `services`, which are empty without an address."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""One row for each GPU, each MIG device and each of their users: what all families of metrics are written from."""
+"""Builds one row for each GPU, MIG device and user. All device metrics are generated from these rows."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ MIB = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class NodeReadings:
-    """What is known of the node at one time; all mappings are by GPU UUID.
+    """A snapshot of the node's readings; all mappings are by GPU UUID.
 
     Attributes
     ----------

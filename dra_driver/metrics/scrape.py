@@ -1,4 +1,4 @@
-"""Puts together what one scrape returns; series of devices and claims that are gone are not in the next one."""
+"""Assembles the response to a scrape, without the series of devices and claims that no longer exist."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ FRESH_S = 0.5
 
 
 class Devices(registry.Collector):
-    """Writes the families of the devices from what was gathered last."""
+    """A Prometheus collector that yields the device metrics of the latest snapshot."""
 
     def __init__(self, node_name: str, driver: str) -> None:
         self._node_name = node_name
@@ -47,7 +47,7 @@ class Devices(registry.Collector):
 
 @dataclass(frozen=True, slots=True)
 class UserSources:
-    """Where it stands who uses the devices: prepared claims, running containers, and the tenants of their pods."""
+    """The sources for the users of devices: prepared claims, running containers, and their pods' tenants."""
 
     store: checkpoints.Store
     kubelet: users.Kubelet

@@ -22,7 +22,7 @@ log = structlog.get_logger()
 
 
 class Server:
-    """Answers at an address; `run` works until it is cancelled."""
+    """The HTTP server for metrics and probes; `run` works until it is cancelled."""
 
     def __init__(
         self, host: str, port: int, scraped: scrape.Scraper, healthy: Mapping[str, Check], ready: Mapping[str, Check]

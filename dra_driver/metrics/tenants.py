@@ -1,4 +1,4 @@
-"""Whose work a pod is: the label ``muster.dev/tenant`` of the pod, else of its namespace, else the namespace's name.
+"""Finds a pod's tenant: the label ``muster.dev/tenant`` of the pod, else of its namespace, else the namespace's name.
 
 Asked in the background and kept, so that a scrape never waits for the API server.
 """

@@ -68,7 +68,7 @@ def whole(gpu_uuid: str) -> Place:
 
 
 class Kubelet:
-    """What the kubelet last said about the devices of its containers; asked at most every `FRESH_S`."""
+    """Caches the kubelet's list of each container's devices, and requests it at most every `FRESH_S`."""
 
     def __init__(self, socket: Path, driver: str) -> None:
         self._socket = socket

@@ -106,7 +106,7 @@ class Plugin(plugin.Plugin):
 
 
 class PublisherOptions(TypedDict, total=False):
-    """What a publisher takes by name."""
+    """The keyword arguments of a publisher."""
 
     lists: bool
     lock: publish_locks.PublishLock | None

@@ -1,1 +1,1 @@
-"""What the hardware of a node is and how it fares, behind one narrow interface."""
+"""Discovers the node's hardware and reads its health, behind the interface `probes.Probe`."""

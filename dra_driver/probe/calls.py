@@ -1,4 +1,4 @@
-"""Calls of the library and their errors.
+"""Calls NVML functions, and translates their errors.
 
 A call is needed or optional. A needed one that fails becomes a `HardwareError` with the names of the device and the call. An
 optional one that fails costs its own fact and nothing else, whichever code it returns.
@@ -84,7 +84,7 @@ def optional(call: Callable[[], T], default: T) -> T:
 
 @dataclass(slots=True)
 class Answers:
-    """Optional calls about one GPU, and what their errors say together.
+    """Makes optional NVML calls for one GPU, and collects those that are unsupported or fail.
 
     Attributes
     ----------

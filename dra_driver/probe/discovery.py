@@ -1,4 +1,4 @@
-"""Puts a node together from its parts, and names the known machine that it is."""
+"""Assembles the node's topology from its discovered devices, and matches it with a machine model."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the library has about the GPUs of a node: one GPU at a time, so that a bad one costs the others nothing."""
+"""Reads the properties of each GPU from NVML separately, so that a faulty GPU does not hide the others."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ ADDRESSING = {0: "None", 1: "HMM", 2: "ATS"}
 
 @dataclass(slots=True)
 class Survey:
-    """The GPUs that answer.
+    """The GPUs that answered one discovery, with their properties.
 
     Only handle, UUID and, for a new GPU, PCI address are needed. Any other fact that cannot be read is what it was before, else
     what GPUs of the same product have, else unknown.

@@ -20,7 +20,7 @@ _XID = re.compile(
 
 
 class KernelLog:
-    """The records that are written from now on; raises `OSError` if they cannot be read."""
+    """Reads the kernel's log from the moment of its creation; raises `OSError` if that is not possible."""
 
     def __init__(self, path: Path) -> None:
         self._file = os.open(path, os.O_RDONLY | os.O_NONBLOCK)

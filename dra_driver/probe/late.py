@@ -1,4 +1,4 @@
-"""A probe of hardware that may not answer yet: its GPU driver is loaded later, or must be mended first.
+"""A probe that tolerates a GPU driver which is not loaded yet, or is broken until somebody repairs it.
 
 The driver serves meanwhile, so that the kubelet can give back what needs no hardware and learns why the rest fails.
 
@@ -22,7 +22,7 @@ MISFIT_S = 60.0
 
 
 class LateProbe:
-    """Opens another probe with the first call for which that is possible; before that each call fails with the reason."""
+    """Tries to open the real probe at each call until that succeeds. Until then, calls fail with the reason."""
 
     def __init__(
         self, opening: Callable[[], probes.Probe], misfit_s: float = MISFIT_S, *, mig_on_demand: bool = False

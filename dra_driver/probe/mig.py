@@ -1,4 +1,4 @@
-"""MIG through the library: profiles with their placements, and instances made, listed and removed."""
+"""Reads MIG profiles and placements from NVML, and creates, lists and removes instances."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ Key = Annotated[str, pydantic.Field(pattern=r"^[0-9a-f]{4}:[0-9a-f]{4}$")]
 
 
 class Product(pydantic.BaseModel):
-    """What a PCI function is; both become attributes of its device."""
+    """The kind and model of a PCI function, which become attributes of its device."""
 
     model_config = pydantic.ConfigDict(frozen=True, extra="forbid")
 
@@ -93,7 +93,7 @@ def _key(function: Path) -> str:
 
 
 class PciProbe:
-    """The accelerators of a node without GPUs that we can ask. Their health is unknown."""
+    """A probe that finds accelerators in sysfs, without a vendor's library. It cannot read their health."""
 
     def __init__(self, root: roots.Root, node_name: str, known: Mapped) -> None:
         self._root, self._name, self._known = root, node_name, known

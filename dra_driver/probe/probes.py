@@ -15,11 +15,11 @@ from scheduler.model import devices, nodes
 
 
 class UncountedError(mig_hardware.HardwareError):
-    """The library counts no GPU although the kernel has some, as for a moment after a boot: that is no loss."""
+    """NVML reports no GPU although the kernel has some, as just after a boot. The GPUs do not count as lost."""
 
 
 class SessionEnded(mig_hardware.HardwareError):
-    """The way to the hardware is gone for as long as the process lives; only a new process finds another."""
+    """This process can no longer reach the hardware, so the driver must restart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +111,7 @@ class LeftOut:
 
 @dataclass(frozen=True, slots=True)
 class Discovered:
-    """What a node has at one time.
+    """The result of one discovery: the node's topology, and details of its devices.
 
     Attributes
     ----------
@@ -142,7 +142,7 @@ class Discovered:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """News from the hardware.
+    """An event that a GPU reported, such as an XID.
 
     Attributes
     ----------
@@ -300,7 +300,7 @@ class Probe(mig_hardware.Hardware, Protocol):
 
 @runtime_checkable
 class Remembering(Protocol):
-    """Hardware whose devices are evaluated by comparison with each other."""
+    """A probe that remembers its devices, to compare them with each other."""
 
     def remember(self, bus_ids: Collection[str]) -> None:
         """Take over the PCI addresses of the GPUs that the node has, whether they answer or not."""
@@ -308,7 +308,7 @@ class Remembering(Protocol):
 
 @runtime_checkable
 class Detachable(Protocol):
-    """Hardware that is in use while the driver watches it."""
+    """A probe that keeps its devices open while it watches them, and can close them on request."""
 
     def detach(self, gpu_uuids: Collection[str]) -> None:
         """Hold no GPU between calls while an administrator needs any; hold all again once there is none."""

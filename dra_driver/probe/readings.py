@@ -1,4 +1,4 @@
-"""Health and use of one GPU, each fact by an optional call."""
+"""Reads the health and utilisation of one GPU, and omits what the GPU does not support."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Files of the host below a configurable root, read with bounds."""
+"""Reads the host's files below a configurable root, with limits on their size."""
 
 from __future__ import annotations
 

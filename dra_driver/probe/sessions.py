@@ -1,4 +1,4 @@
-"""The session with the library, and how long it holds a GPU.
+"""Initialises and shuts down NVML, which determines how long the driver keeps the GPUs open.
 
 The start of a session opens every GPU of the node, although nvml.h says otherwise. They stay open until the process has
 shut down as many sessions as it started. An open GPU cannot be reset, and no other program can change its MIG mode.

@@ -33,7 +33,7 @@ HOST_BRIDGE = re.compile(r"pci[0-9a-f]{4,8}:[0-9a-f]{2}")
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a PCI function is plugged in.
+    """The position of a PCI function in the PCIe tree and on the NUMA nodes.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""How fast slices may be written again that another client changed: at once at first, ever slower while it goes on."""
+"""Backs off from rewriting slices that another client keeps changing."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What must be written so that the API server has the wanted slices: a pure function of the wanted and the existing slices.
+"""Computes the writes that turn the existing ResourceSlices into the desired ones. It is pure.
 
 Slices are matched by name, since ours are deterministic. Consumers read only the highest generation and only when it is
 complete, so a change that takes more than one write gets a new generation in every slice.

@@ -1,4 +1,4 @@
-"""Which of the driver's instances on a node publishes: the one that started last, for as long as it lives.
+"""Elects the publisher among a node's driver instances during an upgrade: the newest one that is running.
 
 During an upgrade two instances run, and their slices may differ: both publishing, each would undo the other's writes. The
 right to publish is a lock of the kernel's, so it is free when its holder dies. Who starts asks for it by a second lock; the
@@ -22,7 +22,7 @@ POLL_S = 0.2  # locks have no event
 
 
 class PublishLock:
-    """The lock as one instance sees it; `run` works until it is cancelled, which gives the right up."""
+    """One instance's handle on the lock; `run` holds or awaits it until it is cancelled."""
 
     def __init__(self, folder: Path, gained: Callable[[], None] = lambda: None) -> None:
         self._right = folder / "publish.lock"

@@ -67,7 +67,7 @@ class Stats:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """Slices that the API server took otherwise than they were sent; writing them again would go on for ever."""
+    """The API server stored slices differently than they were sent, so rewriting them would never end."""
 
     items: Sequence[dict[str, Any]]
     versions: Mapping[str, str]

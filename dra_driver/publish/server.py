@@ -1,4 +1,4 @@
-"""What the API server keeps of a slice: by its version, by writes on trial, and by what it drops from real writes.
+"""Detects which fields of a ResourceSlice the API server supports, from its version, dry runs and real writes.
 
 A server whose gates are off drops fields without a word. Partitions that lost their counters would be over-allocated,
 so they are asked for on trial (``dryRun=All``) before the first of them is published.
@@ -39,7 +39,7 @@ LISTS_FROM = 36
 
 
 class ServerError(RuntimeError):
-    """The API server does not say what is needed."""
+    """The API server's features cannot be determined."""
 
 
 async def ask(api: client.Client, driver: str, node_name: str, lists: bool = False) -> node_slices.Layout:

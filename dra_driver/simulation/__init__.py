@@ -1,1 +1,1 @@
-"""A machine of the catalog in place of hardware, for a trial on nodes without GPUs."""
+"""Simulates a machine model instead of hardware, to try Muster on nodes without GPUs."""

@@ -1,1 +1,1 @@
-"""The checks of ``doctor``, one module for each thing that it examines."""
+"""The checks of ``doctor`` and ``verify``, with one module for each subject."""

@@ -1,4 +1,4 @@
-"""A CUDA program for `trials`: ``cuda_client.py LIBRARY MIB...`` prints the result code of each allocation."""
+"""A minimal CUDA program: ``cuda_client.py LIBRARY MIB...`` prints the result code of each allocation."""
 
 import ctypes
 import sys

@@ -66,7 +66,7 @@ class Reported:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What the files of a runtime set; None and "" leave the runtime's default.
+    """The settings in a runtime's configuration files; None and "" mean the runtime's default.
 
     Attributes
     ----------

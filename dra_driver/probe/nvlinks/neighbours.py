@@ -1,4 +1,4 @@
-"""What a GPU's NVLinks and fabric are compared with: the other GPUs of the node, as they were read last."""
+"""Detects missing NVLinks and fabrics by comparing a GPU with the latest readings of the node's other GPUs."""
 
 from __future__ import annotations
 
