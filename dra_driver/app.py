@@ -1,4 +1,4 @@
-"""The composition root: puts the parts of the driver together and runs them in one loop until a signal."""
+"""Starts the driver: builds its parts, connects them, and runs them in one event loop until a signal arrives."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from dra_driver.claims import allocated_claims, checkpoints, locks
 from dra_driver.containers import cdi_files, contents, device_metadata
 from dra_driver.device_sharing import mig_instances
 from dra_driver.devices import inventories, known_devices
-from dra_driver.health import clearing, kept, source, taints, watcher
+from dra_driver.health import clearing, fault_events, kept, source, taints, watcher
 from dra_driver.kubelet import health_stream, instances, plugin, sockets
 from dra_driver.metrics import driver_metrics, users, work
 from dra_driver.probe import on_demand, probes
@@ -44,7 +44,7 @@ Service = Callable[[], Coroutine[Any, Any, None]]
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """What the node has.
+    """The node's hardware, and the services that report on it, as `serve` needs them.
 
     Attributes
     ----------
@@ -60,6 +60,8 @@ class Node:
         Returns the drivers that publish devices of the node.
     released : function
         Returns whether an administrator needs the GPUs closed.
+    user_namespace_claims : function
+        Returns namespace and name of the claims of pods with their own user namespace.
     """
 
     machine: claim_owner.Machine
@@ -75,6 +77,7 @@ class Node:
     offering: offers.Offers | None = None
     publishers: Callable[[], frozenset[str]] = frozenset
     released: Callable[[], bool] = lambda: False
+    user_namespace_claims: Callable[[], frozenset[tuple[str, str]]] = frozenset
 
 
 def parts(config: config.Config, node: Node, claims: claim_owner.Claims) -> claim_owner.Collaborators:
@@ -100,6 +103,8 @@ def parts(config: config.Config, node: Node, claims: claim_owner.Claims) -> clai
         users.Kubelet(config.pod_resources, config.driver).claims,
         released=node.released,
         warn=lambda reason, message: conditions.begin(reason, reason, message),
+        checks=lambda gpus, modprobe_failed: backend.checks(gpus, node.driver_version(), modprobe_failed),
+        user_namespace_claims=node.user_namespace_claims,
     )
     if isinstance(node.machine, inventories.Inventory):
         made = replace(made, rediscover=node.machine.refresh)
@@ -154,7 +159,7 @@ async def serve(
             if node.offering is not None:
                 owner = running.state
                 listing = owner.foreign_instances if config.dynamic_mig else owner.static_instances
-                offering = node.offering.run(listing, owner.modes.unreachable, owner.lacks)
+                offering = node.offering.run(listing, owner.modes.unreachable, owner.lacks, owner.unusable.check)
                 tasks.append(group.create_task(offering))
             if await _started(running, stopped):
                 tasks.append(group.create_task(running.run()))
@@ -235,6 +240,8 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
             observer.add_listener(offering.refresh)
             # Devices reach the publisher through the watcher, which adds the taints: no slice goes out without them.
             watching.add_listener(offering.update)
+            faults = fault_events.FaultEvents(watching, events.warn, events.note)
+            watching.add_listener(faults.update)
             inventory.add_listener(watching.update_devices)
             watching.add_cleared_listener(
                 lambda request, name: events.note(event_reasons.FAULTS_CLEARED, request.event_message(name))
@@ -243,7 +250,7 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
             metrics = driver_metrics.Service(config, api, inventory, watching, publishing, measured)
             metrics.follow_ownership(lambda: observer.current)
             using: Service = functools.partial(access.run, config.discover_s, offering.refresh)
-            services = (observing, using, publishing.run, *metrics.services)
+            services = (observing, using, publishing.run, faults.run, *metrics.services)
             node = Node(
                 inventory,
                 probe,
@@ -258,6 +265,7 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
                 offering,
                 observer.publishers,
                 lambda: bool(watching.released),
+                observer.user_namespace_claims,
             )
             # Stop as the kubelet would: claims in progress finish, and the restarted container reopens the library.
             watching.add_end_listener(lambda: signal.raise_signal(signal.SIGTERM))

@@ -6,17 +6,17 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from dra_driver import config, event_reasons
-from dra_driver.containers import host_files
+from dra_driver import config, cuda_checks, event_reasons, findings
+from dra_driver.containers import cdi_hooks, host_files
 from dra_driver.device_sharing import driver_programs, mps_daemons
 from dra_driver.probe import host, pci, probes, roots
 from dra_driver.simulation import real_devices, simulated_host, simulated_probe
-from scheduler.model import nodes
+from scheduler.model import devices, nodes
 
 
 @dataclass(frozen=True)
 class Backend:
-    """The node's own hardware, and the GPU driver's files and programs on its host."""
+    """Creates the probe, the host files and the MPS daemons for a node with real hardware."""
 
     config: config.Config
 
@@ -38,7 +38,16 @@ class Backend:
 
     def files(self) -> host_files.HostFiles:
         """Return the files that containers get."""
-        return host_files.HostFiles(self.config.root, self.config.host_root, self.config.driver_root)
+        given, bundled = self.config, None
+        if (given.hook_folder / cdi_hooks.NAME).exists():
+            bundled = cdi_hooks.Bundled(given.hook_folder, given.folder / "bin")
+        return host_files.HostFiles(given.root, given.host_root, given.driver_root, bundled)
+
+    def checks(
+        self, gpus: tuple[devices.Gpu, ...], release: str, modprobe_failed: bool = False
+    ) -> list[findings.Check]:
+        """Check whether CUDA can start in containers."""
+        return cuda_checks.run(cuda_checks.Host(self.files(), gpus, release, modprobe_failed))
 
     def daemons(self) -> mps_daemons.Daemons:
         """Return the MPS control daemons, which also have the GPU driver's other programs."""
@@ -50,7 +59,7 @@ class Backend:
 
 
 class Simulation(Backend):
-    """The machine model that `config.simulate` names."""
+    """A backend that simulates the machine model named in `config.simulate`."""
 
     def set_up(self) -> None:
         product = self._machine().gpus[0].model.name
@@ -74,6 +83,11 @@ class Simulation(Backend):
     def files(self) -> host_files.HostFiles:
         # The driver's folder has the same path on the host.
         return simulated_host.SimulatedFiles(self.names_folder, str(self.names_folder))
+
+    def checks(
+        self, gpus: tuple[devices.Gpu, ...], release: str, modprobe_failed: bool = False
+    ) -> list[findings.Check]:
+        return []
 
     def daemons(self) -> mps_daemons.Daemons:
         folder = self.names_folder / "mps"

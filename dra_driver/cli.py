@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 import click
@@ -20,6 +21,7 @@ with lazy_imports.deferred():
     from dra_driver import app, backends, leaving
     from dra_driver.claims import checkpoints
     from dra_driver.commands import doctor, health
+    from dra_driver.commands import verify as verification
     from dra_driver.device_sharing import driver_programs
     from dra_driver.probe import late, pci, probes, roots, sysfs
 
@@ -39,7 +41,7 @@ def configured(values: dict[str, Any], here: str = "") -> Config:
 
 
 class Commands(click.Group):
-    """Loads what only a person asks for when it is asked for: graphs and tables are not for the memory of `run`."""
+    """A command group that imports some commands lazily, so that `run` does not load their libraries into memory."""
 
     LATER = ("conformance", "discover", "slices")
 
@@ -186,14 +188,14 @@ def release(gpu: str, minutes: float, **values: Any) -> None:
 @click.option(
     "--verify",
     is_flag=True,
-    help="Also check what the driver assumes about NVIDIA's GPUs and libraries. Changes nothing.",
+    help="Also run the checks of the command verify, without a recording. Changes no setting.",
 )
 @click.option(
     "--change-gpu",
     metavar="GPU",
     default="",
     help="As --verify, and also try MIG mode, a partition, time slices and MPS on this GPU (name or UUID), and undo them. "
-    "The node must be idle.",
+    "The node must be idle, and the driver must not stand by on it.",
 )
 @settings
 def doctor_command(as_json: bool, verify: bool, change_gpu: str, **values: Any) -> None:
@@ -201,3 +203,31 @@ def doctor_command(as_json: bool, verify: bool, change_gpu: str, **values: Any) 
     if change_gpu:
         app.set_up_logs("error")  # away from the report
     doctor.run(configured(values, "this-node"), as_json, verify=verify, change_gpu=change_gpu)
+
+
+@main.command("verify")
+@click.option(
+    "--output",
+    "-o",
+    type=click.Path(dir_okay=False, path_type=Path),
+    default=Path("muster-recording.json.gz"),
+    show_default=True,
+    help="File for the recording, as JSON. It is compressed if the name ends in .gz.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print the verdict and the findings as JSON.")
+@click.option(
+    "--change-gpu",
+    metavar="GPU",
+    default="",
+    help="Also try MIG mode, a partition, time slices and MPS on this GPU (name or UUID), and undo them. Needs root and "
+    "an idle machine that no device plugin or other driver serves.",
+)
+@settings
+def verify_command(output: Path, as_json: bool, change_gpu: str, **values: Any) -> None:
+    """Prove the driver on this machine's GPUs, without a cluster.
+
+    It discovers the GPUs, compares their links with nvidia-smi, and starts CUDA with a claim's libraries. It changes no
+    setting, writes a recording without serial numbers or host names, and exits with 1 unless the machine is proved.
+    """
+    app.set_up_logs("error")  # away from the report
+    verification.run(configured(values, "this-node"), output, as_json, change_gpu)

@@ -78,6 +78,13 @@ class Config(pydantic.BaseModel):
     library: Path | None = pydantic.Field(
         None, description="Path to the NVML library. By default, it is searched for under the driver root."
     )
+    hook_folder: Absolute = pydantic.Field(
+        Path("/usr/libexec/muster"),
+        description=(
+            "Directory with static builds of nvidia-cdi-hook and ldconfig, which the driver copies to the host. Its "
+            "image has them. If the directory lacks them, the host's container toolkit is used."
+        ),
+    )
     accelerators: Path | None = pydantic.Field(
         None,
         description="YAML file that maps PCI IDs to accelerators. By default, the built-in list is used.",

@@ -30,6 +30,36 @@ Remedy: Install, load or repair the GPU driver. If the library does not match th
     the process exits after a minute so that the next one loads the right library.
 """
 
+GPU_FAULT = "GpuFault"
+"""A GPU has a fault that keeps new pods away, or evicts its pods. The message names the GPU and the fault, such as its
+XID.
+
+Type: Warning
+Remedy: Run `muster-dra-driver health` in the driver's pod to see what ends the fault. Most need a reset of the GPU.
+"""
+
+GPU_NOTICE = "GpuNotice"
+"""A GPU reported an error that does not affect other pods, such as the XID of a program's illegal memory access.
+
+Type: Normal
+"""
+
+CUDA_UNAVAILABLE = "CudaUnavailable"
+"""CUDA cannot start on some GPUs, for example because their libraries were upgraded without a reboot. They get no new
+pods. Running pods stay.
+
+Type: Warning
+Remedy: Follow the message. The GPUs return within `--discover-s` seconds.
+"""
+
+HOOK_NOT_INSTALLED = "HookNotInstalled"
+"""The driver cannot copy `nvidia-cdi-hook` to its directory on the host, or the copy cannot run. It uses the host's
+container toolkit instead, if there is one.
+
+Type: Warning
+Remedy: Free disk space, mount the kubelet's directory without `noexec`, or install `nvidia-container-toolkit-base`.
+"""
+
 NOT_SERVING = "NotServing"
 """The driver cannot write to a directory of the kubelet, so the kubelet does not know the driver.
 
@@ -46,7 +76,7 @@ Remedy: Delete the instances, or let the driver delete them with the node annota
 """
 
 MIG_INSTANCE_REMOVED = "MigInstanceRemoved"
-"""The driver deleted a MIG instance. The message says why.
+"""The driver deleted a MIG instance that was left over, or that you handed over. The message says which.
 
 Type: Normal
 """

@@ -1,4 +1,4 @@
-"""What the node offers: its devices with their faults, less what foreign MIG instances occupy; nothing in stand-by."""
+"""Decides which devices the node publishes, and with which taints. In stand-by, it publishes none."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import structlog
 
-from dra_driver import event_reasons, ownership
+from dra_driver import event_reasons, findings, ownership
 from dra_driver.claim_lifecycle import claim_owner, lasting_conditions, mig_owner
 from dra_driver.device_sharing import mig_instances
 from dra_driver.publish import publisher
@@ -35,6 +35,15 @@ Set by: Muster
 Values: none; the effect is `NoSchedule`
 """
 
+NO_CUDA = {"key": "gpu.muster.dev/cuda-unavailable", "effect": "NoSchedule"}
+"""Marks a GPU on which CUDA cannot start, and its partitions. The Event `CudaUnavailable` on the Node has the cause.
+
+Kind: device taint
+Object: devices in a ResourceSlice
+Set by: Muster
+Values: none; the effect is `NoSchedule`
+"""
+
 LIST_S = 5.0
 """For a GPU to list its instances; one that hangs must not keep its own faults from being published."""
 
@@ -43,6 +52,9 @@ Foreign = Callable[[str], Awaitable[Sequence[mig_instances.Instance]]]
 
 Lacks = Callable[[nodes.NodeTopology], Awaitable[tuple[str, ...]]]
 """Returns the node's current `NodeTopology.lacks`."""
+
+Unusable = Callable[[nodes.NodeTopology], Awaitable[Sequence[findings.Check]]]
+"""Returns the checks by which CUDA cannot start on some GPUs."""
 
 log = structlog.get_logger()
 
@@ -92,13 +104,20 @@ def only_existing(
     return replace(state, machine=replace(state.machine, gpus=tuple(gpus)), own_taints=taints)
 
 
+def without_cuda(state: publisher.NodeState, failed: Sequence[findings.Check]) -> publisher.NodeState:
+    """Return an offer in which the GPUs that a check excludes are tainted, and thereby their partitions."""
+    uuids = {gpu.uuid for check in failed for gpu in check.excluded}
+    tainted = {gpu.name: [*state.taints.get(gpu.name, ()), NO_CUDA] for gpu in state.machine.gpus if gpu.uuid in uuids}
+    return replace(state, taints={**state.taints, **tainted})
+
+
 class Offers:
-    """Tells the publisher what is wanted, while `run` runs.
+    """Passes the devices to publish to the publisher whenever they change, while `run` runs.
 
     Parameters
     ----------
     every_s : float
-        Between two searches for foreign instances and missing programs.
+        Between two searches for foreign instances, missing programs and GPUs on which CUDA cannot start.
     static : bool
         Dynamic MIG is off. The instances that `run` lists are then what is offered, instead of what is in the way.
     """
@@ -122,6 +141,7 @@ class Offers:
         self._search = asyncio.Event()
         self._unreachable: Callable[[], Mapping[str, bool]] = dict
         self._lacks: tuple[str, ...] | None = None
+        self._failed: Sequence[findings.Check] = ()
 
     def update(self, machine: nodes.NodeTopology, taints: Mapping[str, Sequence[Mapping[str, str]]]) -> None:
         """Take the devices and the taints of their faults."""
@@ -134,31 +154,46 @@ class Offers:
         self._offer()
 
     async def run(
-        self, foreign: Foreign, unreachable: Callable[[], Mapping[str, bool]] = dict, lacks: Lacks | None = None
+        self,
+        foreign: Foreign,
+        unreachable: Callable[[], Mapping[str, bool]] = dict,
+        lacks: Lacks | None = None,
+        unusable: Unusable | None = None,
     ) -> None:
         self._unreachable = unreachable
         try:
             while True:
                 self._search.clear()
                 if self._decision().stands_by:
-                    self._foreign = {}
+                    self._foreign, self._lacks = {}, None
                 else:
                     await asyncio.gather(*(self._list(gpu, foreign) for gpu in self._in_mig_mode()))
-                    await self._check_programs(lacks)
+                    await self._check_host(lacks, unusable)
                 self._offer()
                 await wait_for_event(self._search, self._every_s)
         finally:
             for listing in self._listing.values():
                 listing.cancel()
 
-    async def _check_programs(self, lacks: Lacks | None) -> None:
+    async def _check_host(self, lacks: Lacks | None, unusable: Unusable | None) -> None:
         if self._devices is None or not self._devices.machine.gpus:
             return
         found = self._lacks or ()
         if lacks is not None:
             with contextlib.suppress(*claim_owner.EXPECTED):  # the last answer stays
                 found = await lacks(self._devices.machine)
+        if unusable is not None:
+            with contextlib.suppress(*claim_owner.EXPECTED):
+                self._take(await unusable(self._devices.machine))
         self._lacks = found
+
+    def _take(self, failed: Sequence[findings.Check]) -> None:
+        for what in {check.finding.what for check in self._failed} - {check.finding.what for check in failed}:
+            self._conditions.end(what)
+        for check in failed:
+            message = f"no new pods get {', '.join(gpu.name for gpu in check.excluded)}: {check.message}"
+            self._conditions.begin(check.finding.what, event_reasons.CUDA_UNAVAILABLE, message)
+        self._failed = failed
 
     def _in_mig_mode(self) -> list[devices.Gpu]:
         return [gpu for gpu in self._devices.machine.gpus if gpu.mig_enabled] if self._devices else []
@@ -198,6 +233,7 @@ class Offers:
             machine = replace(self._devices.machine, lacks=self._lacks or ())
             wanted = replace(self._devices, machine=machine, own_taints={name: [FOREIGN_MIG] for name in names})
             wanted = without_modes(only_existing(wanted, self._existing), self._unreachable())
+            wanted = without_cuda(wanted, self._failed)
         else:
             return
         if wanted != self._wanted:

@@ -1,4 +1,4 @@
-"""The facts of `ownership`, read from objects of the API."""
+"""Extracts the inputs of `ownership` from Nodes, pods and claims."""
 
 from __future__ import annotations
 
@@ -21,12 +21,13 @@ DRIVER_COMMAND = "gpu-kubelet-plugin"
 
 @dataclass(frozen=True, slots=True)
 class PodWithClaims:
-    """A pod whose claims are still to be read; `claims` has their names."""
+    """A pod with the names of its claims, which are not read yet, and whether it has its own user namespace."""
 
     pod: ownership.Pod
     namespace: str
     uid: str
     claims: frozenset[str]
+    in_user_namespace: bool = False
 
 
 def of_node(node: JsonObject, driver: str) -> ownership.Facts:
@@ -66,7 +67,7 @@ def of_pod(item: JsonObject) -> PodWithClaims | None:
     if not (resources or claims or runs):
         return None
     pod = ownership.Pod(f"{metadata['namespace']}/{metadata['name']}", resources, runs=runs)
-    return PodWithClaims(pod, metadata["namespace"], metadata["uid"], claims)
+    return PodWithClaims(pod, metadata["namespace"], metadata["uid"], claims, spec.get("hostUsers") is False)
 
 
 def drivers(claim: JsonObject) -> frozenset[str]:

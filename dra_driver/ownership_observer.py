@@ -96,6 +96,10 @@ class _View:
             unread=next(filter(None, self._unread()), ""),
         )
 
+    def user_namespace_claims(self) -> frozenset[tuple[str, str]]:
+        pods = (pod for pod in self._pods.items.values() if pod.in_user_namespace)
+        return frozenset((pod.namespace, name) for pod in pods for name in pod.claims)
+
     def _with_drivers(self, pod: ownership_facts.PodWithClaims) -> ownership.Pod:
         drivers = (driver for name in pod.claims for driver in self._drivers.get((pod.uid, name), ()))
         return replace(pod.pod, drivers=frozenset(drivers))
@@ -123,7 +127,7 @@ async def observe(api: client.Client, node_name: str, driver: str = claims.DRIVE
 
 
 class Observer:
-    """Has the decision in `current`, and reports its changes, while `run` runs.
+    """Keeps the ownership decision in `current` and reports its changes, while `run` runs.
 
     Parameters
     ----------
@@ -149,6 +153,7 @@ class Observer:
         self._reported: set[tuple[ownership.Kind, str]] = set()
         self._reported_at = 0.0
         self._publishers: frozenset[str] = frozenset()
+        self._user_namespace_claims: frozenset[tuple[str, str]] = frozenset()
 
     def add_listener(self, changed: Callable[[], None]) -> None:
         """Call `changed` whenever `current` is another."""
@@ -157,6 +162,10 @@ class Observer:
     def publishers(self) -> frozenset[str]:
         """Return the drivers that publish devices of the node; for any thread."""
         return self._publishers
+
+    def user_namespace_claims(self) -> frozenset[tuple[str, str]]:
+        """Return namespace and name of the claims of pods with ``hostUsers: false``; for any thread."""
+        return self._user_namespace_claims
 
     async def decision(self) -> ownership.Ownership:
         """Return `current`; just after the start, wait for the first observation."""
@@ -200,6 +209,7 @@ class Observer:
     def _decide(self) -> None:
         before, facts = self.current, self._view.facts()
         self.current, self._publishers = ownership.decide(facts, before, self._clock()), facts.publishers
+        self._user_namespace_claims = self._view.user_namespace_claims()
         if self.current.known:
             self._observed.set()
             self._report()

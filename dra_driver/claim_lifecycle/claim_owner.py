@@ -1,4 +1,4 @@
-"""The owner of what is prepared: carries out the decisions of `prepare` on the hardware, in files and in the checkpoint.
+"""Prepares and unprepares claims: applies the steps from `preparation` to the GPUs, the CDI files and the checkpoint.
 
 Order of a prepare: the record (phase ``STARTED``) goes to disk before the hardware is touched, the record as
 ``COMPLETED`` after it, the files for the container last. A claim that changes no hardware has one write. Order of an
@@ -20,7 +20,7 @@ from typing import Any, Protocol, TypeVar
 import structlog
 
 from dra_driver import event_reasons, faultpoint, ownership, threads
-from dra_driver.claim_lifecycle import mig_owner, mode_owner
+from dra_driver.claim_lifecycle import mig_owner, mode_owner, unusable_gpus
 from dra_driver.claims import allocated_claims, checkpoints, locks, preparation, prepared_claims
 from dra_driver.claims.allocated_claims import ClaimUid
 from dra_driver.containers import cdi_files, contents, device_metadata, host_files, namespace_nodes
@@ -48,11 +48,11 @@ UNDO_S = 20.0
 
 
 class UnreachableError(RuntimeError):
-    """The API server did not answer, or not as it should; a repetition may succeed."""
+    """A request to the API server failed; a retry may succeed."""
 
 
 class StandingByError(RuntimeError):
-    """The node is not Muster's, or not known to be; the message has causes and remedies."""
+    """The driver is in stand-by, because another program may serve the node's GPUs. The message has the remedy."""
 
 
 EXPECTED = (
@@ -69,7 +69,7 @@ EXPECTED = (
 
 
 class Claims(Protocol):
-    """The claims as the API server has them."""
+    """The interface for reading ResourceClaims from the API server."""
 
     async def get(self, reference: allocated_claims.Reference) -> JsonObject:
         """Return a claim.
@@ -90,7 +90,7 @@ class Claims(Protocol):
 
 
 class Machine(Protocol):
-    """The node as it is now."""
+    """The interface for getting the node's current devices."""
 
     def current(self) -> nodes.NodeTopology:
         """Return its devices; raises `HardwareError` as long as they are not known."""
@@ -110,7 +110,7 @@ async def _uncontested() -> ownership.Ownership:
 
 @dataclass(frozen=True, slots=True)
 class Collaborators:
-    """What a state works with.
+    """The dependencies of a `ClaimOwner`.
 
     Attributes
     ----------
@@ -126,6 +126,10 @@ class Collaborators:
         Returns whether an administrator needs the GPUs closed, so that only claims may open them.
     warn : function
         Takes reason and message of a warning about the node.
+    checks : function
+        Checks whether CUDA can start.
+    user_namespace_claims : function
+        Returns namespace and name of the claims of pods with their own user namespace.
     """
 
     driver: str
@@ -145,6 +149,8 @@ class Collaborators:
     rediscover: Callable[[], Awaitable[None]] = _unchanged
     released: Callable[[], bool] = lambda: False
     warn: Callable[[str, str], None] = lambda reason, message: None
+    checks: unusable_gpus.Checks = lambda gpus, modprobe_failed: ()
+    user_namespace_claims: Callable[[], frozenset[tuple[str, str]]] = frozenset
 
     @property
     def unfinished(self) -> unfinished_gpus.UnfinishedGpus:
@@ -164,6 +170,7 @@ class ClaimOwner:
         self._closed = False
         self.mig = mig_owner.MigOwner(parts.hardware, parts.store, boot_id, self._threads, note)
         self.modes, self._note = mode_owner.ModeOwner(parts.hardware, parts.store), note
+        self.unusable = unusable_gpus.UnusableGpus(parts.checks, parts.container.files, parts.programs)
 
     async def close(self) -> None:
         """Wait for the calls into the hardware that are under way, but for those that hang."""
@@ -301,6 +308,7 @@ class ClaimOwner:
         had_record = rebuilt and entry.uid in self.parts.cdi.claims()
         if not had_record:
             preparation.refuse_mig_among_several(entry)
+            await self.unusable.refuse(entry, machine)
             spans_nodes = wanted.place is not None and wanted.place.size > 1 and not wanted.single_node
             if (
                 spans_nodes
@@ -349,7 +357,7 @@ class ClaimOwner:
         """Make true what a record says, as far as it is not; its devices are locked."""
         decision = await self.parts.decision()
         if not decision.stands_by:
-            await self._make_nodes(entry)
+            await self.unusable.make_nodes(sorted({held.pci_bus_id for held in entry.devices if held.gpu_uuid}))
             machine = await self._in_mode(entry, machine)
         made = await (self._confirmed(entry, decision) if decision.stands_by else self._made(entry, decision))
         if made != self.parts.store.read().claims.get(entry.uid):
@@ -420,22 +428,6 @@ class ClaimOwner:
     def _may_adopt(self, decision: ownership.Ownership) -> bool:
         return decision.adopts_mig_instances and not self.parts.store.read().rebuilding
 
-    async def _make_nodes(self, entry: prepared_claims.Claim) -> None:
-        """Make device nodes of the GPU driver that a fresh boot left out; what is still missing is refused later."""
-        gpus = sorted({held.pci_bus_id for held in entry.devices if held.gpu_uuid})
-        minors = await self.in_thread(self._without_nodes, gpus) if gpus else ()
-        if minors:
-            try:
-                await driver_programs.make_nodes(self.parts.programs, minors)
-            except driver_programs.SharingError as error:
-                log.warning("device nodes of the GPU driver can't be created", error=str(error))
-
-    def _without_nodes(self, gpus: Sequence[str]) -> Sequence[int]:
-        """Return the minor numbers of GPUs, by PCI address, if a node is missing that CUDA needs for them."""
-        files = self.parts.container.files.at_present()
-        minors = [files.minor(gpu) for gpu in gpus]
-        return minors if files.missing_nodes(minors) else ()
-
     async def _record(self, entry: prepared_claims.Claim) -> None:
         """Write a record unless another claim, perhaps of another instance, got one of its devices meanwhile."""
 
@@ -483,7 +475,11 @@ class ClaimOwner:
         """Write the files that the container runtime and the containers read; does nothing if they are there."""
         parts = self.parts
         mounts = parts.metadata.ensure(entry, contents.described(entry, machine))
-        edits = parts.container.contents(entry, mounts, machine)
+        source = parts.container
+        if (entry.namespace, entry.name) in parts.user_namespace_claims():
+            # Hooks run as the pod's root user, who may not enter the kubelet's folder with the driver's own program.
+            source = replace(source, files=replace(source.files, bundled=None))
+        edits = source.contents(entry, mounts, machine)
         own = (*edits.of_device.values(), *edits.of_request.values(), edits.common)
         namespace_nodes.provide(parts.container.files, (node for changes in own for node in changes.device_nodes))
         spec = cdi_files.render(entry, parts.driver, edits.of_device, edits.of_request, edits.common)

@@ -101,7 +101,7 @@ class MigOwner:
         if placement in self.records.read():
             instance = await self._in_thread(mig_instances.find, self._hardware, gpu_uuid, place)
             if instance is not None:
-                await self._remove(instance, f"{entry.reference} was unprepared")
+                await self._remove(instance)
             self.records.remove(placement)
 
     async def clean(self, gpu_uuid: str, *, adopt: bool) -> None:
@@ -127,8 +127,10 @@ class MigOwner:
         if failed:
             raise failed[0]
 
-    async def _remove(self, instance: mig_instances.Instance, why: str) -> None:
+    async def _remove(self, instance: mig_instances.Instance, why: str = "") -> None:
+        """Remove an instance, with an Event if there is another reason than the end of its claim."""
         if not instance.fixed:
             await self._in_thread(mig_instances.remove, self._hardware, instance)
+        if why and not instance.fixed:
             self._note(event_reasons.MIG_INSTANCE_REMOVED, f"GPU {instance.gpu_uuid}: {instance} was removed: {why}")
         self.records.remove(mig_records.of_instance(instance))

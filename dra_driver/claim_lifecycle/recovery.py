@@ -1,4 +1,4 @@
-"""What the driver does at its start, and now and then, to bring records, files and hardware into agreement.
+"""Reconciles the checkpoint, the CDI files and the hardware, at start-up and then periodically.
 
 Nothing in here ends the driver: what cannot be done now is recorded and tried again.
 """
@@ -16,6 +16,7 @@ from dra_driver import event_reasons
 from dra_driver.claim_lifecycle import claim_owner, lasting_conditions
 from dra_driver.claims import allocated_claims, checkpoints, prepared_claims
 from dra_driver.claims.allocated_claims import ClaimUid
+from dra_driver.containers import cdi_hooks
 from dra_driver.device_sharing import driver_programs, mig_instances
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import devices
@@ -24,7 +25,7 @@ log = structlog.get_logger()
 
 
 class Recovery:
-    """Brings one state into order."""
+    """Restores the prepared claims of a `ClaimOwner`, and removes what deleted claims left behind."""
 
     def __init__(
         self,
@@ -40,7 +41,9 @@ class Recovery:
         self._prepared = prepared_claim
         self._left: set[ClaimUid] | None = None  # claims that are not restored yet; None: not known
         self._missing: set[ClaimUid] = set()  # claims that had no CDI file at the last look
-        self._toolkit: tuple[str, frozenset[str]] | None = None  # what the files of the prepared claims name
+        self._hooks: tuple[cdi_hooks.Program | None, ...] = ()  # what the files of the prepared claims name
+        self._in_user_namespace: frozenset[tuple[str, str]] = frozenset()
+        self._installed = False
         self._stood_by = False  # when the claims were restored last, so that their settings were not applied
         self._read_before = False
         self._failures = self._pause = 0  # of rebuilding
@@ -74,8 +77,16 @@ class Recovery:
             return False
 
     async def _bring_up(self) -> None:
+        await self.troubles.attempt("hook", event_reasons.HOOK_NOT_INSTALLED, self._install_hook())
         await self._read()
         await self._restore()
+
+    async def _install_hook(self) -> None:
+        """Replace another release's copy only once, because two instances run at once during an upgrade."""
+        bundled = self.state.parts.container.files.bundled
+        if bundled is not None:
+            await asyncio.to_thread(bundled.install, replace=not self._installed)
+            self._installed = True
 
     async def _read(self) -> None:
         """Set a file that is damaged or gone aside.
@@ -119,13 +130,13 @@ class Recovery:
             return
         checkpoint = self.state.parts.store.read()
         files = self.state.parts.container.files
-        toolkit = await self.state.in_thread(lambda: (files.hook_program(), files.known_hooks()))
+        hooks = await self.state.in_thread(lambda: (files.hook(), replace(files, bundled=None).hook()))
         stands_by = bool(checkpoint.claims) and (await self.state.parts.decision()).stands_by
-        # No container can restart while it refers to a toolkit program that is gone.
-        if self._left is None or toolkit != self._toolkit or (self._stood_by and not stands_by):
+        # No container can restart while it refers to a hook program that is gone.
+        if self._left is None or hooks != self._hooks or (self._stood_by and not stands_by):
             self._left = set(checkpoint.claims)
-        self._toolkit, self._stood_by = toolkit, stands_by
-        self._left |= self._without_files(checkpoint)
+        self._hooks, self._stood_by = hooks, stands_by
+        self._left |= self._without_files(checkpoint) | self._newly_in_user_namespace(checkpoint)
         done = await asyncio.gather(*(self._restored(uid) for uid in self._left))
         self._left = {uid for uid, restored in zip(self._left, done, strict=True) if not restored}
         if checkpoint.boot_id != self.boot_id and not self._left:
@@ -135,6 +146,12 @@ class Recovery:
             noted = self.state.parts.store.change(lambda c: replace(c, boot_id=self.boot_id))
             text = "{}; claims cannot be prepared until it can be written"
             await self.troubles.attempt("boot", event_reasons.CHECKPOINT_NOT_WRITTEN, noted, text)
+
+    def _newly_in_user_namespace(self, checkpoint: prepared_claims.Checkpoint) -> set[ClaimUid]:
+        """Return the prepared claims that may need another hook: the kubelet can ask before the driver has seen the pod."""
+        before, self._in_user_namespace = self._in_user_namespace, self.state.parts.user_namespace_claims()
+        new = self._in_user_namespace - before
+        return {uid for uid, entry in checkpoint.claims.items() if (entry.namespace, entry.name) in new}
 
     def _without_files(self, checkpoint: prepared_claims.Checkpoint) -> set[ClaimUid]:
         """Return the prepared claims whose CDI files were removed: missing twice, since a call may be at work on them."""

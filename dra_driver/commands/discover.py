@@ -1,4 +1,4 @@
-"""The command ``discover``: what the node has, as a matrix, a tree, JSON or a picture."""
+"""The command ``discover``, which prints the node's devices as a matrix, a tree, JSON or a picture."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from dra_driver.commands.device_matrices import Place, matrix, places
 from scheduler.common import lazy_imports
 from scheduler.model import devices
 
@@ -20,9 +21,7 @@ with lazy_imports.deferred():
     from dra_driver.commands import picture
     from dra_driver.device_sharing import mig_instances
     from dra_driver.probe import host, probes, roots
-    from scheduler.model import distances, graph_exports, nodes
-
-Place = devices.Gpu | devices.Nic | devices.Accelerator
+    from scheduler.model import graph_exports, nodes
 
 LEGEND = """
 Legend:
@@ -93,27 +92,6 @@ def report(node: probes.Discovered) -> None:
 
 def _print(what: rich.table.Table | rich.tree.Tree) -> None:
     rich.console.Console(width=240, highlight=False).print(what)
-
-
-def places(machine: nodes.NodeTopology) -> list[Place]:
-    """Return the GPUs, then the NICs, then the accelerators."""
-    return [*machine.gpus, *machine.nics, *machine.accelerators]
-
-
-def matrix(machine: nodes.NodeTopology) -> list[list[str]]:
-    """Return the rows of the matrix: NV and the number of links, or the class of the distance."""
-    devices = places(machine)
-    return [[_cell(machine, a, b) for b in devices] for a in devices]
-
-
-def _cell(machine: nodes.NodeTopology, a: Place, b: Place) -> str:
-    if a is b:
-        return "X"
-    if isinstance(a, devices.Gpu) and isinstance(b, devices.Gpu):
-        links = machine.link_counts()[a.index][b.index]
-        if links:
-            return f"NV{links}"
-    return distances.between(a, b).name
 
 
 def _table(machine: nodes.NodeTopology, root: Path) -> rich.table.Table:

@@ -32,7 +32,7 @@ class Contents:
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """Where the edits come from.
+    """Computes the container edits of a claim from the host's files and the MPS daemons.
 
     Attributes
     ----------
@@ -75,7 +75,10 @@ class Source:
         common = container_edits.Edits()
         if has_gpus:
             self.files.refuse_missing_nodes()
-            common = of_gpus(self.files, self.driver_version())
+            release = self.driver_version()
+            if not all(held.admin_access for held in entry.devices):
+                self.files.refuse_missing_libraries(release)
+            common = of_gpus(self.files, release)
         if machine is not None and self.has_imex_channel(entry, machine):
             common += container_edits.Edits(device_nodes=self.files.imex_nodes())
         return Contents(of_device, of_request, container_edits.Edits(_place(entry)) + common)

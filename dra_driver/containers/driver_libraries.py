@@ -1,8 +1,8 @@
 """The GPU driver's libraries in a container, under the names and in the folders in which its loader looks.
 
-A container has its own distribution, which may keep libraries elsewhere than the host's, and its loader's cache knows
-nothing of ours. So each library is mounted under the name that programs ask for, in the folders that the loaders of all
-common images search without a cache. No program of a toolkit has to run for that.
+A container has its own distribution, which may keep libraries elsewhere than the host's. So each library is mounted at one
+path on every host, and a hook links its other names there. Those must not be mounts: a package cannot replace a mount, and a
+mount follows a link of the image and covers the library behind it.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import functools
 import os
 import platform
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -30,16 +30,38 @@ SECOND_NAMES = {
     "libnvidia-opticalflow.so.1": "libnvidia-opticalflow.so",
 }
 """Names that programs open, and that NVIDIA's toolkit provides even if the host lacks them."""
+RED_HAT = "/usr/lib64"
+OF_MESA_TOO = "libGLX_indirect.so.0"
+"""A name that Mesa's package installs as well."""
+GOOGLE_FOLDER = "/usr/local/nvidia/lib64"
+"""Where GKE's device plugin mounts the libraries. CUDA's images have it in ``LD_LIBRARY_PATH``, where Triton looks too."""
 ASKED_AS = "1"
 """The usual end of the name that programs ask for, for a file that doesn't say it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Library:
-    """A library as we see it, and the paths at which a container gets it."""
+    """A library's file on the host, and its paths in a container: the real one first, then its aliases."""
 
     file: Path
     container_paths: tuple[str, ...]
+
+    def mounts(self, linked: bool) -> tuple[str, ...]:
+        """Return where it is mounted. Unless a hook makes `links`, that is wherever a loader looks without its cache."""
+        if linked:
+            return self.container_paths[:1]
+        paths = [path for path in self.container_paths if os.path.basename(path) != OF_MESA_TOO]
+        further = (GOOGLE_FOLDER + path.removeprefix(RED_HAT) for path in paths if path.startswith(f"{RED_HAT}/"))
+        return (*paths, *further)
+
+    def links(self) -> Iterator[tuple[str, str]]:
+        """Yield its other paths, each with the target of a link there."""
+        own, *others = self.container_paths
+        folder, name = os.path.split(own)
+        for path in others:
+            # An image may link one folder to the other, and a link of the same name would then have to replace the mount.
+            if os.path.basename(path) != name:
+                yield path, name if os.path.dirname(path) == folder else own
 
 
 def libraries(driver: driver_roots.DriverRoot, release: str) -> Iterator[Library]:
@@ -56,6 +78,22 @@ def libraries(driver: driver_roots.DriverRoot, release: str) -> Iterator[Library
                 if fresh:
                     known.update(fresh)
                     yield Library(file, fresh)
+
+
+def cuda(among: Iterable[Library]) -> Library | None:
+    """Return the library without which CUDA does not start."""
+    return next((library for library in among if library.file.name.startswith("libcuda.so")), None)
+
+
+def lack(driver: driver_roots.DriverRoot, release: str) -> tuple[str, str]:
+    """Return the cause and the remedy for a host without `cuda`."""
+    state = f"no libcuda.so.{release or '<release>'} below {driver.folder}: containers can't load CUDA"
+    if release and any(driver_roots.matching(driver.folder, f"{each}/libcuda.so.*.*") for each in driver.libraries):
+        return (
+            f"{state}; the library there has another release than the kernel module, as after a package upgrade",
+            f"drain and reboot the node, install release {release} again, or name its folder with --driver-root",
+        )
+    return state, "install the GPU driver's CUDA libraries, or name their folder on the host with --driver-root"
 
 
 def _of_folder(driver: Path, folder: str, release: str) -> list[tuple[str, Path]]:
@@ -98,6 +136,6 @@ def _container_paths(part: str, name: str, asked: list[str]) -> tuple[str, ...]:
 
     They are the same on every host: where the host keeps a library says nothing about the image.
     """
-    folders = (f"/usr/lib/{platform.machine()}-linux-gnu", "/usr/lib64")
+    folders = (f"/usr/lib/{platform.machine()}-linux-gnu", RED_HAT)
     paths = [f"{folders[0]}/{part}{name}", *(f"{where}/{part}{wanted}" for where in folders for wanted in asked)]
     return tuple(dict.fromkeys(paths))

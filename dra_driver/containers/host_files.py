@@ -5,18 +5,16 @@ The driver may see the host's root at another place than the host does; paths in
 
 from __future__ import annotations
 
-import functools
-import mmap
 import os
 import re
 import stat
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from dra_driver import driver_roots, searches
 from dra_driver.claims import container_edits
-from dra_driver.containers import driver_libraries, function_nodes
+from dra_driver.containers import cdi_hooks, driver_libraries, function_nodes
 
 CONTROL_NODES = ("nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia-modeset")
 NEEDED_NODES = ("nvidiactl", "nvidia-uvm")
@@ -30,22 +28,6 @@ PROGRAMS = (
     "nvidia-imex",
     "nvidia-imex-ctl",
 )
-HOOK_PROGRAM = "usr/bin/nvidia-cdi-hook"
-HOOK_PROGRAMS = {
-    HOOK_PROGRAM: (),
-    "usr/local/nvidia/toolkit/nvidia-cdi-hook": (),  # the GPU Operator's
-    "home/kubernetes/bin/nvidia/toolkit/nvidia-cdi-hook": (),  # the same, on GKE
-    "run/current-system/sw/bin/nvidia-cdi-hook": (),
-    "usr/bin/nvidia-ctk": ("hook",),  # before release 1.17 of the toolkit
-    "usr/local/nvidia/toolkit/nvidia-ctk": ("hook",),
-}
-"""Programs of NVIDIA's container toolkit that write a container's loader cache, each with its first arguments."""
-COMPATIBILITY_HOOK = "enable-cuda-compat"
-"""Lets images with a newer CUDA than the GPU driver's load the libraries that they bring for that. In toolkits since 1.17.5."""
-NODES_HOOK = "disable-device-node-modification"
-"""Keeps NVML from making nodes of GPUs in a container that may not use them. In toolkits since 1.18."""
-PROFILE_HOOK = "update-application-profile"
-"""Limits EGL and Vulkan to the container's own GPUs. In toolkits since 1.20."""
 IMEX_CHANNEL = "/dev/nvidia-caps-imex-channels/channel0"
 
 _INFORMATION = re.compile(r"^Device Minor:\s*(\d+)\s*$", re.MULTILINE)
@@ -59,7 +41,7 @@ class HostFileError(LookupError):
 
 @dataclass(frozen=True, slots=True)
 class HostFiles:
-    """The host's files as the driver sees them.
+    """Finds the GPU driver's files below the host's root, and turns them into container edits.
 
     Attributes
     ----------
@@ -69,11 +51,14 @@ class HostFiles:
         What the host calls that place: ``/`` in a container that mounts the host's root, `root` itself in a test tree.
     driver_root : str
         Where the GPU driver's libraries and programs are, from the root of the host; "" for the first place that has them.
+    bundled : Bundled or None
+        The hook program that came with the driver.
     """
 
     root: Path
     host_root: str = "/"
     driver_root: str = "/"
+    bundled: cdi_hooks.Bundled | None = None
 
     def on_host(self, path: str) -> str:
         """Return a path below the root as the host calls it."""
@@ -111,6 +96,11 @@ class HostFiles:
                 f"{', '.join(str(node) for node in missing)}: missing or of a module that is gone, and CUDA doesn't start"
                 " without; run `nvidia-modprobe -c 255` and `nvidia-modprobe -u -c 0` on the node"
             )
+
+    def refuse_missing_libraries(self, release: str) -> None:
+        """Raise `HostFileError` if containers would get no CUDA library of a known release."""
+        if release and not _has_cuda(self, release):
+            raise HostFileError("; ".join(driver_libraries.lack(self.driver, release)))
 
     def gpu_nodes(self, minor: int) -> tuple[container_edits.DeviceNode, ...]:
         """Return the nodes of a whole GPU."""
@@ -202,9 +192,9 @@ class HostFiles:
         driver = self.driver
         searches.look_at(str(driver.devices))
         nodes = [driver.devices / name for name in CONTROL_NODES]
-        libraries = tuple(driver_libraries.libraries(driver, driver_version))
+        libraries, hook = tuple(driver_libraries.libraries(driver, driver_version)), self.hook()
         mounts = (
-            *(self._mount(library.file, path) for library in libraries for path in library.container_paths),
+            *(self._mount(library.file, path) for library in libraries for path in library.mounts(hook is not None)),
             *self._programs(driver),
         )
         # `void` keeps the older runtime hook of the vendor from adding all GPUs.
@@ -212,7 +202,7 @@ class HostFiles:
             ("NVIDIA_VISIBLE_DEVICES=void",),
             tuple(self.gpu_driver_node(node) for node in nodes if node.exists()),
             mounts,
-            self._hooks(libraries, driver_version),
+            hook.hooks(libraries, driver_version) if hook else (),
         )
 
     def host_path(self, path: Path) -> str:
@@ -228,53 +218,14 @@ class HostFiles:
             if path is not None:
                 yield self._mount(path, f"/usr/bin/{name}")
 
-    def hook_program(self) -> str:
-        """Return the program that writes a container's loader cache, from the root of the host; "" if there is none."""
-        return next((name for name in HOOK_PROGRAMS if driver_roots.find(self.root, name)), "")
-
-    def known_hooks(self) -> frozenset[str]:
-        """Return those hooks of the toolkit on the host that older ones lack: with an unknown one no container starts."""
-        name = self.hook_program()
-        program = driver_roots.find(self.root, name) if name else None
-        # The GPU Operator installs a script, which starts the program beside it.
-        files = [file for file in (program, program and program.with_name(f"{program.name}.real")) if file]
-        for file in files:
-            searches.look_at(str(file))
-        return frozenset[str]().union(
-            *(_newer_hooks(str(file), file.stat().st_mtime_ns) for file in files if file.is_file())
-        )
-
-    def _hooks(self, libraries: Sequence[driver_libraries.Library], release: str) -> tuple[container_edits.Hook, ...]:
-        """Return the hooks for programs that read the loader's cache; CUDA is loaded without them too."""
-        name = self.hook_program()
-        paths = [Path(path) for library in libraries for path in library.container_paths]
-        folders = sorted({str(path.parent) for path in paths if path.name.startswith("lib")})
-        if not name or not folders:
-            return ()
-        # In this order: the cache lists first what the first hook writes down.
-        calls: list[tuple[str, ...]] = [("update-ldcache", *(f"--folder={folder}" for folder in folders))]
-        known = self.known_hooks()
-        if COMPATIBILITY_HOOK in known:
-            calls.insert(0, (COMPATIBILITY_HOOK, f"--host-driver-version={release}"))
-        calls += [(hook,) for hook in (NODES_HOOK, PROFILE_HOOK) if hook in known]
-        return tuple(
-            container_edits.Hook(
-                "createContainer", self.on_host(name), (Path(name).name, *HOOK_PROGRAMS[name], *arguments)
-            )
-            for arguments in calls
-        )
+    def hook(self) -> cdi_hooks.Program | None:
+        """Return the driver's own hook program, else the host's; None if neither can run."""
+        return (self.bundled and self.bundled.program()) or cdi_hooks.of_host(self.root, self.host_root)
 
 
-@functools.lru_cache(maxsize=8)
-def _newer_hooks(program: str, changed_ns: int) -> frozenset[str]:
-    """Return the hooks that a program has of those that not all releases have. Its time is there for the cache."""
-    try:
-        with open(program, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-            return frozenset(
-                hook for hook in (COMPATIBILITY_HOOK, NODES_HOOK, PROFILE_HOOK) if content.find(hook.encode()) >= 0
-            )
-    except (OSError, ValueError):  # an installer is about to write it, and it is empty
-        return frozenset()
+@searches.kept
+def _has_cuda(files: HostFiles, release: str) -> bool:
+    return driver_libraries.cuda(driver_libraries.libraries(files.driver, release)) is not None
 
 
 def _is_usable(node: str, majors: Iterable[tuple[int, str]]) -> bool:

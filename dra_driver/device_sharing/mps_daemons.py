@@ -1,4 +1,4 @@
-"""MPS control daemons: started or taken over, supervised, given their settings, and ended.
+"""Starts, adopts, configures, supervises and stops MPS control daemons.
 
 A daemon is a unit of the host's systemd, so that it outlives the driver's container: with it, all processes that
 compute through it would fail. The instance of the driver that needs a daemon takes over one that answers on its pipes,
@@ -42,6 +42,8 @@ WATCH_S = 1.0
 RESTART_S = (1.0, 2.0, 5.0, 10.0, 30.0)  # pauses before restarts; the last one repeats
 
 CONTAINER_PIPES = "/tmp/nvidia-mps"
+MAX_PIPES = 107 - len("/control_privileged")
+"""The longest path of a folder in which the daemon can bind its sockets."""
 
 # Everything is mounted in a namespace of the program's own. A root that is not ours may be read-only, but has a /tmp.
 # The server looks itself up in /proc/self: the host's /proc knows it by another process id than it has itself.
@@ -110,8 +112,13 @@ class Daemon:
         self._changing = asyncio.Lock()
         self._leaving = asyncio.Event()
 
+    @property
+    def address(self) -> Path:
+        """The path by which programs outside of a container reach `pipes`: a link, if that saves a socket's last bytes."""
+        return self.pipes if len(bytes(self.pipes)) <= MAX_PIPES else self.pipes.with_name("p")
+
     def _environment(self, programs: Programs) -> dict[str, str]:
-        pipes, logs = str(self.pipes), str(self.logs)
+        pipes, logs = str(self.address), str(self.logs)
         if programs.root != TOP:
             pipes, logs = CONTAINER_PIPES, f"{CONTAINER_PIPES}-log"
         return {**programs.environment, "CUDA_MPS_PIPE_DIRECTORY": pipes, "CUDA_MPS_LOG_DIRECTORY": logs}
@@ -195,6 +202,8 @@ class Daemon:
             for folder in (self.pipes, self.logs, self.memory):
                 folder.mkdir(parents=True, exist_ok=True)
             await self._share_memory()
+            if not self.address.exists():
+                self.address.symlink_to(self.pipes.name)
             selinux_labels.open_to_containers(self.pipes, self.memory)
             running = await self._answers()
             if self._child is not None and self._child.poll() is not None:

@@ -39,7 +39,7 @@ Listener = Callable[[nodes.NodeTopology, Taints], None]
 
 @dataclass(frozen=True, slots=True)
 class HealthFiles:
-    """What the driver's folder keeps: the faults, since when each taint is there, and what operators say is over."""
+    """The watcher's files in the driver's folder: faults, the times of taints, and requests to clear faults."""
 
     faults: kept.Faults
     times: taints.Times
@@ -127,6 +127,10 @@ class HealthWatcher:
             self.readings[uuid], self.instances[uuid] = probes.Reading(uuid, lost=True), ()
             old = self.known.get(uuid) or model.Health(uuid, {})
             self.known[uuid] = model.event(old, probes.Event(uuid, "unavailable"), time.time())
+
+    def names(self) -> dict[str, str]:
+        """Return the names of the GPUs by UUID, lost ones included."""
+        return {gpu.uuid: gpu.name for gpu in (*self._machine.gpus, *self.gone.values())}
 
     def forget_devices(self) -> None:
         """Have no devices until `update_devices`, and take none for lost; faults are kept as over a restart."""
@@ -247,7 +251,7 @@ class HealthWatcher:
         """Say what was cleared, once a restart would not bring it back."""
         if self._requests is None or self._files.problem:
             return
-        names = {gpu.uuid: gpu.name for gpu in (*self._machine.gpus, *self.gone.values())}
+        names = self.names()
         for request in await asyncio.to_thread(self._requests.answer):
             for cleared in self._cleared:
                 cleared(request, names.get(request.gpu_uuid, "GPU"))

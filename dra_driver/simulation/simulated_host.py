@@ -42,6 +42,9 @@ class SimulatedFiles(host_files.HostFiles):
     def missing_nodes(self, minors: Iterable[int] = ()) -> list[Path]:
         return []
 
+    def refuse_missing_libraries(self, release: str) -> None:
+        pass
+
     def minor(self, pci_bus_id: str) -> int:
         return 0
 

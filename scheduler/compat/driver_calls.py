@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from dra_driver import driver_roots
-from dra_driver.containers import host_files
+from dra_driver.containers import cdi_hooks, host_files
 from dra_driver.health import watcher
 from dra_driver.kubelet import instances
 from dra_driver.metrics import scrape
@@ -68,7 +68,19 @@ class Scrape(scrape.Scraper):
 
 def makes_compatible(files: host_files.HostFiles) -> bool:
     """Return whether the host's NVIDIA Container Toolkit has the CUDA forward compatibility hook."""
-    return host_files.COMPATIBILITY_HOOK in files.known_hooks()
+    return cdi_hooks.COMPATIBILITY_HOOK in known_hooks(files)
+
+
+def hook_program(self: host_files.HostFiles) -> str:
+    """Return the hook program of the host's NVIDIA Container Toolkit, relative to the host's root, or ""."""
+    hook = cdi_hooks.of_host(self.root, "/")
+    return hook.path.lstrip("/") if hook else ""
+
+
+def known_hooks(self: host_files.HostFiles) -> frozenset[str]:
+    """Return the hooks of the host's NVIDIA Container Toolkit that older releases lack."""
+    hook = cdi_hooks.of_host(self.root, "/")
+    return hook.known if hook else frozenset()
 
 
 def inside(self: roots.Root, path: Path) -> Path:

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 import aiohttp
 
-from dra_driver import config, ownership_facts, ownership_observer
+from dra_driver import config, ownership, ownership_facts, ownership_observer
 from dra_driver.commands.diagnosis import hardware, ownership_checks, runtime_configs, slices
-from dra_driver.commands.diagnosis.findings import Finding, Verdict
+from dra_driver.findings import Finding, Verdict
 from dra_driver.publish import server
 from scheduler.common.apiserver import access, client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonObject
@@ -25,11 +26,26 @@ UNREACHABLE = (access.KubeconfigError, errors.ApiError, TimeoutError, OSError, a
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The findings, what the Node says of its container runtime, and the drivers that publish its devices."""
+    """The findings, the container runtime that the Node reports, and the drivers that publish its devices."""
 
     findings: tuple[Finding, ...]
     runtime: runtime_configs.Reported
     publishers: frozenset[str] = frozenset()
+
+
+def is_named(config: config.Config) -> bool:
+    """Return whether there is a kubeconfig or a service account."""
+    files = access.files(config.kubeconfig)
+    return config.kubeconfig is not None or not files or any(map(os.path.isfile, files))
+
+
+async def decision(config: config.Config) -> ownership.Ownership:
+    """Return who owns the node; if the API server does not answer, the driver stands by."""
+    try:
+        async with asyncio.timeout(CHECKS_S), await client.Client.connect(config.kubeconfig) as api:
+            return await ownership_observer.observe(api, config.node_name, config.driver)
+    except UNREACHABLE as error:
+        return ownership.decide(ownership.Facts(config.driver, unread=_unreachable(error).found))
 
 
 async def check(config: config.Config, survey: hardware.Survey | None) -> Report:

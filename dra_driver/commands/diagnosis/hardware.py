@@ -12,9 +12,9 @@ from dra_driver import backends, config
 from dra_driver.claim_lifecycle import mig_owner
 from dra_driver.claims import checkpoints
 from dra_driver.commands.diagnosis import nvidia
-from dra_driver.commands.diagnosis.findings import Finding, Verdict
 from dra_driver.containers import host_files
 from dra_driver.device_sharing import mig_instances
+from dra_driver.findings import Finding, Verdict
 from dra_driver.probe import host, on_demand, probes, roots, sysfs
 from scheduler.model import nodes, reasons
 

@@ -5,11 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterator
 
-from dra_driver import config, driver_roots
-from dra_driver.commands.diagnosis.findings import Finding, Verdict
-from dra_driver.containers import driver_libraries, gpudirect_files, host_files
+from dra_driver import backends, config, driver_roots
+from dra_driver.containers import cdi_hooks, gpudirect_files, host_files
 from dra_driver.device_sharing import driver_programs, imex_daemons
-from dra_driver.probe import roots, sysfs
+from dra_driver.findings import Finding, Verdict
 from scheduler.model import nodes
 
 PROGRAMS = (
@@ -18,24 +17,17 @@ PROGRAMS = (
 )
 """Name, what is missing without it, and what brings it."""
 
-FABRIC_MANAGER = "nv-fabricmanage"
-"""As the kernel cuts the name of the process."""
-
 
 def gpu_driver(
     config: config.Config, machine: nodes.NodeTopology, release: str, publishers: Collection[str] = ()
 ) -> Iterator[Finding]:
     """Look at what containers with GPUs need of the GPU driver; `release` is "" if the driver doesn't answer."""
-    files = host_files.HostFiles(config.root, config.host_root, config.driver_root)
-    driver = files.driver
-    yield _libraries(driver, release or driver_roots.loaded_release(config.root) or _installed(driver))
-    yield _nodes(files)
-    yield from _programs(driver)
-    yield from _toolkit(files)
-    yield from _fabric_manager(roots.Root(config.root))
-    if any(gpu.mig_enabled for gpu in machine.gpus) and files.major("nvidia-caps") is None:
-        state = f"{config.root / 'proc/devices'} has no nvidia-caps: MIG devices can't be allocated"
-        yield Finding("mig", Verdict.FAIL, state, "load the nvidia module of a driver with MIG support")
+    backend = backends.of(config)
+    files = backend.files()
+    release = release or driver_roots.loaded_release(config.root) or _installed(files.driver)
+    yield from (check.finding for check in backend.checks(machine.gpus, release))
+    yield from _programs(files.driver)
+    yield _hook(files)
     if any(gpu.fabric_id for gpu in machine.gpus):
         yield _imex(config, files, publishers)
     if any(nic.rdma for nic in machine.nics):
@@ -48,32 +40,6 @@ def _installed(driver: driver_roots.DriverRoot) -> str:
     return library.name.partition(".so.")[2] if library else ""
 
 
-def _libraries(driver: driver_roots.DriverRoot, release: str) -> Finding:
-    libraries = list(driver_libraries.libraries(driver, release))
-    cuda = next((library.file for library in libraries if library.file.name.startswith("libcuda.so")), None)
-    if cuda is not None:
-        return Finding("libraries", Verdict.OK, f"{len(libraries)} of release {release} in {cuda.parent}")
-    return Finding(
-        "libraries",
-        Verdict.FAIL,
-        f"no libcuda.so.{release or '<release>'} below {driver.folder}: containers can't load CUDA",
-        "install the GPU driver's CUDA libraries, or name their folder on the host with --driver-root",
-    )
-
-
-def _nodes(files: host_files.HostFiles) -> Finding:
-    missing = files.missing_nodes()
-    if not missing:
-        return Finding("device nodes", Verdict.OK, str(files.driver.devices))
-    names = ", ".join(str(node) for node in missing)
-    by_hand = "run `nvidia-modprobe -c 255` and `nvidia-modprobe -u -c 0` on the node"
-    if files.driver.program("nvidia-modprobe"):
-        return Finding("device nodes", Verdict.WARN, f"{names}: missing; created for the first claim", by_hand)
-    return Finding(
-        "device nodes", Verdict.FAIL, f"{names}: missing, nor is there an nvidia-modprobe", f"install it and {by_hand}"
-    )
-
-
 def _programs(driver: driver_roots.DriverRoot) -> Iterator[Finding]:
     for name, purpose, package in PROGRAMS:
         path = driver.program(name)
@@ -84,34 +50,17 @@ def _programs(driver: driver_roots.DriverRoot) -> Iterator[Finding]:
             yield Finding(name, Verdict.OK, str(path))
 
 
-def _toolkit(files: host_files.HostFiles) -> Iterator[Finding]:
-    """Look for the programs of NVIDIA's container toolkit, of which older releases can do less."""
-    hook, known = files.on_host(files.hook_program()), files.known_hooks()
-    if not files.hook_program():
-        yield Finding(
-            "loader cache",
-            Verdict.WARN,
-            "no nvidia-cdi-hook on the node: CUDA works, but not in images with a newer one than the GPU driver's, and"
-            " `ldconfig -p` in containers doesn't list it",
-            "install nvidia-container-toolkit-base for such images, and for programs that read that list, such as Triton",
-        )
-        return
-    yield Finding("loader cache", Verdict.OK, hook)
-    newer = (
-        (
-            host_files.COMPATIBILITY_HOOK,
-            "newer CUDA",
-            "1.17.5: images with a newer CUDA than the GPU driver's don't work",
-        ),
-        (
-            host_files.NODES_HOOK,
-            "nodes of other GPUs",
-            "1.18: in containers that run as root, nvidia-smi makes nodes of GPUs that they may not use",
-        ),
-    )
-    for name, what, lack in newer:
-        if name not in known:
-            yield Finding(what, Verdict.WARN, f"{hook} is older than {lack}", "update nvidia-container-toolkit-base")
+def _hook(files: host_files.HostFiles) -> Finding:
+    """Look for the program that sets a container's libraries up. The driver's image brings one that lacks nothing."""
+    hook, remedy = files.hook(), "use the driver's image, or install nvidia-container-toolkit-base 1.20 or later"
+    if files.bundled is not None:
+        remedy = "start the driver, which installs its own; if it runs, see the Node's Event HookNotInstalled"
+    if hook is None:
+        state = "no nvidia-cdi-hook: `ldconfig -p` in containers doesn't list CUDA, and images with a newer one fail"
+        return Finding("loader cache", Verdict.WARN, state, remedy)
+    if lacking := sorted(cdi_hooks.NEWER_HOOKS - hook.known):
+        return Finding("loader cache", Verdict.WARN, f"{hook.path} is too old for {', '.join(lacking)}", remedy)
+    return Finding("loader cache", Verdict.OK, hook.path)
 
 
 def _gpudirect(files: host_files.HostFiles) -> Finding:
@@ -125,20 +74,6 @@ def _gpudirect(files: host_files.HostFiles) -> Finding:
         return Finding("gpudirect", Verdict.OK, ", ".join(names))
     state = f"no kernel module {' and no '.join(lacking)}: programs that use it copy through the host's memory"
     return Finding("gpudirect", Verdict.WARN, state, "load it if programs of the node use it")
-
-
-def _fabric_manager(root: roots.Root) -> Iterator[Finding]:
-    """Look for the process that sets the switches up; without it CUDA says "system not yet initialized" (802)."""
-    processes = [name for name in roots.names(root.at("proc")) if name.isdecimal()]
-    if not processes or not sysfs.has_nvswitches(root):
-        return
-    if any(roots.text(root.at("proc", name, "comm")).startswith(FABRIC_MANAGER) for name in processes):
-        yield Finding("fabric manager", Verdict.OK, "it runs")
-        return
-    state = "the node has NVSwitches and no nv-fabricmanager runs: CUDA doesn't start (error 802)"
-    yield Finding(
-        "fabric manager", Verdict.FAIL, state, "install nvidia-fabricmanager of the GPU driver's release, and start it"
-    )
 
 
 def _imex(config: config.Config, files: host_files.HostFiles, publishers: Collection[str]) -> Finding:

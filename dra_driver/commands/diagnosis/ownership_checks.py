@@ -1,4 +1,4 @@
-"""What the driver's rule of ownership means for this node now. Standing by is a state of a migration, not a failure."""
+"""Reports whether the driver serves the node or stands by. Stand-by is normal in a migration, so it is no failure."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from dra_driver import ownership
 from dra_driver.claim_lifecycle import mig_owner
-from dra_driver.commands.diagnosis.findings import Finding, Verdict
 from dra_driver.device_sharing import mig_instances
+from dra_driver.findings import Finding, Verdict
 from scheduler.model import reasons
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from dra_driver import config, driver_roots
 from dra_driver.commands.diagnosis import runtime_configs
-from dra_driver.commands.diagnosis.findings import Finding, Verdict
+from dra_driver.findings import Finding, Verdict
 from dra_driver.probe import roots
 
 CDI_FROM, CDI_BY_DEFAULT_FROM, CDI_ALWAYS_FROM = (1, 7), (2, 0), (2, 4)

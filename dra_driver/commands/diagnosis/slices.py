@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from dra_driver import config
-from dra_driver.commands.diagnosis.findings import Finding, Verdict
 from dra_driver.devices import known_devices, naming
+from dra_driver.findings import Finding, Verdict
 from dra_driver.probe import probes
 from dra_driver.publish import server
 from scheduler.common.apiserver import client, errors

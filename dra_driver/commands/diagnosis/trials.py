@@ -1,4 +1,4 @@
-"""Tries on one GPU of an idle node what the driver does for claims, and undoes it.
+"""Implements ``--change-gpu``: tries time slices, MPS and MIG on one GPU of an idle node, and undoes each change.
 
 The trials take the driver's locks and leave its records, so that a running driver prepares nothing meanwhile, and its
 sweep removes the partition, daemon or setting of a trial that was killed.
@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import sys
+import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
+from pathlib import Path
 
 from dra_driver import backends, config
 from dra_driver.claim_lifecycle import claim_owner
 from dra_driver.claims import checkpoints, locks, prepared_claims
-from dra_driver.commands.diagnosis import assumptions, cuda_client
-from dra_driver.commands.diagnosis.findings import Finding, Verdict
+from dra_driver.commands.diagnosis import assumptions, cluster, cuda_client
 from dra_driver.device_sharing import (
     driver_programs,
     mig_hardware,
@@ -26,19 +28,22 @@ from dra_driver.device_sharing import (
     unfinished_gpus,
 )
 from dra_driver.devices import known_devices
+from dra_driver.findings import Finding, Verdict
 from dra_driver.health import releases, watcher
 from dra_driver.kubelet import sockets
-from dra_driver.probe import nvml, probes
+from dra_driver.probe import nvml, probes, roots
 from scheduler.model import devices
 
 RELEASE_S = 600.0
 LIMIT_MIB = 2048
 OUT_OF_MEMORY = 2
 """CUDA's result code."""
+KUBELETS = ("kubelet", "kubelite", "k3s", "k3s-server", "k3s-agent")
+"""Names of processes that are or contain a kubelet."""
 
 
 class TrialError(RuntimeError):
-    """The node is not as a trial needs it, or the GPU behaves otherwise than the driver assumes."""
+    """The node is not fit for a trial, or the GPU does not behave as the driver assumes."""
 
 
 def run(config: config.Config, named: str) -> list[Finding]:
@@ -46,15 +51,28 @@ def run(config: config.Config, named: str) -> list[Finding]:
     try:
         if config.simulate:
             raise TrialError("the GPUs are simulated")
-        with contextlib.closing(backends.of(config).probe()) as probe:
+        with (
+            tempfile.TemporaryDirectory(prefix="muster-") as spare,
+            contextlib.closing(backends.of(config).probe()) as probe,
+        ):
+            if not os.path.isdir(config.plugins):  # no driver has run here, and nothing is to remain
+                config = config.model_copy(update={"plugins": Path(spare)})
             return asyncio.run(_run(config, probe, named))
     except (TrialError, ValueError, *claim_owner.EXPECTED) as error:
-        return [Finding("trials", Verdict.FAIL, f"not run: {error}", "name a GPU of an idle node")]
+        return [
+            Finding(
+                "trials",
+                Verdict.FAIL,
+                f"not run: {error}",
+                "name a GPU of an idle node that no device plugin or other driver serves",
+            )
+        ]
 
 
 async def _run(config: config.Config, probe: probes.Probe, named: str) -> list[Finding]:
     gpus = probe.discover().topology.gpus
     gpu = _gpu(config, gpus, named)
+    await _refuse_other_owners(config)
     (config.folder / "locks").mkdir(parents=True, exist_ok=True)
     async with locks.Locks(config.folder / "locks").devices(each.uuid for each in gpus):
         _refuse_busy(config, probe, gpus, gpu)
@@ -73,6 +91,18 @@ def _gpu(config: config.Config, gpus: tuple[devices.Gpu, ...], named: str) -> de
         if gpu.uuid == uuids.get(named, named):
             return gpu
     raise TrialError(f"no GPU that answers is called {named}; the node has {', '.join(uuids) or 'none'}")
+
+
+async def _refuse_other_owners(config: config.Config) -> None:
+    """Change nothing where the driver would not: pods of another owner may hold GPUs on which no process runs yet."""
+    if cluster.is_named(config):
+        if (decision := await cluster.decision(config)).stands_by:
+            raise TrialError(decision.message)
+        return
+    proc = config.root / "proc"
+    names = (roots.text(proc / pid / "comm") for pid in roots.names(proc) if pid.isdecimal())
+    if os.path.exists(config.root / "var/lib/kubelet/pods") or any(name in KUBELETS for name in names):
+        raise TrialError("the machine has a kubelet; to check who serves its GPUs, give --kubeconfig and --node-name")
 
 
 def _refuse_busy(config: config.Config, probe: probes.Probe, gpus: tuple[devices.Gpu, ...], gpu: devices.Gpu) -> None:
@@ -199,7 +229,7 @@ class _Trials:
         try:
             await daemon.ensure(settings, [uuid], not self._gpu.model.precedes(devices.VOLTA))
             client = daemon.client(sys.executable, "-I", cuda_client.__file__, str(library), *sizes)
-            codes = await driver_programs.run(client, env=variables | {"CUDA_MPS_PIPE_DIRECTORY": str(daemon.pipes)})
+            codes = await driver_programs.run(client, env=variables | {"CUDA_MPS_PIPE_DIRECTORY": str(daemon.address)})
         finally:
             await daemon.stop()
         if codes != f"0 {OUT_OF_MEMORY}":

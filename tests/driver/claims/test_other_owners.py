@@ -97,8 +97,7 @@ async def test_a_foreign_instance_survives_sweep_prepare_and_unprepare(rig, devi
     assert (await rig.unprepare(1), await rig.unprepare(2)) == ("", "")
     await rig.restart()
     assert rig.instances() == [foreign] == await rig.driver.state.foreign_instances(rig.gpu.uuid)
-    ((reason, message),) = rig.removals
-    assert reason == "MigInstanceRemoved" and "claim-2" in message
+    assert not rig.removals, "the end of a claim's own instance is routine"
 
 
 async def test_adopted_instances_are_removed_by_prepare_and_sweep(rig):

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from dra_driver import config
-from dra_driver.commands.diagnosis import findings, slices
+from dra_driver import config, findings
+from dra_driver.commands.diagnosis import slices
 from dra_driver.probe import probes
 from dra_driver.publish import server
 from scheduler.common.apiserver import client

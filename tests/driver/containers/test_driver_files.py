@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dra_driver import driver_roots
-from dra_driver.containers import host_files
+from dra_driver.containers import cdi_hooks, host_files
 from dra_driver.device_sharing import driver_programs
 from dra_driver.probe import host, roots
 from tests.driver.bad_input import small_disk
@@ -27,14 +27,24 @@ def target(mounts: dict[str, str], path: str) -> str:
     return mounts.get(path, "nothing")
 
 
+def seen(common) -> dict[str, str]:
+    """Return the host's file behind each path of a container, mounted or linked."""
+    paths = {mount.container_path: mount.host_path for mount in common.mounts}
+    assert len(paths) == len(common.mounts), "no path is mounted twice"
+    links = [word.removeprefix("--link=").split("::") for hook in common.hooks for word in hook.args if "::" in word]
+    assert paths.keys().isdisjoint(link for _, link in links), "no link replaces a mount"
+    return paths | {link: paths[str(Path(link).parent / to)] for to, link in links}
+
+
 @each_layout
 def test_a_container_has_each_library_under_the_name_that_programs_ask_for(hosts: layouts.Build, name: str) -> None:
     layout, root = layouts.LAYOUTS[name], hosts(name)
     common = host_files.HostFiles(root, "/", "").common(layouts.RELEASE)
-    mounts = {mount.container_path: mount.host_path for mount in common.mounts}
-    assert len(mounts) == len(common.mounts), "no path is mounted twice"
+    mounts = seen(common)
+    assert not layout.hook or len({mount.host_path for mount in common.mounts}) == len(common.mounts), "each once"
     for file, soname in layouts.SONAMES.items():
-        for folder in SEARCHED:
+        # The loader's cache lists a library without another name. Without that cache, Triton looks in Google's folder.
+        for folder in SEARCHED[: 1 + (file != soname)] if layout.hook else (*SEARCHED, "/usr/local/nvidia/lib64"):
             assert target(mounts, f"{folder}/{soname}") == f"/{layout.libraries}/{file}"
     assert target(mounts, f"{SEARCHED[0]}/libcuda.so") == f"/{layout.libraries}/libcuda.so.{layouts.RELEASE}"
     assert target(mounts, "/usr/bin/nvidia-smi") == f"/{layout.programs}/nvidia-smi"
@@ -44,10 +54,9 @@ def test_a_container_has_each_library_under_the_name_that_programs_ask_for(hosts
 @each_layout
 def test_the_paths_in_a_container_are_the_same_on_every_host(hosts: layouts.Build, name: str) -> None:
     def paths(layout: str) -> set[str]:
-        mounts = host_files.HostFiles(hosts(layout), "/", "").common(layouts.RELEASE).mounts
-        return {mount.container_path for mount in mounts}
+        return set(seen(host_files.HostFiles(hosts(layout), "/", "").common(layouts.RELEASE)))
 
-    assert paths(name) == paths("ubuntu")
+    assert paths(name) == paths("ubuntu" if layouts.LAYOUTS[name].hook else "debian")
 
 
 @pytest.mark.parametrize("named", ["", "/", "/usr/local", "/usr/local/glibc"])
@@ -137,12 +146,12 @@ def test_a_container_has_the_nodes_of_the_gpu_driver(hosts: layouts.Build, name:
 @each_layout
 def test_the_loader_cache_is_written_if_a_toolkit_is_there(hosts: layouts.Build, name: str) -> None:
     hooks = host_files.HostFiles(hosts(name), "/", "").common(layouts.RELEASE).hooks
-    assert len(hooks) == bool(layouts.LAYOUTS[name].hook)
-    for hook in hooks:
+    assert len(hooks) == 2 * bool(layouts.LAYOUTS[name].hook)
+    for hook, call in zip(hooks, ("create-symlinks", "update-ldcache"), strict=False):
         assert driver_roots.resolve(hosts(name), hook.path) == hosts(name) / layouts.LAYOUTS[name].hook
-        assert hook.args[0] == Path(hook.path).name and "update-ldcache" in hook.args
+        assert hook.args[0] == Path(hook.path).name and call in hook.args
         assert ("hook" in hook.args) == hook.path.endswith("nvidia-ctk")
-        assert {f"--folder={folder}" for folder in SEARCHED} <= set(hook.args)
+    assert not hooks or f"--folder={SEARCHED[0]}" in hooks[-1].args
 
 
 @pytest.mark.parametrize("name", ["ubuntu", "red-hat", "gpu-operator-ubuntu"])
@@ -154,16 +163,16 @@ def test_an_image_with_a_newer_cuda_gets_its_own_libraries(name: str, tmp_path: 
         program = program.with_name(f"{program.name}.real")
     files = host_files.HostFiles(tmp_path, "/", "")
     program.write_bytes(b"\x7fELF update-ldcache")
-    assert len(files.common(layouts.RELEASE).hooks) == 1, (
+    assert len(files.common(layouts.RELEASE).hooks) == 2, (
         "an old toolkit ends a container with a hook that it doesn't know"
     )
     program.write_bytes(b"\x7fELF update-ldcache enable-cuda-compat")
     os.utime(program, ns=(1, 1))
-    first, last = files.common(layouts.RELEASE).hooks
+    _, first, last = files.common(layouts.RELEASE).hooks
     assert first.args[-2:] == ("enable-cuda-compat", f"--host-driver-version={layouts.RELEASE}")
     assert "update-ldcache" in last.args and first.path == last.path
     program.write_bytes(b"\x7fELF update-ldcache enable-cuda-compat disable-device-node-modification")
-    *others, nodes = files.common(layouts.RELEASE).hooks
+    _, *others, nodes = files.common(layouts.RELEASE).hooks
     assert others == [first, last], "a container's root makes no nodes of GPUs that it may not use"
     assert nodes.args[-1] == "disable-device-node-modification"
 
@@ -255,8 +264,11 @@ def test_a_container_gets_the_links_and_hooks_of_nvidias_toolkit(tmp_path: Path)
     glx = ["-shared", "-Wl,-soname,libGLX_nvidia.so.0", "-o", folder / f"libGLX_nvidia.so.{layouts.RELEASE}"]
     subprocess.run([*library.compiler(), *glx, "-x", "c", "/dev/null"], check=True)
     (tmp_path / "usr/bin").mkdir()
-    (tmp_path / host_files.HOOK_PROGRAM).write_text("update-ldcache update-application-profile")
+    (tmp_path / cdi_hooks.HOOK_PROGRAM).write_text("update-ldcache update-application-profile")
     common = host_files.HostFiles(tmp_path).common(layouts.RELEASE)
-    names = {Path(mount.container_path).name for mount in common.mounts}
+    names = {Path(path).name for path in seen(common)}
     assert {name for name in names if name.endswith(".so")} == linked | {"libcuda.so", "libnvidia-opticalflow.so"}
     assert "libGLX_indirect.so.0" in names and common.hooks[-1].args[1:] == ("update-application-profile",)
+    (tmp_path / cdi_hooks.HOOK_PROGRAM).unlink()
+    for each in (common, host_files.HostFiles(tmp_path).common(layouts.RELEASE)):
+        assert not any("libGLX_indirect" in mount.container_path for mount in each.mounts), "Mesa has that name too"

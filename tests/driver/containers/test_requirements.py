@@ -11,7 +11,8 @@ import pytest
 
 from dra_driver import config
 from dra_driver.commands.diagnosis import nvidia
-from dra_driver.commands.diagnosis.findings import Finding, Verdict
+from dra_driver.containers import cdi_hooks
+from dra_driver.findings import Finding, Verdict
 from scheduler.model import nodes
 from tests.driver import host
 from tests.driver.containers import layouts
@@ -31,7 +32,7 @@ def root(hosts: layouts.Build, tmp_path: Path) -> Path:
     (root / "proc/devices").write_text(
         "Character devices:\n195 nvidia\n238 nvidia-caps\n239 nvidia-caps-imex-channels\n"
     )
-    (root / HOOK).write_text("#!/bin/sh\n# update-ldcache enable-cuda-compat disable-device-node-modification\n")
+    (root / HOOK).write_text(f"#!/bin/sh\n# {' '.join(cdi_hooks.NEWER_HOOKS)}\n")
     host.with_files(root, {"proc/77/comm": "nvidia-imex\n"})
     for name in ("gdrdrv", "nvidia-fs0"):
         (root / "dev" / name).touch()
@@ -83,8 +84,8 @@ def without_majors(root: Path) -> None:
         (without("usr/bin/nvidia-smi"), "nvidia-smi", WARN, ("time slices", "utilities")),
         (without("usr/bin/nvidia-cuda-mps-control"), "nvidia-cuda-mps-control", WARN, ("MPS", "compute utilities")),
         (without("usr/bin/nvidia-cdi-hook"), "loader cache", WARN, ("ldconfig", "nvidia-container-toolkit-base")),
-        (with_toolkit("update-ldcache"), "newer CUDA", WARN, ("1.17.5", "update nvidia-container-toolkit-base")),
-        (with_toolkit("enable-cuda-compat"), "nodes of other GPUs", WARN, ("1.18", "update")),
+        (with_toolkit("update-ldcache"), "loader cache", WARN, ("enable-cuda-compat", "nvidia-container-toolkit-base")),
+        (with_toolkit("enable-cuda-compat"), "loader cache", WARN, ("disable-device-node-modification", "1.20")),
         (without("dev/gdrdrv"), "gpudirect", WARN, ("gdrdrv", "load it")),
         (without("dev/nvidia-fs0"), "gpudirect", WARN, ("no kernel module nvidia-fs (GPUDirect Storage)", "load it")),
         (without_majors, "mig", FAIL, ("nvidia-caps", "load")),

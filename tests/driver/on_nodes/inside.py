@@ -54,10 +54,11 @@ def _capabilities(places: Iterable[tuple[int, int]]) -> list[tuple[str, int, int
 
 
 def _mounts(seen: JsonDict, driver: live.Driver) -> None:
-    """The driver's files are there, read-only."""
+    """The driver's files are there, read-only, and the hook was told to link their other names."""
     mounts = {mount["target"]: mount["options"].split(",") for mount in seen["mounts"]}
     wanted = {f"/{driver.of_branch(name)}" for name in (*sysfs.LIBRARIES, sysfs.PROGRAM)}
-    wanted |= {f"{folder}/{name}" for folder in SEARCHED for name in ASKED}
+    hooked = (driver.root / sysfs.HOOKED).read_text().split()
+    assert {word.partition("::")[2] for word in hooked} >= {f"{folder}/{name}" for folder in SEARCHED for name in ASKED}
     if (driver.root / MPS_CONTROL).exists():
         wanted.add(f"/{MPS_CONTROL}")
     assert {mount for mount in mounts if mount.startswith(("/usr/", "/run/nvidia"))} == wanted

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import json
 import os
-import subprocess
 import sys
 import tempfile
 from collections.abc import AsyncIterator
@@ -18,9 +17,9 @@ import pytest
 
 from dra_driver import config, ownership
 from dra_driver.claims import checkpoints
-from dra_driver.commands.diagnosis import hardware, ownership_checks, slices
-from dra_driver.commands.diagnosis.findings import Verdict
+from dra_driver.commands.diagnosis import cluster, hardware, ownership_checks, slices
 from dra_driver.device_sharing import mig_records
+from dra_driver.findings import Verdict
 from dra_driver.probe import nvml, probes, roots
 from dra_driver.publish import server
 from scheduler.common.apiserver import client, errors, paths
@@ -28,6 +27,7 @@ from scheduler.model import devices, nodes
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import node_slices
 from tests.driver import host
+from tests.driver.commands.diagnosis import cuda_mocks
 from tests.hardware import hosts, library, machine, sysfs
 from tests.testbed import bodies, embedded
 
@@ -205,15 +205,6 @@ def test_the_device_nodes_of_each_accelerator_are_tried(tmp_path: Path) -> None:
     assert bad.verdict is Verdict.FAIL and "0000:11:00.0" in bad.found
 
 
-CUDA = """
-#include <stdlib.h>
-int cuInit(void) { return 0; }
-int cuCtxCreate_v2(void) { return 0; }
-int cuMemAlloc_v2(void *out, size_t bytes) {
-  static size_t used;
-  return ENFORCES && (used += bytes >> 20) > atol(getenv("CUDA_MPS_PINNED_DEVICE_MEM_LIMIT") + 2) ? 2 : 0;
-}
-"""
 TRIALS = ("time slices", "mps limit", "mig mode on", "partition", "mig mode off", "nvlinks")
 
 
@@ -224,12 +215,7 @@ async def test_the_trials_report_what_a_gpu_does_and_undo_it(node: Node, failing
     for name, text in (("nvidia-smi", host.SMI), ("nvidia-cuda-mps-control", host.MPS)):
         (root / "usr/bin" / name).write_text(text.format(folder=root))
         (root / "usr/bin" / name).chmod(0o755)
-    for path in root.rglob("libcuda.so.1"):
-        path.unlink()
-    options = ["-shared", "-fPIC", f"-DENFORCES={int(not failing)}", "-o", root / "usr/lib64/libcuda.so.1"]
-    await asyncio.to_thread(
-        subprocess.run, [*library.compiler(), *options, "-x", "c", "-"], input=CUDA.encode(), check=True
-    )
+    await asyncio.to_thread(cuda_mocks.install, root, enforces=not failing)
     if failing:
         machine.rule(state, "nvmlGpuInstanceCreateComputeInstance", code=23)
     code, findings = await node.doctor("--change-gpu=gpu-3", f"--host-root={root}")
@@ -248,8 +234,23 @@ async def test_the_trials_report_what_a_gpu_does_and_undo_it(node: Node, failing
 async def test_no_gpu_changes_unasked_or_on_a_busy_node(node: Node, option: str, refusal: str) -> None:
     state = node.folder / "nvml.state"
     machine.change(state, 5, processes=1)
+    await asyncio.to_thread(cuda_mocks.install, node.folder / "root")
     before = state.read_bytes()
     code, findings = await node.doctor(option)
     assert state.read_bytes() == before and findings.keys().isdisjoint(TRIALS)
     assert findings["mig profiles"]["verdict"] == "ok" and code == bool(refusal)
     assert not refusal or refusal in findings["trials"]["found"]
+
+
+@pytest.mark.slow
+@pytest.mark.regression
+async def test_no_trial_runs_where_the_driver_would_stand_by(node: Node) -> None:
+    amounts, state = {"nvidia.com/gpu": "8"}, node.folder / "nvml.state"
+    await node.report(capacity=amounts, allocatable=amounts)
+    before = state.read_bytes()
+    code, findings = await node.doctor("--change-gpu=gpu-3")
+    assert code == 1 and "a device plugin serves nvidia.com/gpu" in findings["trials"]["found"]
+    assert state.read_bytes() == before and findings.keys().isdisjoint(TRIALS)
+    for unknown in ({"node_name": "node-b"}, {"kubeconfig": node.folder / "none"}):
+        settings = config.Config(**{"node_name": "node-a", "kubeconfig": node.folder / "kubeconfig"} | unknown)
+        assert (await cluster.decision(settings)).stands_by

@@ -8,7 +8,7 @@ import pytest
 
 from dra_driver import config
 from dra_driver.commands.diagnosis import runtime_configs, runtimes
-from dra_driver.commands.diagnosis.findings import Verdict
+from dra_driver.findings import Verdict
 from tests.driver import host
 
 OK, WARN, FAIL = Verdict.OK, Verdict.WARN, Verdict.FAIL

@@ -1,0 +1,81 @@
+"""The command ``verify``: proves the driver on a machine's GPUs without a cluster, and writes a recording of it."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+
+import click
+
+from dra_driver import config
+from dra_driver.commands import doctor
+from dra_driver.commands.diagnosis import assumptions, cuda_starts, hardware, proofs, recordings, trials
+from dra_driver.device_sharing import mig_hardware
+from dra_driver.findings import Finding, Verdict
+from scheduler.model import reasons
+
+
+def run(config: config.Config, output: Path, as_json: bool, change_gpu: str = "") -> None:
+    """Print the findings and the verdict; ends the process with 1 unless the machine is proved."""
+    if config.simulate:
+        raise click.UsageError("--simulate: simulated GPUs prove nothing; run this on a machine that has real ones")
+    _progress("discovering the GPUs")
+    survey = hardware.survey(config)
+    findings, written = list(hardware.check(config, survey)), False
+    if isinstance(survey, hardware.Survey) and survey.discovered.topology.gpus:
+        _progress("comparing the links, and starting CUDA on each GPU")
+        matrix = proofs.matrix(config)
+        findings += proofs.check(config, matrix)
+        if change_gpu:
+            _progress(f"changing the settings of {change_gpu}, and restoring them")
+            findings += trials.run(config, change_gpu)
+        _progress("recording")
+        findings.append(_record(config, matrix, findings, output))
+        written = findings[-1].verdict is not Verdict.FAIL
+    problem = _problem(findings)
+    verdict = f"Not proved: {problem}." if problem else _proved(config, findings)
+    if as_json:
+        recording = str(output) if written else None
+        report = {"proved": not problem, "verdict": verdict, "recording": recording, "findings": doctor.rows(findings)}
+        click.echo(json.dumps(report, indent=1))
+    else:
+        doctor.print_table(findings)
+        click.echo(f"\n{verdict}")
+    if problem:
+        sys.exit(1)
+
+
+def _progress(step: str) -> None:
+    click.echo(f"{step} ...", err=True)
+
+
+def _record(config: config.Config, matrix: str, findings: Iterable[Finding], output: Path) -> Finding:
+    verdicts = [f"{finding.verdict.value} {finding.what}" for finding in findings]
+    try:
+        recording = recordings.take(config, matrix, verdicts)
+        recordings.write(recording, output)
+        _, summary = recordings.replay(recording)
+    except (mig_hardware.HardwareError, OSError, ValueError) as error:
+        return Finding("recording", Verdict.FAIL, str(error), "name a file that you can write with --output")
+    state = f"{output}, {output.stat().st_size / 1000:.0f} kB, without serial numbers, UUIDs or host names"
+    if summary != recording.summary:
+        return Finding("recording", Verdict.WARN, f"{state}; its replay finds another machine", assumptions.REPORT)
+    return Finding("recording", Verdict.OK, state)
+
+
+def _problem(findings: Sequence[Finding]) -> str:
+    if failed := list(dict.fromkeys(finding.what for finding in findings if finding.verdict is Verdict.FAIL)):
+        return f"see the failures of {', '.join(failed)}"
+    return "" if _started(findings) else "there is no idle NVIDIA GPU outside of MIG mode on which to start CUDA"
+
+
+def _started(findings: Sequence[Finding]) -> int:
+    return sum(finding.what == cuda_starts.WHAT and finding.verdict is Verdict.OK for finding in findings)
+
+
+def _proved(config: config.Config, findings: Sequence[Finding]) -> str:
+    where = "a mock, which says nothing about real GPUs" if recordings.is_mock(config.root) else "this machine"
+    warnings = reasons.counted(sum(finding.verdict is Verdict.WARN for finding in findings), "warning")
+    return f"Proved on {where}: CUDA starts on {reasons.counted(_started(findings), 'GPU')}, with {warnings}."
