@@ -49,7 +49,7 @@ FAILED, UNREACHABLE, MISSING, NO_CAPACITY = 1, 3, 4, 5
 STARTS = {"now": 0, "later": 3, "never": 4}
 """Exit codes of ``whatif --replicas``."""
 
-KINDS = {"jobs": "job", "deploy": "deployment", "sts": "statefulset", "po": "pod", "pods": "pod", "podgroup": ""}
+KINDS = {"deploy": "deployment", "sts": "statefulset", "po": "pod", "podgroup": "", "podgroups": ""}
 """Other names of kinds for ``explain``. Several kinds are called PodGroup, so that name selects none."""
 
 MAX_MANIFEST = 1024 * 1024
@@ -345,7 +345,7 @@ def explain_gang(name: str, kind: str, **values: Any) -> None:
     call = Call(values)
     if all(parts := name.partition("/")):
         written = parts[0].partition(".")[0]  # kubectl prints job.batch/train
-        kind, name = KINDS.get(written.lower(), written) or kind, parts[2]
+        kind, name = KINDS.get(written.lower(), written.removesuffix("s")) or kind, parts[2]
     is_wide, space = call.output == "wide", call.namespace
     call.output = None if is_wide else call.output
     path = f"/explain/gangs/{_quoted(space)}/{_quoted(kind)}/{_quoted(name)}"

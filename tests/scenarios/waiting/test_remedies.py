@@ -215,3 +215,18 @@ def test_a_lending_limit_decides_only_if_it_withholds_enough(run):
         await reads(cluster, "tenant other does not lend 4 of the free GPUs", "wait for running workloads")
 
     run(play)
+
+
+def test_top_gives_the_remedy_of_the_gang_from_which_a_lending_limit_withholds_gpus(run):
+    async def play(cluster):
+        cluster.create(
+            TENANTS, {"metadata": {"name": "other"}, "spec": {"quotas": [{"nominal": 4, "lendingLimit": 0}]}}
+        )
+        await submit(cluster, "train", 4, 4)
+        await asyncio.sleep(15)
+        line = explainer(cluster).gang("default", "gang", "train")().gang
+        [text] = [each.text for each in explain_fleet.top(explainer(cluster), 0).free_gpus if each.cause == "Quota"]
+        assert "lendingLimit" in text and "borrowingLimit" not in text, text
+        assert line.cause in text and line.remedy in text
+
+    run(play)
