@@ -22,9 +22,9 @@ COLOUR_BY = "Object.assign(document.getElementById('colours'), {{value: '{}'}}).
 
 
 def cells(shapes):
-    """Return the GPUs among the map's shapes. They are the tallest but for the background."""
+    """Return the GPUs among the map's shapes. They are the largest but for the background and labels."""
     _, *filled = (each for each in shapes if each["kind"] == "fill")
-    area = max(each["width"] * each["height"] for each in filled if each["height"] >= each["width"])
+    area = max(each["width"] * each["height"] for each in filled if 2 * each["height"] >= each["width"])
     return [each for each in filled if each["width"] * each["height"] == area]
 
 
@@ -165,6 +165,8 @@ async def test_the_map_names_nodes_and_gangs_and_frames_the_nearest_rack(
     texts = [shape.get("text") for shape in await pictures.painted(page)]
     assert set(nodes) <= set(texts) and (texts.count("gang-pretrain"), texts.count("gang-finetune")) == (3, 2)
     await pictures.take(page, "running")
+    background, *_ = shapes = await pictures.painted(page)
+    assert max(each["x"] + each["width"] for each in cells(shapes)) > 0.75 * background["width"]
 
     await page.click("Waiting (1)")
     await page.click("gang-next", "#list")

@@ -54,7 +54,7 @@
 
     const writeElement = (element) => {
       const [style, box] = [getComputedStyle(element), element.getBoundingClientRect()];
-      if (!element.checkVisibility() || box.right < 0 || box.top > height) return;
+      if (!(style.display === "contents" || element.checkVisibility()) || box.right < 0 || box.top > height) return;
       const has = (side) => parseFloat(style[`border${side}Width`]) > 0 && style[`border${side}Color`] !== "rgba(0, 0, 0, 0)";
       const fill = style.backgroundColor === "rgba(0, 0, 0, 0)" || style.backgroundClip === "text" ? "none" : style.backgroundColor;
       const radius = Math.min(parseFloat(style.borderTopLeftRadius), round(box.height / 2));

@@ -77,6 +77,7 @@ def test_the_terminal_the_report_and_the_json_have_the_same_answers(tmp_path: Pa
     assert result["cases"][0]["kueue"][1] == again[figures.COMPLETION]
     assert result["provenance"]["config"]["queue"] == "muster: quick, kueue: skip, dra-first-fit: skip"
     assert all((tmp_path / f"demo/{name}-jobs.csv").exists() for name in demo.POLICIES)
+    assert "<details><summary><h2>Fleet</h2>" in report and "<details open" not in report
     for table in ("Jobs that changed", "First divergent decision", "<h2>Fleet</h2>", "makespan"):
         assert table in report and table not in printed
 

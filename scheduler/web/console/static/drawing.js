@@ -5,7 +5,7 @@ import { FREE, HELD_BY_DRIVER, HELD_BY_PLUGIN, HIDDEN, OTHERS, SHARED } from "./
 import * as labels from "./labels.js";
 
 const LARGEST = 72;
-const TALLEST = 1.6; // how many times its width a cell may be high, so that a small cluster fills the panel
+const STRETCH = 1.6; // the largest ratio of the sides of a cell, so that a small cluster fills the panel
 const SMALLEST = 3;
 const DENSE = [4, 3, 2]; // without titles, for clusters that do not fit otherwise
 const NAMED = 9; // pixels of a cell from which boxes have names
@@ -154,12 +154,19 @@ export class Drawing {
     return this.current < 0 ? 1 : this.#boxOf(this.current).columns;
   }
 
-  /** Make the cells as high as the panel allows. */
+  /** Choose the width and height of cells that cover most of the panel. */
   #stretch(width, height) {
-    for (this.tall = Math.floor(TALLEST * this.size); ; this.tall -= 1) {
-      this.height = this.#place(width, true);
-      if (this.height <= height) return;
+    let best = [this.size, this.tall];
+    for (this.size = LARGEST; this.size >= LABELLED; this.size -= 1) {
+      const least = Math.max(LABELLED, this.size / STRETCH, (best[0] * best[1] + 1) / this.size);
+      for (this.tall = Math.floor(STRETCH * this.size); this.tall >= least; this.tall -= 1) {
+        if (this.#place(width, true) > height) continue;
+        best = [this.size, this.tall];
+        break;
+      }
     }
+    [this.size, this.tall] = best;
+    this.height = this.#place(width, true);
   }
 
   /** Lay the boxes out in lines, those of another domain above on a line of their own; return the height of all. */
