@@ -41,6 +41,12 @@ demo: $(STAMP) ## a gang on exact devices, a refusal explained, then Muster besi
 	$(BIN)/python -m tools.demo
 	$(BIN)/muster-sim demo --out build/demo
 
+playground: ## Muster and its console on 16 simulated nodes, for kubectl, until Ctrl-C; needs Linux, but no Docker, GPU or root
+	@[ "$$(uname -s)" = Linux ] || { echo "The playground needs Linux, and this is $$(uname -s). Use a virtual machine, or run: make demo" >&2; exit 1; }
+	@[ -e $(STAMP) ] || echo "Installing the Python packages into $(VENV)"
+	@$(MAKE) --silent --no-print-directory setup
+	@exec $(BIN)/python -m tools.playground
+
 cluster-demo: $(STAMP) ## the demo on a real cluster: kubelets, containers, JobSet; needs root
 	$(BIN)/python -m tools.demo.cluster
 
@@ -105,7 +111,7 @@ test-install: $(STAMP) ## images, chart and first gang on real kubelets, then up
 	$(BIN)/python -m pytest -q -rs -s -m installation tests/installation tests/installation_on_nodes
 
 test-console: $(STAMP) ## the console in a real Chromium (on PATH, or MUSTER_CHROMIUM); writes pictures of it into build/console
-	MUSTER_REWRITE=1 $(BIN)/python -m pytest -q -rs tests/console
+	$(BIN)/python -m pytest -q -rs tests/console
 
 test-assumptions: $(STAMP) ## what Muster assumes of Kubernetes, on the newest version and on the floor
 	$(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/testbed/assumptions tests/testbed/test_controllers.py

@@ -186,12 +186,9 @@ def test_the_main_path_can_be_read_in_an_afternoon() -> None:
     assert sum(len(PAGES[name].split()) for name in site.MAIN_PATH) <= 5000
 
 
-def test_the_output_in_the_readme_is_what_the_tests_of_the_guides_see() -> None:
-    for guide, (command, shown) in zip(
-        ("topology", "researchers"), transcripts.of(ROOT / "README.md").items(), strict=True
-    ):
-        printed = transcripts.of(ROOT / f"docs/guides/{guide}.md")[command]
-        assert shown and transcripts.missing(shown, "\n".join(printed)) == []
+def test_the_output_in_the_readme_is_what_the_test_of_the_quickstart_sees() -> None:
+    [(command, shown)] = transcripts.of(ROOT / "README.md").items()
+    assert "\n".join([command, "```", "", "```text", *shown, "```"]) in PAGES["docs/quickstart.md"]
 
 
 @pytest.mark.parametrize("row", ["Mean wait", "Large gangs that never start, %"])

@@ -14,6 +14,13 @@ from tools import manifests
 
 ROOT = manifests.DEPLOY.parent
 
+VARYING = (
+    r"simulated-[0-9a-f]{12}",
+    r"\b(\d+m)?\d+ ?s\b( \(x\d+ over \w+\))?",
+    r"\b\d+ (min|h)\b",
+)
+"""UUIDs, ages and forecasts."""
+
 
 def commands(page: str, title: str) -> list[str]:
     """Return the commands below a heading of a page, in their order."""
@@ -34,6 +41,12 @@ def session(page: str, title: str) -> list[tuple[str, str | None]]:
         elif kind == "text":
             steps[-1] = steps[-1][0], block
     return steps
+
+
+def agrees(said: str, shown: str) -> bool:
+    """Compare the stable parts of an output with a page, on which a line of three dots stands for omitted lines."""
+    said, shown = (" ".join(re.sub("|".join(VARYING), "*", text).split()) for text in (said, shown))
+    return re.fullmatch(".*".join(re.escape(part.strip()) for part in shown.split("...")), said) is not None
 
 
 def _section(page: str, title: str) -> str:

@@ -1,4 +1,4 @@
-"""The quickstart and the devices guide as they are printed, on nodes without GPU labels and without the mock of NVML.
+"""The quickstart on kind and the devices guide as they are printed, on nodes without GPU labels or the mock of NVML.
 
 The file's name puts it first, before other tests add simulated nodes to the cluster.
 """
@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -34,11 +33,6 @@ NOT_RUN = ("kind ", "deploy/images.sh ", "pipx ")
 KIND_NODES = {"real-0": "kind-worker", "real-1": "kind-worker2"}
 SHELL_IMAGES = "busybox:1.37", "ubuntu:24.04"
 """The examples need only a shell, which the scheduler's image has too."""
-VARYING = (
-    r"simulated-[0-9a-f]{12}",
-    r"\b(\d+m)?\d+ ?s\b( \(x\d+ over \w+\))?",
-)
-"""UUIDs and ages."""
 
 
 @pytest.fixture(scope="module")
@@ -70,12 +64,6 @@ def run(home: clusters.Cluster, command: str) -> str:
     return manuals.filled(said, KIND_NODES)
 
 
-def agrees(said: str, shown: str) -> bool:
-    """Compare the stable parts of an output with a page, on which a line of three dots stands for omitted lines."""
-    said, shown = (" ".join(re.sub("|".join(VARYING), "*", text).split()) for text in (said, shown))
-    return re.fullmatch(".*".join(re.escape(part.strip()) for part in shown.split("...")), said) is not None
-
-
 def follow(home: clusters.Cluster, page: str, title: str) -> None:
     """Run the commands of a section. One whose output is shown only reads, and is repeated until it prints that."""
     differences = []
@@ -84,14 +72,14 @@ def follow(home: clusters.Cluster, page: str, title: str) -> None:
             run(home, command)
         elif shown is not None:
             for _ in process.until(15, 1.0):
-                if agrees(said := run(home, command), shown):
+                if manuals.agrees(said := run(home, command), shown):
                     break
             else:
                 differences.append(f"$ {command}\n{said}")
     assert not differences, "\n".join(differences)
 
 
-@pytest.mark.parametrize("title", ["Install Muster", "Run a gang", "See why a gang waits", "Let it start"])
+@pytest.mark.parametrize("title", ["Install Muster", "Run a gang"])
 def test_a_section_runs_as_printed(home: clusters.Cluster, title: str) -> None:
     follow(home, QUICKSTART, title)
 
@@ -107,7 +95,7 @@ def test_the_simulation_is_marked(home: clusters.Cluster) -> None:
 
 
 def test_the_examples_of_the_devices_guide_run(home: clusters.Cluster) -> None:
-    home.kubectl("-n", gangs.TEAM, "delete", "job", "large", "--cascade=foreground")
+    home.kubectl("-n", gangs.TEAM, "delete", "job", "small", "--cascade=foreground")
     follow(home, "docs/guides/devices.md", "Two GPUs connected by NVLink")
     others = "whole-gpu", "shared-gpu", "gpu-and-nic"
     for name in others:

@@ -1,0 +1,1 @@
+"""`make playground`: Muster on a real control plane with simulated nodes, for an ordinary user of a Linux machine."""

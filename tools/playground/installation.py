@@ -1,0 +1,62 @@
+"""Starts Muster with the settings of the recommended installation, as a process beside the control plane."""
+
+import re
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+import yaml
+
+from tests.live import sites
+from tests.testbed import clusters, versions
+from tests.testbed.fleet import presets
+from tests.testbed.machine import ports
+
+KUBERNETES = versions.FLOOR
+"""The version that conda-forge has ready-made."""
+
+FLEET = presets.Fleet("gpu", presets.blocks(1, 4, "hgx-h100", 4), presets.DEVICE_PLUGIN)
+
+CHART = sites.ROOT / "deploy/chart"
+VOLUME = "/var/lib/muster"
+
+OF_THE_POD = ("--namespace", "--identity", "--port", "--webhook-port", "--tls-", "--client-ca", "--audit-folder")
+"""The Deployment's flags that a process outside a pod needs with other values, or not at all."""
+
+
+class _WithoutExtender(sites.Site):
+    def schedule(self, guarded: bool = False) -> None:
+        """Leave kube-scheduler as it is, like the chart."""
+
+
+def start(home: clusters.Cluster) -> sites.Site:
+    """Start the simulated nodes and the scheduler."""
+    site = _WithoutExtender(home, FLEET, *ports.free(2))
+    site.start((), *flags(home.folder / "volume"))
+    home.kubectl("apply", "-f", str(sites.DEPLOY / "readers.yaml"))
+    return site
+
+
+def flags(volume: Path) -> list[str]:
+    """Return the flags that the chart gives the scheduler with the recommended values. `volume` replaces the pod's."""
+    [deployment] = sites.manifest("deployment.yaml")
+    [container] = deployment["spec"]["template"]["spec"]["containers"]
+    kept = [each.replace(VOLUME, str(volume)) for each in container["args"] if not each.startswith(OF_THE_POD)]
+    defaults, recommended = (
+        yaml.safe_load((CHART / name).read_text()) for name in ("values.yaml", "values-recommended.yaml")
+    )
+    settings = {"protect": defaults["protect"], **recommended["scheduler"]["settings"]}
+    return [*kept, "--identity=playground", *(f"--{name}={value}" for name, value in settings.items())]
+
+
+def start_console(home: clusters.Cluster, environment: Mapping[str, str]) -> str:
+    """Run `kubectl muster console`, and return its address."""
+    log = home.parts.folder / "console.log"
+
+    def address() -> str:
+        found = re.search(r"^(http://\S+)\n", log.read_text(), re.M)
+        return found[1] if found else ""
+
+    argv = [sys.executable, "-m", "scheduler.kubectl.cli", "console", "--no-browser"]
+    home.parts.start("console", argv, environment, ready=lambda: bool(address()), cwd=sites.ROOT)
+    return address()
