@@ -98,6 +98,10 @@ class Faults:
         return run_s // self.checkpoint_s * self.checkpoint_s if self.checkpoint_s else 0.0
 
 
+NO_LOST_WORK = Faults(checkpoint_s=1.0)
+"""An evicted job continues where it was."""
+
+
 @dataclass(frozen=True, slots=True)
 class Incident:
     """The failures or repairs that happen at one moment.

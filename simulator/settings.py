@@ -10,7 +10,7 @@ from scheduler.gang import queue_config, tenant_specs
 from scheduler.policies import quota_documents, tenant_documents
 from simulator import faults, recorded_faults
 from simulator.fleet import cluster_queues
-from simulator.trace import content
+from simulator.trace import content, jobs
 
 Seconds = Annotated[float, pydantic.Field(ge=0, le=1e12, allow_inf_nan=False)]
 
@@ -117,6 +117,11 @@ def _has_tenant(value: object) -> bool:
         return False
     items = value.get("items")
     return value.get("kind") == tenant_documents.KIND or (isinstance(items, list) and any(map(_has_tenant, items)))
+
+
+def eviction_costs(trace: jobs.Trace | None) -> faults.Faults:
+    """Return what an eviction costs without a fault document: all work so far, unless the run times have paid for it."""
+    return faults.NO_LOST_WORK if trace is not None and trace.has_lost_work else faults.Faults()
 
 
 def broken(path: Path) -> faults.Faults:

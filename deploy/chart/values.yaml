@@ -5,14 +5,15 @@
 #
 # `helm test muster --namespace muster-system` then checks that all parts are connected.
 
-# `schedule`: Muster places the gangs of the namespaces that you label. `observe`: one read-only Deployment records GPU
-# jobs and nodes for `kubectl muster report` (docs/reference/observe.md). The observer takes its image, resources,
-# nodeSelector, affinity and tolerations, and the settings level-labels, extra-accelerators and extra-drivers,
-# from `scheduler`.
+# `schedule`: Muster places the gangs of the namespaces that you label. `observe`: it only keeps the record of jobs.
 mode: schedule
 
-# The volume in which the observer stores its record, with `mode: observe`.
+# The record of GPU jobs and nodes, for tuning and capacity planning (docs/reference/observe.md). One read-only
+# Deployment, the observer, keeps it. It takes its image, resources, nodeSelector, affinity and tolerations, and the
+# settings level-labels, extra-accelerators and extra-drivers, from `scheduler`.
 record:
+  # Whether the observer also runs with `mode: schedule`.
+  enabled: true
   # `true`, `false` or `auto`. `auto` uses a PersistentVolumeClaim if you name a storage class or the cluster has a
   # default one. Otherwise it uses an emptyDir, which is lost with the pod.
   persistent: auto

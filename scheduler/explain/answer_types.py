@@ -475,13 +475,14 @@ class WhatIf(Value, frozen=True):
 
 
 class TrialStart(Value, frozen=True):
-    """Where a gang would start, after how many seconds from now, and by which scoring policy."""
+    """Where a gang would start, by which scoring policy, and after how many seconds from now it would start and end."""
 
     nodes: list[str]
     domain: str
     bandwidth_mb_s: int
     wait_s: float
     policy: str
+    completion_s: float | None = None
 
 
 class TrialDifference(Value, frozen=True):
@@ -494,13 +495,18 @@ class TrialDifference(Value, frozen=True):
 
 
 class TrialFigures(Value, frozen=True):
-    """Bandwidth and waits of the gangs that start on both sides, and the free GPUs that their average pod can't use."""
+    """Bandwidth and waits of the gangs that start on both sides, and the free GPUs that their average pod can't use.
+
+    `meanCompletionS` and `gpuHours` are those of the gangs whose end is expected on both sides.
+    """
 
     started: int
     mean_bandwidth_mb_s: int
     mean_wait_s: float
     longest_wait_s: float
     stranded_gpus: float
+    mean_completion_s: float = 0.0
+    gpu_hours: float = 0.0
 
 
 class PolicyTrial(Value, frozen=True):

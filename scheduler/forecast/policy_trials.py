@@ -1,6 +1,6 @@
 """Compares scoring policies by feeding the same gangs to two machines, with the current and the proposed policies.
 
-Both sides share the model's simplifications. In particular, a gang's run time does not depend on its placement.
+On both sides, placements change run times as the proposed policies state, or else as the current ones do.
 """
 
 import heapq
@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
+from scheduler.forecast import placed_run_times
 from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.parts import deadlines
 from scheduler.model import gangs, requests
@@ -32,7 +33,7 @@ KINDS_OF_PODS = 16
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A gang's original start and end, and the event that ends it. A replay preserves the duration.
+    """A gang's original start and end, and the event that ends it. A replay stretches the duration by its placement.
 
     `order` positions the end among the steps with the same time.
     """
@@ -55,13 +56,17 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Start:
-    """The placement and wait of a gang's first start in a replay. Bandwidth is 0 for one GPU or unknown links."""
+    """The placement and wait of a gang's first start in a replay. Bandwidth is 0 for one GPU or unknown links.
+
+    `completion_s` is the time from its submission to its end, or None if it has no known end.
+    """
 
     nodes: tuple[str, ...]
     domain: str
     bandwidth_mb_s: int
     wait_s: float
     policy: str
+    completion_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,13 +85,15 @@ class Difference:
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """Summary statistics for one set of policies. Bandwidth and waits only cover gangs that start under both sets."""
+    """Summary statistics for one set of policies. Bandwidth and times only cover gangs that have them under both sets."""
 
     started: int
     mean_bandwidth_mb_s: int
     mean_wait_s: float
     longest_wait_s: float
     stranded_gpus: float
+    mean_completion_s: float
+    gpu_hours: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,13 +111,17 @@ class Comparison:
 class Side:
     """One of the two simulations that compare scoring policies: a copy of the scheduler, and the gangs that it started.
 
-    `submitted` lists each gang with its submission time, and may repeat a name. `starts` is keyed by index into it.
+    `submitted` lists each gang with its submission time, and may repeat a name. `starts` and `gpu_s`, the GPU time of
+    a gang's last run, are keyed by index into it. `stated` returns the costs by which a gang really runs.
     """
 
     machine: decision_machine.Machine
     change: Change = lambda same: same
     submitted: list[tuple[gangs.Gang, float]] = field(default_factory=list)
     starts: dict[int, Start] = field(default_factory=dict)
+    gpu_s: dict[int, float] = field(default_factory=dict)
+    stated: Callable[[gangs.Gang], scoring_policies.RunTime] = lambda _: scoring_policies.RunTime()
+    _run_times: placed_run_times.PlacedRunTimes = field(default_factory=placed_run_times.PlacedRunTimes)
     _latest: dict[str, tuple[int, Run | None]] = field(default_factory=dict)
     _ends: list[tuple[float, int, int, str]] = field(default_factory=list)
 
@@ -167,15 +178,26 @@ class Side:
             if isinstance(effect, effects.Start):
                 self._started(effect, now)
                 self._decide(events.Bound(effect.gang.name), now)
-            elif isinstance(effect, effects.Evict) and not effect.reason.rule.requeues:
-                self._decide(events.GangCancelled(effect.gang.name), now)
+            elif isinstance(effect, effects.Evict):
+                self._completes(effect.gang.name, None)
+                if not effect.reason.rule.requeues:
+                    self._decide(events.GangCancelled(effect.gang.name), now)
 
     def _started(self, start: effects.Start, now: float) -> None:
         number, run = self._latest.get(start.gang.name, (-1, None))
-        if run is not None:
-            heapq.heappush(self._ends, (run.end + (now - run.start), run.order, start.decision, start.gang.name))
         if number >= 0 and number not in self.starts:
             self.starts[number] = _start(start.placement, self.machine.snapshot, now - self.submitted[number][1])
+        if run is not None:
+            stretch = self._run_times.stretch(self.machine, self.stated(start.gang), start.placement)
+            end = run.end + (now - run.start) + (stretch - 1) * (run.end - run.start)
+            heapq.heappush(self._ends, (end, run.order, start.decision, start.gang.name))
+            self.gpu_s[number] = start.gang.gpus * (end - now)
+            self._completes(start.gang.name, end)
+
+    def _completes(self, name: str, end: float | None) -> None:
+        if (number := self._latest.get(name, (-1, None))[0]) in self.starts:
+            completion_s = None if end is None else round(end - self.submitted[number][1], 1)
+            self.starts[number] = replace(self.starts[number], completion_s=completion_s)
 
 
 def _start(placement: placements.Placement, snapshot: snapshots.Snapshot, wait_s: float) -> Start:
@@ -224,7 +246,15 @@ class Trial:
         """
         frequent = Counter({request: count for request, count in pods.items() if request.gpus})
         target = targets.from_requests(frequent.most_common(KINDS_OF_PODS))
-        return cls(Side(machine.copy()), Side(machine.copy(), change), _Stranded(target))
+        made = cls(Side(machine.copy()), Side(machine.copy(), change), _Stranded(target))
+        made.before.stated = made.after.stated = made._stated
+        return made
+
+    def _stated(self, gang: gangs.Gang) -> scoring_policies.RunTime:
+        tried, in_force = (
+            side.machine.scoring.for_gang(gang).policy.spec.run_time for side in (self.after, self.before)
+        )
+        return tried.over(in_force)
 
     def take(self, step: Step) -> None:
         self.before.take(step)
@@ -247,6 +277,8 @@ class Trial:
         differences = sorted(filter(_differs, pairs), key=lambda each: -each.gpus)
         both = sorted(before.keys() & after.keys())
         timed = [number for number in both if before[number].bandwidth_mb_s and after[number].bandwidth_mb_s]
+        ended = [number for number in both if None not in (before[number].completion_s, after[number].completion_s)]
+        gpu_s = self.before.gpu_s, self.after.gpu_s
         first, second = (
             Figures(
                 len(starts),
@@ -254,6 +286,8 @@ class Trial:
                 round(_mean([starts[number].wait_s for number in both]), 1),
                 max((starts[number].wait_s for number in both), default=0.0),
                 round(_mean([sample[side] for sample in self._samples]), 2),
+                round(_mean([starts[number].completion_s or 0.0 for number in ended]), 1),
+                round(sum(gpu_s[side][number] for number in ended) / 3600, 2),
             )
             for side, starts in enumerate((before, after))
         )
@@ -265,7 +299,8 @@ def _differs(pair: Difference) -> bool:
     before, after = pair.before, pair.after
     if before is None or after is None:
         return before is not after
-    return pair.elsewhere or before.bandwidth_mb_s != after.bandwidth_mb_s or abs(before.wait_s - after.wait_s) >= 1
+    gaps = before.wait_s - after.wait_s, (before.completion_s or 0.0) - (after.completion_s or 0.0)
+    return pair.elsewhere or before.bandwidth_mb_s != after.bandwidth_mb_s or max(map(abs, gaps)) >= 1
 
 
 def _mean(values: Sequence[float]) -> float:

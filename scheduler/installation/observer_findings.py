@@ -1,7 +1,8 @@
-"""The `doctor` checks for observe mode: the observer is recording, and no object still depends on the scheduler."""
+"""The `doctor` checks of the observer: it is recording, and in observe mode no object still depends on the scheduler."""
 
 from __future__ import annotations
 
+import dataclasses
 import time
 from collections.abc import AsyncIterator, Sequence
 
@@ -20,6 +21,8 @@ NAME = "muster-observer"
 """The name of the observer's Deployment, and its pod's `app.kubernetes.io/name` label."""
 
 SCHEDULER = "muster-scheduler"
+
+BESIDE_SCHEDULER = "--beside-scheduler"
 
 RECORD_PORT, RECORD_PATH = 9445, "/record"
 
@@ -43,12 +46,29 @@ async def observers(api: client.Client, namespace: str, start_s: float = 0.0) ->
     end = time.monotonic() + start_s
     try:
         while (own := await pods(api, namespace)) and not await pods(api, namespace, SCHEDULER):
+            if _is_beside_scheduler(own[0]):  # The scheduler is down, which other checks report.
+                break
             if of_pod(own[0]).verdict == "ok" or time.monotonic() >= end:
                 return own
             await asyncio.sleep(1)
     except errors.FAILED:
         pass
     return []
+
+
+def _is_beside_scheduler(pod: JsonObject) -> bool:
+    return any(BESIDE_SCHEDULER in (container.get("args") or ()) for container in pod["spec"]["containers"])
+
+
+async def beside_scheduler(api: client.Client, namespace: str) -> list[findings.Finding]:
+    """Check the observer of an installation that schedules, if it has one. No job depends on it, so nothing fails."""
+    try:
+        own = await pods(api, namespace)
+    except errors.FAILED:
+        return []
+    if own and (finding := of_pod(own[0])).verdict != "ok":
+        return [dataclasses.replace(finding, verdict="warn")]
+    return [_volume(pod) for pod in own[:1]]
 
 
 async def examine(api: client.Client, own: Sequence[JsonObject]) -> AsyncIterator[findings.Finding]:

@@ -10,6 +10,7 @@ import contextlib
 import functools
 import io
 import sys
+import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
@@ -662,17 +663,62 @@ def bypass(undo: bool, **values: Any) -> None:
         raise click.exceptions.Exit(FAILED)
 
 
+def recorded(command: Command) -> Command:
+    """Give a command the options that say where the record of jobs is."""
+    command = click.option(
+        "--observer",
+        default="",
+        envvar="MUSTER_OBSERVER",
+        metavar="URL",
+        help="URL of the observer for a direct connection. By default it is reached through a port-forward.",
+    )(command)
+    return click.option(
+        "--from",
+        "folder",
+        type=click.Path(exists=True, file_okay=False, path_type=Path),
+        help="Read a saved record from this directory instead of fetching it from the observer.",
+    )(command)
+
+
 @group.command()
-@click.option(
-    "--from",
-    "folder",
-    type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="Read a saved record from this directory instead of fetching it from the observer.",
-)
+@click.option("-A", "--all-namespaces", is_flag=True, help="List the jobs of all namespaces.")
+@click.option("--tenant", default="", help="List only the jobs of this tenant, in all namespaces.")
+@click.option("--since", default="", metavar="DURATION", help="List only jobs that ended within this time, such as 7d.")
+@click.option("--limit", type=click.IntRange(1), default=50, show_default=True, help="Maximum number of jobs to list.")
+@recorded
+@namespaced
+@common
+def history(
+    all_namespaces: bool, tenant: str, since: str, limit: int, folder: Path | None, observer: str, **values: Any
+) -> None:
+    """List finished jobs, with their outcome, wait and run time.
+
+    A job that was evicted has a row for each run. Needs access to the record; see docs/reference/observe.md.
+    """
+    from scheduler.kubectl import finished_jobs, record_files  # the other commands start sooner without them
+    from scheduler.model import time_limits
+
+    try:
+        since_s = time.time() - time_limits.duration_s(since) if since else 0.0
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--since") from error
+    everywhere = all_namespaces or ((tenant or folder) and not values["namespace"])
+    call = Call(values)
+    namespace, home = "" if everywhere else call.namespace, call.where.service.partition("/")[0]
+    try:
+        files = record_files.load(folder) if folder else asyncio.run(record_files.fetch(call.where, home, observer))
+        answer = finished_jobs.listed(files, namespace, tenant, since_s, limit)
+    except bad_input.BadInput as problem:
+        raise click.exceptions.Exit(_fail(problem, FAILED)) from problem
+    call.write(answer, lambda paper: finished_jobs.table(paper, answer, namespace))
+
+
+@group.command()
+@recorded
 @click.option(
     "--save",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Also save the record to this directory. muster-sim can read its trace.csv and fleet.json.",
+    help="Also save the record to this directory. muster-sim takes the directory as its TRACE.",
 )
 @click.option(
     "-n", "--namespace", default="", help="Namespace of the observer. Defaults to the namespace of --service."
@@ -688,21 +734,23 @@ def bypass(undo: bool, **values: Any) -> None:
     help="Also replay the record as if this share of the jobs resumed from checkpoints.",
 )
 @common
-def report(folder: Path | None, save: Path | None, policy: str, resumable: int, **values: Any) -> None:
-    """Compare the recorded jobs with a replay under Muster.
+def report(folder: Path | None, observer: str, save: Path | None, policy: str, resumable: int, **values: Any) -> None:
+    """Show how the recorded jobs fared, and save the record.
 
-    Needs the chart value mode=observe, and the Python extra `sim` for the replay. Changes nothing.
-    See docs/reference/observe.md.
+    In observe mode, they are compared with a replay under Muster. While Muster schedules, they are compared before and
+    after the latest changes of its set-up. Needs the Python extra `sim`. See docs/reference/observe.md.
     """
-    from scheduler.kubectl import reports  # the other commands start sooner without it
+    from scheduler.kubectl import record_files, reports  # the other commands start sooner without them
 
     call = Call(values)
     if save:
-        reports.check_unused(save)
+        record_files.check_unused(save)
     try:
-        files = reports.load(folder) if folder else asyncio.run(reports.fetch(call.where, call.home))
+        files = (
+            record_files.load(folder) if folder else asyncio.run(record_files.fetch(call.where, call.home, observer))
+        )
         if save:
-            reports.save(files, save)
+            record_files.save(files, save)
         answer = reports.compare(files, folder, policy=policy, resumable=resumable)
     except bad_input.BadInput as problem:
         raise click.exceptions.Exit(_fail(problem, FAILED)) from problem

@@ -44,6 +44,7 @@ async def examined(
             findings, changes = await installation_preview.preview(api, whole.namespace, driver)
         else:
             findings = [finding async for finding in health_checks.examine(whole, datetime.datetime.now(datetime.UTC))]
+            findings += await observer_findings.beside_scheduler(api, whole.namespace)
         if changes or not absent:
             findings += await gate_bypass.examine(api)
             findings += await kueue_findings.examine(api, whole.namespace)

@@ -13,6 +13,7 @@ def trial(paper: tables.Paper, answer: Answer) -> None:
     if not answer["gangs"]:
         paper.line("No gang runs or waits, so there is nothing to compare. Add -f to try a manifest.")
         return
+    paper.line(_verdict(answer["before"], answer["after"]), "bold")
     gangs = reasons.counted(answer["gangs"], "gang that runs or waits", "gangs that run or wait")
     paper.line(f"Of {gangs}, {answer['elsewhere']} would get other nodes. Running gangs are never moved for a policy.")
     paper.line()
@@ -56,8 +57,20 @@ def _kinds(paper: tables.Paper, kinds: list[Answer]) -> None:
     paper.table(["PODS", "GPUS", "CPUS", "GPU MODELS"], rows)
 
 
+def _verdict(before: Answer, after: Answer) -> str:
+    if not before.get("meanCompletionS"):
+        return "Completion times can't be compared: no gang has a declared or learned run time."
+    gain_s = before["meanCompletionS"] - after["meanCompletionS"]
+    if abs(gain_s) < 1:
+        return "Gangs would complete no sooner and no later, on average."
+    return f"Gangs would complete {_duration(abs(gain_s))} {'sooner' if gain_s > 0 else 'later'}, on average."
+
+
 def _figures(side: Answer) -> dict[str, str]:
+    ends = side.get("meanCompletionS")
     return {
+        "mean completion time from now": _duration(ends) if ends else "-",
+        "GPU-hours until then": f"{side['gpuHours']:.1f}" if ends else "-",
         "gangs that start": str(side["started"]),
         "mean bandwidth": f"{side['meanBandwidthMbS'] / 1000:.0f} GB/s" if side["meanBandwidthMbS"] else "-",
         "mean wait from now": _duration(side["meanWaitS"]),
@@ -70,9 +83,12 @@ def _start(start: Answer | None) -> str:
     if start is None:
         return "does not start"
     speed = f", {start['bandwidthMbS'] / 1000:.0f} GB/s" if start["bandwidthMbS"] else ""
-    wait = f", in {_duration(start['waitS'])}" if start["waitS"] else ""
-    return f"{reasons.some(start['nodes'], 2)}{speed}{wait}"
+    wait = f", starts in {_duration(start['waitS'])}" if start["waitS"] else ""
+    end = f", ends in {_duration(start['completionS'])}" if start.get("completionS") else ""
+    return f"{reasons.some(start['nodes'], 2)}{speed}{wait}{end}"
 
 
 def _duration(seconds: float) -> str:
-    return f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
+    if seconds < 120:
+        return f"{seconds:.0f} s"
+    return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"

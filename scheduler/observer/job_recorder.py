@@ -2,16 +2,19 @@
 
 Times come from the API objects, so a job that began or ended while the observer was down is recorded correctly if its
 pods still exist. Only ungating and the deletion of a running pod leave no timestamp.
+
+A pod that only has Muster's gate is waiting for the scheduler, unless its workload is held or its queue is stopped.
 """
 
 import itertools
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from scheduler.cluster import caches, mirror
+from scheduler.cluster import caches, control_targets, mirror
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.model import names
 from scheduler.objects import kueue, pods
 from scheduler.observer import job_shapes, records
 from scheduler.workloads import identities, observed_gangs
@@ -44,11 +47,13 @@ class JobRecorder:
     """Records when GPU jobs are submitted, start and end, from the cached pods and Kueue Workloads.
 
     Unfinished jobs are in `state.jobs`, and finished ones move to `ended`. `failed_at` maps the UIDs of failed pods to
-    their containers' finish time, which the cache does not store.
+    their containers' finish time, which the cache does not store. `is_stopped` says whether a tenant's queue is.
     """
 
-    def __init__(self, cache: caches.ClusterCache, state: records.State) -> None:
-        self._cache, self._state = cache, state
+    def __init__(
+        self, cache: caches.ClusterCache, state: records.State, is_stopped: Callable[[str], bool] = lambda _: False
+    ) -> None:
+        self._cache, self._state, self._is_stopped = cache, state, is_stopped
         self.shapes = job_shapes.JobShapes(cache)
         self.ended: list[records.Job] = []
         self.failed_at: dict[str, str] = {}
@@ -64,7 +69,7 @@ class JobRecorder:
         if change.kind in (kueue.WORKLOADS, "workloads.raw"):
             self._moved_workloads.add(change.key)
 
-    def update(self, moment: Moment) -> None:
+    def update(self, moment: Moment, stops_changed: bool = False) -> None:
         """Apply all pod and Workload changes since the last update to the recorded jobs."""
         cache, state = self._cache, self._state
         moved = cache.pending.take_pods()
@@ -81,6 +86,9 @@ class JobRecorder:
                 state.finished_pods.discard(uid)
                 self.failed_at.pop(uid, None)
             elif (pod.claims or pod.extended) and (identity := cache.gang_of(pod)):
+                dirty[identity.key] = identity
+        for pod in map(cache.pod_of, self._job_of) if stops_changed else ():
+            if pod and pod.gates and (identity := cache.gang_of(pod)):
                 dirty[identity.key] = identity
         for _, identity in sorted(dirty.items()):
             self._read_gang(identity, moment)
@@ -133,6 +141,22 @@ class JobRecorder:
                 job.shape = shape
             elif len(own) > job.shape.pods:
                 job.shape = self.shapes.of_pods(identity, own)
+            self._follow_gates(job, identity, own, moment)
+
+    def _follow_gates(
+        self, job: records.Job, identity: observed_gangs.Identity, own: Sequence[pods.Pod], moment: Moment
+    ) -> None:
+        """Record which of the pods that only have Muster's gate are in its queue."""
+        if not (gated := [pod for pod in own if _awaits_muster(pod) and job.pods.get(pod.uid, 0) < 0]):
+            return
+        is_held = any(each.hold == "true" for each in control_targets.of_gang(self._cache, identity))
+        place = records.GATED if is_held or self._is_stopped(job.shape.tenant) else records.PENDING
+        for pod in gated:
+            if (job.pods[pod.uid], place) == (records.GATED, records.PENDING):
+                _ready(job, moment.now)
+            job.pods[pod.uid] = place
+        if place == records.GATED:
+            job.queued_s = 0
 
     def _join(self, gang: str, pod: pods.Pod, moment: Moment) -> records.Job:
         """Add a pod to the job history entry of its gang's current run, and return that entry.
@@ -182,9 +206,11 @@ class JobRecorder:
         if pod is not None and job.pods[uid] < 0:
             if job.pods[uid] == records.GATED and not pod.gates:
                 _ready(job, moment.now)
-            job.pods[uid] = records.GATED if pod.gates else records.PENDING
+            if not _awaits_muster(pod):
+                job.pods[uid] = records.GATED if pod.gates else records.PENDING
             if pod.node and not pod.rejected and (request := self.shapes.device_request(pod)):
                 start_s = _seconds(pod.started) or moment.now
+                job.outcome = records.Outcome.UNKNOWN
                 job.pods[uid] = _add_run(job, records.PodRun(pod.node, job_shapes.whole_gpus(request), start_s))
         if exists and pod is not None and not pod.finished:
             return
@@ -197,6 +223,7 @@ class JobRecorder:
             run.end_s = end_s = max(end_s, run.start_s)
             run.succeeded = pod is not None and pod.phase == "Succeeded" and not pod.deleting
         job.end_s = max(job.end_s, end_s)
+        job.outcome = max(job.outcome, _outcome(pod), key=list(records.Outcome).index)
         if exists:
             self._state.finished_pods.add(uid)
 
@@ -247,6 +274,21 @@ def _queueing(identity: observed_gangs.Identity, workload: kueue.Workload, item:
     created_s = _seconds(item["metadata"].get("creationTimestamp") or "")
     admitted_s = 0 if "Evicted" in true else true.get("Admitted", 0)
     return _Queueing(identity, workload, max(created_s, true.get("Evicted", 0), true.get("Requeued", 0)), admitted_s)
+
+
+def _awaits_muster(pod: pods.Pod) -> bool:
+    return pod.gates == (names.GATE,)
+
+
+def _outcome(pod: pods.Pod | None) -> records.Outcome:
+    """Return how a pod has ended, from its last state. A pod that is deleted may exit with any code."""
+    if pod is None:
+        return records.Outcome.UNKNOWN
+    if pod.evicted or pod.disrupted:
+        return records.Outcome.EVICTED
+    if pod.deleting or not pod.finished:
+        return records.Outcome.DELETED
+    return records.Outcome.SUCCEEDED if pod.phase == "Succeeded" else records.Outcome.FAILED
 
 
 def _ready(job: records.Job, time_s: int) -> None:

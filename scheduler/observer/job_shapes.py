@@ -11,7 +11,7 @@ from scheduler.lifecycle.views import gang_views, workload_priorities
 from scheduler.model import annotations, gangs, levels, node_constraints, plugin_resources, requests
 from scheduler.objects import kueue, pods
 from scheduler.observer import records
-from scheduler.workloads import observed_gangs, outlines, recognition, roles
+from scheduler.workloads import observed_gangs, outlines, recognition, roles, services
 
 
 def whole_gpus(request: requests.PodRequest) -> int:
@@ -79,6 +79,8 @@ class JobShapes:
             chosen = nodes.without((levels.HOSTNAME,)) if stage.within else nodes  # Kueue's choice, not the user's
             return replace(role, request=replace(role.request, nodes=chosen), places=(), followers=None)
 
+        if gang.serves and stage.members and (own := services.membership(stage.members[0].pod)):
+            gang = replace(gang, replica=gangs.Replica("", service=own.service))
         return self._shape(replace(gang, roles=tuple(map(recorded, gang.roles))))
 
     def of_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> records.Shape:

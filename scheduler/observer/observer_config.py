@@ -22,6 +22,16 @@ class Config(pydantic.BaseModel):
         128,
         description="Maximum size of the record in MiB. Above it, the oldest quarter of the recorded time is dropped.",
     )
+    beside_scheduler: bool = pydantic.Field(
+        False, description="Muster schedules in this cluster. Also record its Tenants and ScoringPolicies."
+    )
+    scheduler_settings: Annotated[str, pydantic.Field(pattern=r"^([a-z-]+=[^,=]*(,|$))*$")] = pydantic.Field(
+        "",
+        description=(
+            "With --beside-scheduler: the scheduler's options for its queue, such as preempt=execute,queue=quick. "
+            "The simulator replays the record with them."
+        ),
+    )
     kubeconfig: str = pydantic.Field(
         "",
         description="Path to the kubeconfig file. If empty, the default kubeconfig or the pod's service account is used.",
@@ -61,3 +71,9 @@ class Config(pydantic.BaseModel):
     log_level: Literal["debug", "info", "warning", "error"] = pydantic.Field(
         "info", description="Minimum severity of the messages that are logged."
     )
+
+    @property
+    def settings(self) -> dict[str, str] | None:
+        """The scheduler's options by name, or None if Muster only observes."""
+        pairs = (each.partition("=") for each in self.scheduler_settings.split(",") if each)
+        return {name: value for name, _, value in pairs} if self.beside_scheduler else None

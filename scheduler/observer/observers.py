@@ -40,7 +40,7 @@ class Observer:
         drivers = tuple(dict.fromkeys((*fleet.Options().drivers, *_names(config.extra_drivers))))
         options = fleet.Options(level_labels=_names(config.level_labels), drivers=drivers)
         self._config, self._api = config, api
-        self._recorder = recorder.Recorder(api, record, options)
+        self._recorder = recorder.Recorder(api, record, options, config.settings)
         self._store = self._recorder.cache.store
         self._readers: asyncio.Queue[asyncio.Future[records.Files]] = asyncio.Queue()
         self._recording = False

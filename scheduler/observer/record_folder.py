@@ -1,6 +1,5 @@
 """Crash-safe storage of the observer's record. After a kill, it reopens at the last or the in-progress commit."""
 
-import csv
 import os
 from collections.abc import Sequence
 from pathlib import Path
@@ -10,19 +9,16 @@ import msgspec
 from scheduler.common import files
 from scheduler.observer import records
 
-INTERVAL_BYTES = 24
-"""The estimated encoded size of one time interval."""
-
 END = records.COLUMNS.index("end_s")
 
 
 class RecordFolder:
     """The on-disk history of a cluster's GPU jobs and nodes.
 
-    The caller modifies `state` and `nodes`, then calls `commit`.
+    The caller modifies `state`, `nodes` and `setup`, then calls `commit`.
 
-    `nodes` maps each node name to the JSON of its Node, followed by its ResourceSlices. The constructor opens or
-    creates the files, and raises `RecordError` or `OSError`.
+    `nodes` maps each node name to the JSON of its Node, followed by its ResourceSlices. `setup` has the content of
+    the `records.SETUP_FILES`. The constructor opens or creates the files, and raises `RecordError` or `OSError`.
     """
 
     def __init__(self, folder: Path, limit_bytes: int) -> None:
@@ -33,12 +29,14 @@ class RecordFolder:
             self.state = records.read_state((folder / records.STATE).read_bytes(), str(folder / records.STATE))
             self._reopen()
         else:
-            self.state = records.State(records.VERSION)
+            self.state = records.State(records.VERSION, columns=len(records.COLUMNS))
             self._create()
         self._written = dict(self.nodes)
+        self.setup = {name: (folder / name).read_bytes() for name in records.SETUP_FILES if (folder / name).exists()}
+        self._written_setup = dict(self.setup)
 
     def _create(self) -> None:
-        if self._trace.exists() and self._trace.read_bytes() != records.HEADER:
+        if self._trace.exists() and records.widened(self._trace.read_bytes()) != records.HEADER:
             problem = f"there is a {records.TRACE}, but no {records.STATE}"
             raise records.RecordError(problem, file=str(self._folder), remedy="name an empty folder")
         files.replace(self._trace, records.HEADER)
@@ -50,6 +48,9 @@ class RecordFolder:
             problem = "this record is an export, which can't be continued"
             raise records.RecordError(problem, file=str(self._folder), remedy="name an empty folder")
         os.truncate(self._trace, len(records.committed(self._trace.read_bytes(), self.state, str(self._trace))))
+        if self.state.columns != len(records.COLUMNS):
+            files.replace(self._trace, records.widened(self._trace.read_bytes()))
+            self.state.columns = len(records.COLUMNS)
         path = self._folder / records.FLEET
         try:
             for item in msgspec.json.decode(path.read_bytes())["items"]:
@@ -68,6 +69,9 @@ class RecordFolder:
         if self.nodes != self._written:
             files.replace(self._folder / records.FLEET, self._fleet())
             self._written = dict(self.nodes)
+        for name, content in self.setup.items() - self._written_setup.items():
+            files.replace(self._folder / name, content)
+            self._written_setup[name] = content
         if ended:
             descriptor = os.open(self._trace, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
             try:
@@ -83,7 +87,8 @@ class RecordFolder:
     def export(self) -> records.Files:
         """Return the files of the recorded job and node history, including unfinished jobs. Call this after `commit`."""
         state, trace = records.exported(self.state, self._trace.read_bytes())
-        return {records.TRACE: trace, records.FLEET: self._fleet(), records.STATE: msgspec.json.encode(state)}
+        setup = {} if state.settings is None else self.setup
+        return {records.TRACE: trace, records.FLEET: self._fleet(), records.STATE: msgspec.json.encode(state), **setup}
 
     def _fleet(self) -> bytes:
         return records.dump([item for _, items in sorted(self.nodes.items()) for item in items])
@@ -95,8 +100,8 @@ class RecordFolder:
         """Estimate the bytes of the recorded data that grows over time: the CSV of jobs, removed nodes and time intervals."""
         histories = self.state.nodes
         gone = sum(len(item) for name, items in self.nodes.items() if histories[name].gone_s for item in items)
-        intervals = len(self.state.observed) + sum(len(history.in_service) for history in histories.values())
-        return self._trace.stat().st_size + gone + INTERVAL_BYTES * intervals
+        times = msgspec.json.encode((self.state.observed, histories, self.state.changes))
+        return self._trace.stat().st_size + gone + len(times)
 
     def _trim(self) -> None:
         """Drop the oldest quarter of the recorded period.
@@ -109,14 +114,10 @@ class RecordFolder:
         state.nodes = {name: each for name, each in state.nodes.items() if not 0 < each.gone_s < began_s}
         for history in state.nodes.values():
             history.in_service = [(start, end) for start, end in history.in_service if not 0 < end < began_s]
+        state.changes = [change for change in state.changes if change.time_s > began_s]
         state.trimmed = True
         self._write_state()
         self.nodes = {name: items for name, items in self.nodes.items() if name in state.nodes}
         lines = self._trace.read_bytes().splitlines(keepends=True)[1:]
-        recent = [line for line in lines[:-1] if _end_s(line) >= began_s]
+        recent = [line for line in lines[:-1] if int(records.cells(line)[END]) >= began_s]
         files.replace(self._trace, b"".join((records.HEADER, *recent, *lines[-1:])))  # the state names the last row
-
-
-def _end_s(line: bytes) -> int:
-    csv.field_size_limit(max(csv.field_size_limit(), len(line)))  # the pods of a large gang are one cell
-    return int(next(csv.reader([line.decode()]))[END])

@@ -1,5 +1,6 @@
 """The scheduler's mirror, cut down to what a record needs, and the recorders that read it."""
 
+from collections.abc import Mapping
 from dataclasses import replace
 
 from scheduler import policies
@@ -7,7 +8,7 @@ from scheduler.cluster import caches, fleet, mirror
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.objects import kueue, pods
-from scheduler.observer import job_recorder, node_recorder, record_folder
+from scheduler.observer import job_recorder, node_recorder, record_folder, setup_recorder
 from scheduler.workloads import operators
 
 DRA = ("claims", "templates", "classes", "slices")
@@ -22,16 +23,24 @@ GAP_S = 30
 class Recorder:
     """Records a cluster's GPU jobs and nodes into a folder, for replay in the simulator.
 
-    The caller runs the watches of `cache.store`, and calls `update` while they are in sync.
+    The caller runs the watches of `cache.store`, and calls `update` while they are in sync. `settings` are the scheduler's,
+    if Muster schedules.
     """
 
-    def __init__(self, api: client.Client, record: record_folder.RecordFolder, options: fleet.Options) -> None:
+    def __init__(
+        self,
+        api: client.Client,
+        record: record_folder.RecordFolder,
+        options: fleet.Options,
+        settings: Mapping[str, str] | None = None,
+    ) -> None:
         self.record = record
         self.cache = caches.ClusterCache(api, options)
-        self._jobs = job_recorder.JobRecorder(self.cache, record.state)
+        self._setup = setup_recorder.SetupRecorder(self.cache, record, settings)
+        self._jobs = job_recorder.JobRecorder(self.cache, record.state, self._setup.is_stopped)
         self._nodes = node_recorder.NodeRecorder(self.cache, record)
-        self.cache.listen(self._jobs.changed, self._nodes.changed)
-        self.cache.store.set_kinds(self._kinds())
+        self.cache.listen(self._jobs.changed, self._nodes.changed, self._setup.changed)
+        self.cache.store.set_kinds((*self._kinds(), *(() if settings is None else setup_recorder.KINDS)))
         self._policy = policies.load(policies.DEFAULT)
         self._restarted = True
 
@@ -62,7 +71,7 @@ class Recorder:
             compiled = cache.compile(self._policy)
             self._jobs.shapes.spellings = compiled.spellings
             self._nodes.update(compiled, moment)
-        self._jobs.update(moment)
+        self._jobs.update(moment, stops_changed=self._setup.update(now))
         # There is no control loop to drain these.
         cache.pending.take_claims()
         cache.pending.take_pools()

@@ -1,8 +1,9 @@
-"""The format of the observer's record: three files that the simulator reads.
+"""The format of the observer's record: the files that the simulator reads.
 
 `TRACE` has one row per job, with the simulator's columns followed by the observed outcome. `FLEET` is a dump of every
 accelerator node seen. `STATE` holds the rest and commits the other two: trace rows after its `last_job` come from an
-interrupted commit. All times are Unix seconds.
+interrupted commit. While Muster schedules, `TENANTS` and `POLICIES` have the objects that are in force. All times are
+Unix seconds.
 """
 
 import csv
@@ -18,14 +19,18 @@ from scheduler.common import bad_input, csv_cells
 from scheduler.model import gangs, requests
 
 TRACE, FLEET, STATE = FILES = "trace.csv", "fleet.json", "state.json"
+TENANTS, POLICIES = SETUP_FILES = "tenants.json", "policies.json"
 
 VERSION = 1
 
-COLUMNS = (
+FIRST_COLUMNS = (
     *("name", "submit_s", "duration_s", "expected_s", "tenant", "priority"),
     *("pods", "gpus", "cpu_milli", "memory_mib", "min_member", "required_level", "preferred_level", "roles"),
     *("state", "eligible_s", "first_start_s", "start_s", "end_s", "estimated", "template", "serves", "pod_runs"),
 )
+"""Every record has these."""
+
+COLUMNS = (*FIRST_COLUMNS, "outcome", "preemptible", "movable", "resumable", "notice_s", "communicates", "service")
 HEADER = f"{','.join(COLUMNS)}\n".encode()
 
 PENDING, GATED = -1, -2
@@ -50,6 +55,33 @@ class JobState(StrEnum):
     ENDED = "ended"
 
 
+class Outcome(StrEnum):
+    """How a job's pods ended. If they differ, the last of these counts."""
+
+    UNKNOWN = ""
+    SUCCEEDED = "succeeded"
+    DELETED = "deleted"
+    FAILED = "failed"
+    EVICTED = "evicted"
+
+
+class Changed(StrEnum):
+    """A part of Muster's set-up that has changed."""
+
+    SCHEDULES = "schedules"
+    OBSERVES = "observes"
+    SETTINGS = "settings"
+    TENANTS = "Tenant"
+    POLICIES = "ScoringPolicy"
+
+
+class Change(msgspec.Struct):
+    """When the set-up changed, and what of it."""
+
+    time_s: int
+    what: list[Changed]
+
+
 class PodRun(msgspec.Struct, array_like=True):
     """The run of a pod, or of consecutive pods, on one node. `gpus` counts whole GPUs, and `end_s` is 0 while running."""
 
@@ -61,7 +93,10 @@ class PodRun(msgspec.Struct, array_like=True):
 
 
 class Shape(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A job's size, requests and constraints, as columns of the recorded CSV. `roles` is JSON, or "" if not needed."""
+    """A job's size, requests and constraints, as columns of the recorded CSV.
+
+    `roles` is JSON, or "" if not needed. `service` is ``KIND/NAME`` for a replica.
+    """
 
     pods: int = 0
     gpus: int = 0
@@ -76,6 +111,12 @@ class Shape(msgspec.Struct, frozen=True, omit_defaults=True):
     expected_s: float = 0.0
     template: str = ""
     serves: bool = False
+    preemptible: bool = True
+    movable: bool = True
+    resumable: bool = False
+    notice_s: int = 0
+    communicates: bool = True
+    service: str = ""
 
     @property
     def needed(self) -> int:
@@ -117,6 +158,7 @@ class Job(msgspec.Struct, omit_defaults=True):
     estimated: bool = False
     runs: list[PodRun] = []
     pods: dict[str, int] = {}
+    outcome: Outcome = Outcome.UNKNOWN
 
 
 class NodeHistory(msgspec.Struct, omit_defaults=True):
@@ -150,6 +192,12 @@ class State(msgspec.Struct):
         The row count of an export, whose trace includes unfinished jobs. None in the observer's own directory.
     kueue_namespaces : set of str
         The namespaces in which a Kueue Workload was seen.
+    settings : dict of str to str, or None
+        The scheduler's options that decide about the queue, if Muster schedules.
+    changes : list of Change
+        The latest changes of the set-up.
+    columns : int
+        How many of the `COLUMNS` all rows of `TRACE` have, or 0 if an earlier release wrote last.
     """
 
     version: int
@@ -164,6 +212,9 @@ class State(msgspec.Struct):
     trimmed: bool = False
     exported_jobs: int | None = None
     kueue_namespaces: set[str] = set()
+    settings: dict[str, str] | None = None
+    changes: list[Change] = []
+    columns: int = 0
 
 
 def most_runs(pods: int) -> int:
@@ -176,6 +227,7 @@ def shape_of(gang: gangs.Gang) -> Shape:
     roles, constraint = gang.roles, gang.constraint
     if len(roles) == 1 and constraint == gangs.TopologyConstraint():
         roles, constraint = (replace(roles[0], constraint=constraint),), roles[0].constraint
+    service = gang.replica.service if gang.replica else None
     pod = max((role.request for role in roles), key=lambda request: request.gpus)
     plain = gangs.Role(roles[0].name, gang.size, requests.PodRequest(pod.cpu_milli, pod.memory_mib, pod.gpus))
     return Shape(
@@ -192,6 +244,12 @@ def shape_of(gang: gangs.Gang) -> Shape:
         expected_s=gang.expected_s,
         template=gang.template,
         serves=gang.serves,
+        preemptible=gang.preemptible,
+        movable=gang.movable,
+        resumable=bool(gang.resumable),
+        notice_s=round(gang.notice_s),
+        communicates=gang.communicates,
+        service=f"{service.kind}/{service.name}" if service else "",
     )
 
 
@@ -224,6 +282,7 @@ def _row(job: Job, open_until_s: int) -> dict[str, object]:
         "start_s": job.last_start_s or "",
         "end_s": "" if open_until_s else end_s,
         "estimated": job.estimated,
+        "outcome": "" if open_until_s else job.outcome,
         "pod_runs": msgspec.json.encode(job.runs).decode(),
     }
 
@@ -270,8 +329,21 @@ def committed(trace: bytes, state: State, file: str = TRACE) -> bytes:
     return trace[: end + 1]
 
 
+def widened(trace: bytes) -> bytes:
+    """Return the CSV of recorded jobs with all `COLUMNS`. Those that an earlier release did not write are empty."""
+    lines = trace.splitlines()[1:]
+    return HEADER + b"".join(line + b"," * (len(COLUMNS) - len(cells(line))) + b"\n" for line in lines)
+
+
+def cells(line: bytes) -> list[str]:
+    """Split one row of the CSV of recorded jobs."""
+    csv.field_size_limit(max(csv.field_size_limit(), len(line)))  # the pods of a large gang are one cell
+    return next(csv.reader([line.decode(errors="replace")]), [])
+
+
 def exported(state: State, trace: bytes) -> tuple[State, bytes]:
     """Return a job history's checkpoint and CSV for export, with the unfinished jobs moved from the checkpoint into rows."""
+    trace = trace if state.columns == len(COLUMNS) else widened(trace)
     whole = trace + rows(state.jobs.values(), state.observed[-1][1] if state.observed else 0)
     count = whole.count(b"\n") - 1
     return msgspec.structs.replace(state, jobs={}, finished_pods=set(), admissions={}, exported_jobs=count), whole

@@ -51,6 +51,8 @@ def compare(folder: Path, policy: str, as_json: bool, progress: Progress) -> Non
 
 def _figures(side: policy_trials.Figures) -> dict[str, str]:
     return {
+        "mean completion time": units.duration(side.mean_completion_s) if side.mean_completion_s else "-",
+        "GPU-hours of finished gangs": f"{side.gpu_hours:.1f}",
         "gangs that started": units.count(side.started),
         "mean bandwidth": units.bandwidth(side.mean_bandwidth_mb_s),
         "mean wait": units.duration(side.mean_wait_s),
@@ -64,7 +66,8 @@ def _start(start: policy_trials.Start | None) -> str:
         return "had not started"
     speed = f", {units.bandwidth(start.bandwidth_mb_s)}" if start.bandwidth_mb_s else ""
     wait = f", after {units.duration(start.wait_s)}" if start.wait_s else ""
-    return f"{units.listing(start.nodes, 2)}{speed}{wait}"
+    end = f", complete after {units.duration(start.completion_s)}" if start.completion_s else ""
+    return f"{units.listing(start.nodes, 2)}{speed}{wait}{end}"
 
 
 def replay(folder: Path) -> int:

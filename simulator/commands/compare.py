@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from scheduler.common import lazy_imports
-from simulator.commands import console, inputs
+from simulator.commands import console, inputs, saved_records
 
 with lazy_imports.deferred():
     from scheduler.placement import scoring_policies, slowdowns
@@ -34,7 +34,7 @@ with lazy_imports.deferred():
     required=True,
     help=(
         "Policy to compare: a built-in name or a ScoringPolicy file. Give it at least twice; the first is compared "
-        "with all others."
+        "with all others. With a saved record, a single one is compared with the policy in force."
     ),
 )
 @click.option(
@@ -69,8 +69,12 @@ def command(
     Changed jobs and the first divergent decision are those of seed 0.
 
     \b
+    muster-sim compare record --policy new.yaml
     muster-sim compare cluster04.csv --fleet 80x8 --policy muster --policy kueue-configured --seeds 10 --out cmp/
     """
+    in_force = click.get_current_context().meta.get(saved_records.POLICY)
+    if len(names) == 1 and in_force not in (None, names[0]):
+        names = (*names, str(in_force))
     if len(names) < 2:
         console.refuse("--policy: name at least two policies to compare")
     read = replace(inputs.read(given), redrawn=True)

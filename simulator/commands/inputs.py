@@ -16,6 +16,7 @@ from scheduler.model import time_limits
 from scheduler.model.machine_models import catalog
 from scheduler.service import config
 from simulator.collectives import recordings
+from simulator.commands import saved_records
 
 with lazy_imports.deferred():
     import numpy as np
@@ -179,11 +180,12 @@ READING = [
 """How files are read, in each command that replays a trace."""
 
 OPTIONS = [
-    click.argument("trace"),
+    saved_records.argument,
     click.option(
         "--fleet",
         required=True,
-        help="Cluster to simulate: a preset (demo, 80x8, 5000x8), a Fleet document, a node list or a cluster dump.",
+        help="Cluster to simulate: a preset (demo, 80x8, 5000x8), a Fleet document, a node list or a cluster dump. "
+        "If TRACE is a saved record, the default is its nodes.",
     ),
     click.option(
         "--queue",
@@ -394,7 +396,7 @@ def read(given: Arguments) -> Inputs:
     wanted = read_target(given.target)
     console.note(f"--target: {note}" for note in (wanted.notes if wanted else ()))
     console.note(settings.quota_notes(given.quota) if given.quota else ())
-    broken = settings.broken(given.faults) if given.faults else faults.Faults()
+    broken = settings.broken(given.faults) if given.faults else settings.eviction_costs(made)
     if given.resumable:
         broken = broken if given.faults else resumable_jobs.COSTS
         console.note([resumable_jobs.assumption(given.resumable, broken)])
@@ -521,7 +523,7 @@ def _cut(trace: jobs.Trace, given: Arguments) -> jobs.Trace:
 
 def policies_of(names: Sequence[str]) -> list[scoring_policies.ScoringPolicy]:
     """Load policies; reports name them, so two of one name are refused."""
-    made = [policies.load(name) for name in names]
+    made = [saved_records.policy(name) for name in names]
     seen: dict[str, str] = {}
     for name, each in zip(names, made, strict=True):
         own = each.metadata.name

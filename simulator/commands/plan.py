@@ -14,7 +14,7 @@ import click
 
 from scheduler.common import lazy_imports
 from simulator import workers
-from simulator.commands import console, inputs
+from simulator.commands import console, inputs, saved_records
 
 with lazy_imports.deferred():
     import numpy as np
@@ -99,7 +99,7 @@ class _GroupedHelp(click.Command):
 
 
 @click.command(cls=_GroupedHelp)
-@click.argument("trace")
+@saved_records.argument
 @click.option(
     "--fleet",
     "fleets_",
@@ -237,7 +237,7 @@ class _GroupedHelp(click.Command):
 @console.workers_option
 @console.json_option
 def command(trace: str, workers: workers.Processes, as_json: bool, out: Path | None, **given: Any) -> None:
-    """Plan capacity from TRACE, which is a file of jobs or a Plan document.
+    """Plan capacity from TRACE, which is a file of jobs, a saved record or a Plan document.
 
     If the trace has recorded starts, the plan first compares them with its replay, and says whether it can be trusted.
 
@@ -340,9 +340,9 @@ class Reading:
         trace = self.trace(fleet, list(chosen("add", {})))
         inputs.refuse_without_quota(trace, quotas, tenants)
         ignored = settings.quota_notes(Path(quota)) if quota else []
-        failing = settings.broken(Path(broken)) if broken else faults.Faults()
+        failing = settings.broken(Path(broken)) if broken else settings.eviction_costs(trace)
         windows = tuple(_window(outage, fleet, trace) for outage in chosen("outages", ()))
-        policy, mode = policies.load(chosen("policy", policies.DEFAULT)), chosen("queue")
+        policy, mode = saved_records.policy(chosen("policy", policies.DEFAULT)), chosen("queue")
         queue = defaults.queue(
             policy,
             defaults.PEER_MODE if mode == FITTED else mode,

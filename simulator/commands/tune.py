@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from scheduler.common import lazy_imports
-from simulator.commands import console, inputs, plan
+from simulator.commands import console, inputs, plan, saved_records
 
 with lazy_imports.deferred():
     import yaml
@@ -23,7 +23,7 @@ with lazy_imports.deferred():
 
 
 @click.command()
-@click.argument("trace")
+@saved_records.argument
 @click.option(
     "--fleet", required=True, help="Cluster to simulate: a preset, a Fleet document, a node list or a cluster dump."
 )

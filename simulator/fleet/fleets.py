@@ -5,7 +5,8 @@ from pathlib import Path
 
 from scheduler.common import document
 from scheduler.model import fabrics
-from simulator.fleet import build, dump, fleet_documents, inventories, openb, presets, slurm_nodes
+from scheduler.observer import records
+from simulator.fleet import build, dump, fleet_documents, inventories, openb, presets, recorded, slurm_nodes
 from simulator.trace import content, jobs
 from simulator.trace.formats import kubernetes
 
@@ -20,7 +21,7 @@ def read(name: str, *, rack_nodes: int = 0, level_labels: tuple[str, ...] = dump
     Parameters
     ----------
     name : str
-        A preset's name or a path. A file wins over a preset of the same name.
+        A preset's name, or the path of a file or of a saved record. A file wins over a preset of the same name.
     rack_nodes : int
         For node lists: nodes of a rack, 0 for one flat domain.
     level_labels : tuple of str
@@ -33,6 +34,8 @@ def read(name: str, *, rack_nodes: int = 0, level_labels: tuple[str, ...] = dump
     path = Path(name)
     if name in presets.PRESETS and not path.is_file():
         return preset(name)
+    if (path / records.STATE).is_file():
+        return recorded.read(path)
     if path.suffix in YAML_SUFFIXES and not content.is_dump(document.read_text(path, fleet_documents.FleetError)):
         return build.fleet(document.read(path, fleet_documents.FleetError))
     try:

@@ -27,6 +27,7 @@ class Job:
     end_s: int
     estimated: bool
     runs: tuple[records.PodRun, ...]
+    outcome: str = ""
 
     def gpu_seconds(self, first_s: float, last_s: float) -> float:
         """Return what its pods held between two times."""
@@ -43,6 +44,8 @@ class History:
         Within the record's time; only for nodes of the fleet that give out whole GPUs.
     fleet : Fabric or None
         None where no node with accelerators was seen.
+    schedules : bool
+        Whether Muster was scheduling at the end.
     """
 
     began_s: int
@@ -52,6 +55,8 @@ class History:
     jobs: tuple[Job, ...]
     fleet: fabrics.Fabric | None
     in_service: Mapping[str, list[records.Interval]]
+    schedules: bool = False
+    changes: tuple[records.Change, ...] = ()
 
 
 def overlap(one: tuple[float, float], other: tuple[float, float]) -> float:
@@ -84,7 +89,17 @@ def read(files: records.Files, folder: str = "") -> History:
     }
     gaps = tuple((before[1], after[0]) for before, after in zip(state.observed, state.observed[1:], strict=False))
     recent = tuple(job for job in every if job.end_s >= began_s)
-    return History(began_s, ended_s, gaps, state.trimmed, recent, fleet, in_service)
+    return History(
+        began_s,
+        ended_s,
+        gaps,
+        state.trimmed,
+        recent,
+        fleet,
+        in_service,
+        state.settings is not None,
+        tuple(state.changes),
+    )
 
 
 def _fleet(file: str, data: bytes, state: records.State) -> fabrics.Fabric:
@@ -103,7 +118,7 @@ def _fleet(file: str, data: bytes, state: records.State) -> fabrics.Fabric:
 
 
 def _jobs(file: str, data: bytes, state: records.State) -> Iterator[Job]:
-    table = tables.of_bytes(file, data).need(records.COLUMNS)
+    table = tables.of_bytes(file, data).need(records.FIRST_COLUMNS, records.COLUMNS)
     if len(table) != state.exported_jobs:
         problem = f"has {len(table)} jobs, but {records.STATE} says {state.exported_jobs}"
         raise records.RecordError(problem, file=file, remedy="use the files of one record as they were saved")
@@ -113,21 +128,21 @@ def _jobs(file: str, data: bytes, state: records.State) -> Iterator[Job]:
     submit, queued, start, end = (table.integers(field, 0, LATEST_S, 0).tolist() for field in times)
     estimated, serves = (table.integers(field, 0, 1, 0).tolist() for field in ("estimated", "serves"))
     names = table.text("name").to_list()
+    outcomes = table.text("outcome", "").to_list() if table.has("outcome") else [""] * len(names)
     declared = table.numbers("expected_s", 0, muster_columns.MAX_DURATION_S, 0).tolist()  # never the true run time
     for row, name in enumerate(table.text("state")):
         end_s = end[row] or state.observed[-1][1]
         gang = trace.gang(index[names[row]])
         gang = replace(
             gang,
-            communicates=gang.size == 1 or gang.minimum > 1,
+            communicates=gang.communicates and (gang.size == 1 or gang.minimum > 1),
             serves=bool(serves[row]),
             expected_s=declared[row],
             keeps_order=gang.name.partition("/")[0] in state.kueue_namespaces,
         )
         runs = tuple(msgspec.structs.replace(run, end_s=run.end_s or end_s) for run in observed.runs_of(table, row))
-        yield Job(
-            gang, _state(table, row, name), submit[row], queued[row], start[row], end_s, bool(estimated[row]), runs
-        )
+        known = submit[row], queued[row], start[row], end_s, bool(estimated[row])
+        yield Job(gang, _state(table, row, name), *known, runs, outcomes[row])
 
 
 def _state(table: tables.Table, row: int, name: str) -> records.JobState:

@@ -27,15 +27,12 @@ LEAD_S = 2
 UNKNOWN_RUN_S = 3600.0
 """The run time of a job that never started, if no job has ended either."""
 
-NO_LOST_WORK = faults.Faults(checkpoint_s=1.0)
-"""A job evicted from a node loses no work, because it was only there by the replay's choice."""
-
 RESUMING = replace(
-    NO_LOST_WORK,
+    faults.NO_LOST_WORK,
     save_s=resumable_jobs.COSTS.save_s,
     resume_s=resumable_jobs.COSTS.save_s + resumable_jobs.COSTS.resume_s,
 )
-"""All work until an eviction is kept here, so a resumable job pays for saving when it restarts."""
+"""A job was only on its nodes by the replay's choice, so it keeps all work. A resumable one pays when it restarts."""
 
 QUEUE = replace(defaults.INSTALLED, preempt=True, shrink=False)
 """The recommended queue. Gangs are preempted whole, because a record does not show how fast they run with fewer pods."""

@@ -1,13 +1,12 @@
 """Builds the output of ``kubectl muster report`` from the files of a record."""
 
-import datetime
 from typing import Any
 
 from scheduler import policies
 from scheduler.messages import differences
 from scheduler.observer import records
 from simulator import resumable_jobs
-from simulator.observed import arrivals, assumptions, figures, histories, replays, verdicts
+from simulator.observed import arrivals, assumptions, figures, histories, periods, replays, verdicts
 from simulator.report import units
 
 
@@ -29,6 +28,20 @@ def report(
     """
     chosen = policies.load(policy) if policy else None
     history = histories.read(files, folder)
+    span = {
+        "from": units.stamp(history.began_s),
+        "to": units.stamp(history.ended_s),
+        "duration": units.duration(history.ended_s - history.began_s),
+        "gaps": [{"from": units.stamp(start), "to": units.stamp(end)} for start, end in history.gaps],
+    }
+    if history.schedules:
+        if policy or resumable:
+            flag = "--policy FILE" if policy else f"--resumable {resumable}"
+            remedy = (
+                f"save it with --save FOLDER, and run: muster-sim {'compare' if policy else 'replay'} FOLDER {flag}"
+            )
+            raise records.RecordError("Muster already schedules in this record", file=folder, remedy=remedy)
+        return span | periods.report(history)
     by_treatment: dict[arrivals.Treatment, list[histories.Job]] = {arrivals.Treatment.REFUSED: [*history.jobs]}
     arrived: list[arrivals.Arrival] = []
     compared = figures.Comparison()
@@ -55,9 +68,7 @@ def report(
         "verdict": verdict,
         "summary": summary,
         "enoughJobs": len(arrived) >= verdicts.ENOUGH_JOBS,
-        "from": _stamp(history.began_s),
-        "to": _stamp(history.ended_s),
-        "duration": units.duration(history.ended_s - history.began_s),
+        **span,
         "nodes": len(nodes),
         "gpus": sum(len(node.gpus) for node in nodes),
         "jobs": {
@@ -69,7 +80,6 @@ def report(
         **({"resumable": resumed} if resumed else {}),
         "behindKueue": behind_kueue,
         "differences": [{"job": name, **each._asdict()} for name, each in worse.items()],
-        "gaps": [{"from": _stamp(start), "to": _stamp(end)} for start, end in history.gaps],
         "assumptions": [
             *assumptions.of(history, by_treatment, arrived, compared, chosen),
             *([resumable_jobs.assumption(resumable)] if resumed else []),
@@ -88,7 +98,3 @@ def _figures(table: list[verdicts.Row]) -> dict[str, Any]:
         }
         for row in table
     }
-
-
-def _stamp(time_s: int) -> str:
-    return datetime.datetime.fromtimestamp(time_s, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

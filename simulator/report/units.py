@@ -1,5 +1,6 @@
 """Formats durations, percentages and counts, in the same way for every output of the simulator."""
 
+import datetime
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -61,3 +62,8 @@ def listing(names: Sequence[str], limit: int = 5) -> str:
     """Join names with commas; above `limit`, say how many more there are."""
     shown = ", ".join(names[:limit])
     return shown if len(names) <= limit else f"{shown} and {len(names) - limit} more"
+
+
+def stamp(time_s: int) -> str:
+    """Write a Unix time as Kubernetes does."""
+    return datetime.datetime.fromtimestamp(time_s, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

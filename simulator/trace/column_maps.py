@@ -23,6 +23,7 @@ FIELDS = {
     " deletion_time stop_time time_end",
     "duration": "duration_s duration elapsedraw elapsed runtime run_time run_time_s run_s walltime wall_time wallclock"
     " duration_seconds dauer laufzeit",
+    "wait": "wait_s wait wait_time waiting_time waited queue_wait queue_wait_time queued_wait",
     "gpus": "gpus gpu gpu_num num_gpu num_gpus n_gpus ngpus gpu_count gpus_total total_gpus gpus_requested requested_gpus"
     " alloctres reqtres allocgres gres anzahl_gpus tres_alloc gres_alloc tres_req",
     "gpus_per_pod": "gpu_request gpus_per_pod gpus_per_worker gpus_per_node gpus_per_task",
@@ -38,7 +39,7 @@ FIELDS = {
 """What a field is called in the tables of clusters, the surest names first."""
 
 UNITS = {
-    **dict.fromkeys(("duration", "expected"), rf"_(?:{'|'.join(cell_values.SPELLED.values())})$"),
+    **dict.fromkeys(("duration", "wait", "expected"), rf"_(?:{'|'.join(cell_values.SPELLED.values())})$"),
     **dict.fromkeys(("submit", "eligible", "start", "end"), rf"_(?:{cell_values.SPELLED['ms']})$"),
 }
 """The units in which the name of a field's column may end."""

@@ -134,6 +134,8 @@ class Trace:
         The `Gang.template` of each job. As a part of the shapes, it would multiply them.
     submission : ndarray of int32, shape (J,), optional
         What `submissions.of` has found. No replay reads it, and it is no part of the hash.
+    has_lost_work : bool
+        Whether the run times include the work that jobs repeated after their evictions on the real cluster.
     """
 
     name: str
@@ -154,6 +156,7 @@ class Trace:
     waited_s: Floats | None = None
     templates: Texts | None = None
     submission: Ints | None = None
+    has_lost_work: bool = False
 
     def __len__(self) -> int:
         return len(self.submit_s)

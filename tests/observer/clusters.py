@@ -42,7 +42,8 @@ def pod_spec(gpus=8, resource="nvidia.com/gpu", **more):
 class Cluster:
     """Four nodes of eight GPUs in two racks. `at` moves the clock; the observer sees each change at its time."""
 
-    def __init__(self, folder: Path, limit_bytes=1 << 20, racks=RACKS):
+    def __init__(self, folder: Path, limit_bytes=1 << 20, racks=RACKS, settings=None):
+        self.settings = settings
         self.folder, self.limit_bytes, self.now = folder, limit_bytes, 0
         self.objects, self.observer, self.made = {}, None, 0
         for name, rack in racks.items():
@@ -50,7 +51,7 @@ class Cluster:
 
     def start(self):
         self.observer = recorder.Recorder(
-            None, record_folder.RecordFolder(self.folder, self.limit_bytes), fleet.Options()
+            None, record_folder.RecordFolder(self.folder, self.limit_bytes), fleet.Options(), self.settings
         )
         for kind in self.observer.cache.store.kinds:
             self._load(kind, [item for (plural, _, _), item in self.objects.items() if kind.paths[0].endswith(plural)])
@@ -88,6 +89,15 @@ class Cluster:
             self._load(kind, [item])
         return item
 
+    def accepted(self, plural, name, **spec):
+        """Create or change an object of Muster, with the status that the scheduler would write."""
+        return self.put(plural, {"metadata": {"name": name}, "spec": spec, "status": {"accepted": spec}}) and self
+
+    def ungate(self, *names):
+        for name in names:
+            self.change("pods", name, lambda pod: pod["spec"].pop("schedulingGates"))
+        return self
+
     def get(self, plural, name):
         return self.objects[f"/{plural}", "" if plural == "nodes" else "ml", name]
 
@@ -98,7 +108,7 @@ class Cluster:
 
     def delete(self, plural, *names):
         for name in names:
-            key = "" if plural == "nodes" else "ml", name
+            key = "" if plural in ("nodes", "queuestops") else "ml", name
             del self.objects[(f"/{plural}", *key)]
             for kind in self._kinds(f"/{plural}"):
                 self.observer.cache.store._drop(kind, key)

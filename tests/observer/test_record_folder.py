@@ -80,16 +80,19 @@ def test_a_kill_while_the_record_is_created(tmp_path, monkeypatch):
         with monkeypatch.context() as patch, pytest.raises(Killed):
             kill_at(patch, number)
             record_folder.RecordFolder(folder, 1000)
-        assert record_folder.RecordFolder(folder, 1000).state == records.State(records.VERSION)
+        assert record_folder.RecordFolder(folder, 1000).state == records.State(
+            records.VERSION, columns=len(records.COLUMNS)
+        )
 
 
 def test_the_size_is_bounded(tmp_path):
     cluster = clusters.Cluster(tmp_path, 4000, {"n0": "a"}).start()
+    cluster.files()
+    at_first = sum(path.stat().st_size for path in tmp_path.iterdir())
     for number in range(60):
         cluster.put("nodes", clusters.node(f"spot{number}"))
         short_jobs(cluster, [f"j{number}"]).delete("nodes", f"spot{number}").delete("pods", f"j{number}-0").files()
-    labels = records.read_state((tmp_path / records.STATE).read_bytes(), records.STATE).level_labels  # they never grow
-    assert sum(path.stat().st_size for path in tmp_path.iterdir()) - sum(map(len, labels)) < 5000
+    assert sum(path.stat().st_size for path in tmp_path.iterdir()) - at_first < 4000
     assert cluster.jobs()[-1][0] == "ml/job-j59#60"
     assert "The oldest jobs were dropped" in cluster.report()["assumptions"][-1]
 

@@ -8,7 +8,7 @@ import pytest
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import client, paths
 from scheduler.installation import observer_findings
-from scheduler.kubectl import cli, reports
+from scheduler.kubectl import cli, record_files
 from scheduler.model import names
 from scheduler.observer import observer_config, observers, record_folder, records
 from simulator.trace import traces
@@ -24,12 +24,13 @@ SPACE = "muster-system"
 @pytest.fixture
 def saved(tmp_path):
     (tmp_path / "volume").mkdir()
-    reports.save(clusters.busy_hour(tmp_path / "volume").files(), tmp_path / "saved")
+    record_files.save(clusters.busy_hour(tmp_path / "volume").files(), tmp_path / "saved")
     return tmp_path / "saved"
 
 
 def test_the_manual_has_the_output(saved, capsys, request):
-    assert reports.FILES == records.FILES and len(traces.read(saved / records.TRACE)) == 4
+    assert (record_files.FILES, record_files.SETUP_FILES) == (records.FILES, records.SETUP_FILES)
+    assert len(traces.read(saved / records.TRACE)) == 4
     for folder in (saved, saved.with_name("volume")):
         assert cli.main(["report", "--from", str(folder)]) == 0
         assert capsys.readouterr().out in (request.config.rootpath / "docs/reference/observe.md").read_text()
@@ -65,7 +66,7 @@ def test_resumable_jobs_get_a_second_table(tmp_path, capsys):
         cluster.at(100 + second).job(name, 1, gpus=gpus).bind(**{f"{name}_0": f"n{second % 2}"})
     cluster.at(500).finish("a-0", "b-0").at(1000).job("e", 1)
     cluster.at(7000).finish("c-0", "d-0").bind(e_0="n0").at(8000).finish("e-0").at(9000)
-    reports.save(cluster.files(), tmp_path / "saved")
+    record_files.save(cluster.files(), tmp_path / "saved")
     assert cli.main(["report", "--from", str(tmp_path / "saved"), "--resumable", "100"]) == 0
     first, second = " ".join(capsys.readouterr().out.split()).split("100 % RESUMABLE")
     assert "mean wait 20 min 20 min same" in first and "mean wait 20 min 1.8 min better" in second
@@ -82,7 +83,7 @@ async def test_without_the_simulator_s_packages_the_record_is_saved_and_the_extr
     program = sys.executable, "-c", f"{lacking}; from scheduler.kubectl import cli; sys.exit(cli.main())"
     said = await plugin.call("report", "--from", saved, "--save", tmp_path / "copy", program=program)
     assert said.code == 1 and said.err.endswith(", run: pipx install --force '.[kubectl,sim]'\n"), said
-    assert reports.load(tmp_path / "copy") == reports.load(saved)
+    assert record_files.load(tmp_path / "copy") == record_files.load(saved)
 
 
 def observer_pod(status, **spec):
@@ -116,7 +117,7 @@ def test_the_doctor_reports_why_nothing_is_recorded(status, observation):
 async def test_the_doctor_finds_what_waits_for_a_scheduler_that_is_gone(tmp_path):
     async with embedded.Server() as server, await client.Client.connect(server.kubeconfig(tmp_path / "config")) as api:
         said = await plugin.call("report", "--kubeconfig", tmp_path / "config")
-        assert said.code == 3 and f"namespace {SPACE} has no observer; install the chart with mode=observe" in said.err
+        assert said.code == 3 and f"namespace {SPACE} has no observer; set the chart value record.enabled" in said.err
         gated = {"metadata": {"name": "waits"}, "spec": clusters.pod_spec(schedulingGates=[{"name": names.GATE}])}
         await api.create(paths.of("v1", "pods", "default"), gated)
         pod = observer_pod(
@@ -147,10 +148,10 @@ async def test_a_running_observer_is_read_at_an_address_and_commits_when_it_is_s
         async with asyncio.timeout(patient(30)):
             while b"default/pod-p#1" not in (folder / records.STATE).read_bytes():
                 await asyncio.sleep(0.05)
-        files = await reports.fetch(scheduler_client.Location(server=f"http://127.0.0.1:{record_port}"), SPACE)
+        files = await record_files.fetch(scheduler_client.Location(server=f"http://127.0.0.1:{record_port}"), SPACE)
         assert b"default/pod-p#1," in files[records.TRACE]
         with pytest.raises(scheduler_client.Unreachable, match="404"):
-            await reports.fetch(scheduler_client.Location(server=f"http://127.0.0.1:{health_port}"), SPACE)
+            await record_files.fetch(scheduler_client.Location(), SPACE, f"http://127.0.0.1:{health_port}")
         before = (folder / records.STATE).stat().st_mtime_ns
         running.cancel()
         with pytest.raises(asyncio.CancelledError):

@@ -5,7 +5,8 @@
 {{- $accounts = dict "muster-scheduler" "nonroot-v2" "muster-leave" "nonroot-v2" "muster-doctor" "nonroot-v2" }}
 {{- if .Values.kubeScheduler.enabled }}{{ $_ := set $accounts "muster-kube-scheduler" "nonroot-v2" }}{{ end }}
 {{- end }}
-{{- if include "muster.observes" . }}{{ $accounts = dict "muster-observer" "nonroot-v2" "muster-doctor" "nonroot-v2" }}{{ end }}
+{{- if include "muster.observes" . }}{{ $accounts = dict "muster-doctor" "nonroot-v2" }}{{ end }}
+{{- if include "muster.hasObserver" . }}{{ $_ := set $accounts "muster-observer" "nonroot-v2" }}{{ end }}
 {{- if (.Values.gateway).enabled }}{{ $_ := set $accounts "muster-gateway" "nonroot-v2" }}{{ end }}
 {{- if include "muster.hasDriver" . }}{{ $_ := set $accounts "muster-dra-driver" "privileged" }}{{ end }}
 {{- range $account, $constraint := $accounts }}

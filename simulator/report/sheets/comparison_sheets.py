@@ -37,8 +37,20 @@ def sheets(made: compare.Comparison) -> list[sheet.Sheet]:
 def verdict(made: compare.Comparison) -> list[str]:
     """Say for each other policy what the first one gains and what it costs. The terminal and the report both show this."""
     if len(made.seeds) < 2:
-        return answer(made) if made.seeds else []
+        return [*(_once(made, other) for other in made.policies[1:]), *answer(made)] if made.seeds else []
     return [_against(made, other) for other in made.policies[1:]]
+
+
+def _once(made: compare.Comparison, other: str) -> str:
+    """Give the headline figures of a single replay, which has no interval."""
+    first, parts = made.policies[0], []
+    for name, words in (HEADLINES | {name: name for name in UNDONE}).items():
+        if made.values(first, name) != made.values(other, name):
+            ours, theirs = with_units(name, [made.mean(first, name), made.mean(other, name)])
+            parts.append(f"{words} {ours} against {theirs}")
+    if not parts:
+        return f"Completion times and GPU-hours are the same under {first} and {other}."
+    return f"{first} against {other}, in one replay: {'; '.join(parts)}."
 
 
 def _against(made: compare.Comparison, other: str) -> str:

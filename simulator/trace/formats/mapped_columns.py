@@ -51,8 +51,9 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
     """
     if tables.plain(columns.get("name", "")).replace("_", "") in ("jobid", "jobidraw"):
         source = source.without(source.text(columns["name"]).str.contains(STEP))
-    for field in ("submit", "eligible", "start", "end", "duration"):
+    for field in ("submit", "eligible", "start", "end", "duration", "wait"):
         source = source.emptied(columns[field], MISSING) if field in columns else source
+    columns = _used(columns)
     source = _once(source, columns)
     submit = _moments(source, columns, "submit")
     start, end = _moments(source, columns, "start"), _moments(source, columns, "end")
@@ -94,6 +95,15 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
     return job_lists.trace(name, listed, size, source.sha256, source.file)
 
 
+def _used(columns: Mapping[str, str]) -> dict[str, str]:
+    """Drop the fields that others make redundant, so that the note names only columns that count."""
+    unused = {
+        "wait": "start" in columns or "submit" not in columns,
+        "pods": "gpus" in columns and not tables.plain(columns["gpus"]).endswith("gres"),
+    }
+    return {field: column for field, column in columns.items() if not unused.get(field)}
+
+
 def _once(source: tables.Table, columns: Mapping[str, str]) -> tables.Table:
     if "name" not in columns or source.frame[columns["name"]].n_unique() == len(source):
         return source
@@ -119,6 +129,9 @@ def _waited_until(source: tables.Table, start: jobs.Floats | None, end: jobs.Flo
 
 
 def _moments(source: tables.Table, columns: Mapping[str, str], field: str) -> jobs.Floats | None:
+    if field == "start" and "wait" in columns:
+        wait = source.spans(columns["wait"], job_lists.MAX_DURATION_S, float("nan"), _unit_s(source, columns, "wait"))
+        return source.instants(columns["submit"], job_lists.MAX_SUBMIT_S, float("nan")) + wait
     if field not in columns:
         return None
     return source.instants(columns[field], job_lists.MAX_SUBMIT_S, float("nan"))

@@ -1,4 +1,4 @@
-"""The record of observe mode: Muster's columns, and the time in which each pod held its GPUs."""
+"""The record of a cluster's jobs: Muster's columns, and the time in which each pod held its GPUs."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -10,7 +10,7 @@ import polars as pl
 
 from scheduler.model import gangs, requests
 from scheduler.observer import records
-from simulator.trace import backlogs, bad_rows, caveats, content, gpu_slices, jobs, pods, repeats, tables
+from simulator.trace import backlogs, bad_rows, caveats, content, gpu_slices, jobs, pods, repeats, requeues, tables
 from simulator.trace.dumps import gpu_requests, workload_runs
 from simulator.trace.formats import job_lists, muster_columns
 
@@ -18,6 +18,8 @@ COLUMNS = (*muster_columns.REQUIRED, "first_start_s", "start_s", "end_s", "estim
 
 ESTIMATED = "lost pods while the observer was down, so the run time is an estimate"
 MERGED = "had too many pods to record each, so the run time is an estimate that includes the pauses between them"
+DECLARED = "still ran when the record was saved, and run for as long as they declared"
+LOST_WORK = "run times include the work that evictions have cost, so the replay's evictions cost no more; see --faults"
 NOT_QUEUED = f"left out: suspended or gated, and no {records.STATE} beside the trace shows that Kueue queued them"
 
 _decode = msgspec.json.Decoder(list[records.PodRun]).decode
@@ -42,7 +44,9 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
     source = repeats.runs_once(
         source, source.text("name"), submit, first, end, _times(source, "start_s"), so_far, _times(source, "eligible_s")
     )
-    waited, held_back = _waits(source)
+    state = _state(source)
+    waited, held_back = _waits(source, state)
+    chains = {chain[0]: chain for chain in requeues.chains(_rows(source))}
     known = {*muster_columns.JOB_COLUMNS, *muster_columns.SHAPE_COLUMNS}
     plain = source.frame.select(pl.col(column) for column in source.frame.columns if column in known)
     trace = muster_columns.read(replace(source, frame=plain), name)
@@ -50,30 +54,39 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
     first, start, end = (
         source.instants(field, job_lists.MAX_SUBMIT_S, 0) for field in ("first_start_s", "start_s", "end_s")
     )
-    estimated = source.integers("estimated", 0, 1, 0)
+    estimated, so_far = source.integers("estimated", 0, 1, 0), source.spans("duration_s", job_lists.MAX_DURATION_S, 0)
     found, slices = caveats.Caveats("job"), gpu_slices.Slices(dict(size.slices))
-    shapes: dict[jobs.JobShape, int] = {}
+    kinds = _kinds(source)
+    shapes: dict[tuple[jobs.JobShape, bool], int] = {}
     ran: list[int] = []
     duration, shape = np.zeros(len(trace)), np.zeros(len(trace), dtype=np.int32)
     for job, own in enumerate(trace.names.tolist()):
         row, recorded = rows[own], trace.shapes[trace.shape[job]]
-        if not (runs := runs_of(source, row)) and np.isnan(waited[row]):
+        if row not in chains:
+            continue
+        last = chains[row][-1]
+        if not (runs := [run for each in chains[row] for run in runs_of(source, each)]) and np.isnan(waited[row]):
             found.add(own, NOT_QUEUED if held_back[row] else f"left out: {job_lists.NEVER_RAN}")
             continue
         ran.append(job)
-        duration[job] = _duration_s(recorded.gang, runs, (start[row] or first[row]) + trace.duration_s[job])
+        duration[job] = _duration_s(recorded.gang, runs, (start[last] or first[last]) + so_far[last])
+        still_ran = bool(runs) and not end[last]
+        declared = still_ran and state.settings is not None and trace.expected_s[job] > duration[job]
+        waited[row] = np.nan if runs else waited[row]
         roles = tuple(
             replace(role, request=_counted(role.request, runs[0].node if runs else "", slices))
             for role in recorded.gang.roles
         )
-        shape[job] = shapes.setdefault(replace(recorded, gang=replace(recorded.gang, roles=roles)), len(shapes))
+        gang = _of_kind(replace(recorded.gang, roles=roles), own, *kinds[row])
+        shape[job] = shapes.setdefault((replace(recorded, gang=gang), gang.serves), len(shapes))
         applies = {
-            job_lists.STILL_RAN: np.isnan(waited[row]) and not end[row],
+            job_lists.STILL_RAN: still_ran and not declared,
+            DECLARED: declared,
             ESTIMATED: estimated[row],
             MERGED: len(runs) >= records.most_runs(recorded.gang.size),
-            workload_runs.UNEVEN: np.isnan(waited[row])
-            and abs(duration[job] - trace.duration_s[job]) > job_lists.UNEVEN_S,
+            workload_runs.UNEVEN: bool(runs) and abs(duration[job] - so_far[chains[row]].sum()) > job_lists.UNEVEN_S,
         }
+        duration[job] = trace.expected_s[job] if declared else duration[job]
         found.add(own, *(reason for reason, is_true in applies.items() if is_true))
         found.add(
             own, *(gpu_requests.UNCOUNTED.format(kind) for role in roles for kind, _ in role.request.accelerators)
@@ -82,8 +95,10 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
         raise jobs.TraceError(
             "no job of this record ran", file=source.file, remedy="let the observer record for longer"
         )
-    held = replace(trace, shapes=tuple(shapes), shape=shape, duration_s=duration).take(np.array(ran), "ran")
-    held = replace(held, sha256=trace.sha256, notes=(*trace.notes, *found.notes(), *slices.notes()))
+    held = replace(trace, shapes=tuple(each for each, _ in shapes), shape=shape, duration_s=duration)
+    lost = state.settings is not None or len(chains) < len(source)
+    notes = (*trace.notes, *found.notes(), *slices.notes(), *[LOST_WORK] * lost)
+    held = replace(held.take(np.array(ran), "ran"), sha256=trace.sha256, notes=notes, has_lost_work=lost)
     return jobs.with_backlog(held, waited[[rows[own] for own in held.names.tolist()]])
 
 
@@ -91,11 +106,38 @@ def _times(source: tables.Table, field: str) -> jobs.Floats:
     return source.instants(field, job_lists.MAX_SUBMIT_S, np.nan) if source.has(field) else np.full(len(source), np.nan)
 
 
-def _waits(source: tables.Table) -> tuple[jobs.Floats, np.ndarray]:
+def _texts(source: tables.Table, field: str) -> list[str]:
+    return source.text(field, "").to_list() if source.has(field) else [""] * len(source)
+
+
+def _rows(source: tables.Table) -> list[requeues.Row]:
+    times = (_times(source, field).tolist() for field in ("submit_s", "end_s"))
+    return list(map(requeues.Row, _texts(source, "name"), _texts(source, "outcome"), *times))
+
+
+def _kinds(source: tables.Table) -> list[tuple[int, int, str]]:
+    """Return for each row whether it serves, whether it is movable, and its service. Earlier records leave that open."""
+    if not all(map(source.has, ("serves", "movable"))):
+        return [(0, 1, "")] * len(source)
+    flags = (source.integers("serves", 0, 1, 0).tolist(), source.integers("movable", 0, 1, 1).tolist())
+    return list(zip(*flags, _texts(source, "service"), strict=True))
+
+
+def _of_kind(gang: gangs.Gang, name: str, serves: int, movable: int, service: str) -> gangs.Gang:
+    kind, _, own = service.partition("/")
+    replica = gangs.Replica("", service=gangs.ServiceName(name.partition("/")[0], kind, own)) if service else None
+    return replace(gang, serves=bool(serves), movable=bool(movable), replica=replica)
+
+
+def _state(source: tables.Table) -> records.State:
+    path = Path(source.file).with_name(records.STATE)
+    if not path.is_file():
+        return records.State(records.VERSION)
+    return records.read_state(content.text(str(path), content.read(path)), str(path))
+
+
+def _waits(source: tables.Table, state: records.State) -> tuple[jobs.Floats, np.ndarray]:
     """Return the wait so far of each job without a started pod, and which jobs never waited for a scheduler or Kueue."""
-    path, state = Path(source.file).with_name(records.STATE), records.State(records.VERSION)
-    if path.is_file():
-        state = records.read_state(content.text(str(path), content.read(path)), str(path))
     fields = ("submit_s", "eligible_s", "first_start_s", "start_s", "end_s")
     submit, eligible, first, start, end = (_times(source, field) for field in fields)
     ran_until = np.fmax(first, start) + source.spans("duration_s", job_lists.MAX_DURATION_S)

@@ -188,6 +188,30 @@ def test_whatif_compares_the_gangs_of_now_and_changes_nothing(tmp_path, monkeypa
     scenarios.run(tmp_path, monkeypatch, play, THREE)
 
 
+def test_a_preview_shows_what_a_wait_for_one_rack_gains(tmp_path, monkeypatch):
+    """Each rack has one free node for 20 minutes. A job of ten hours that takes both runs 25 % longer."""
+
+    async def play(cluster):
+        for number, name in enumerate(scenarios.nodes(cluster)):
+            cluster.patch("nodes", name, {"metadata": {"labels": {"muster.dev/rack": f"r{number // 3}"}}})
+        await asyncio.sleep(5)
+        for name, seconds, level in (("a", "20m", "rack"), ("b", "20m", "rack"), ("split", "10h", "")):
+            notes = {"expected_seconds": seconds} | ({"required_level": level} if level else {})
+            for rank in range(2):
+                scenarios.make_owned_pod(cluster, f"{name}-{rank}", 2, 8, {}, **notes)
+            await asyncio.sleep(5)
+        costs = document("tight", {"preset": "packing", "runTime": {"crossingPercent": {"rack": 25}}})
+        found = await ask(cluster, "/explain/policy", costs)
+        [split] = (each for each in found["differences"] if each["gang"] == "default/gang-split")
+        assert (split["before"]["waitS"], split["after"]["waitS"]) == pytest.approx((0, 1200), abs=30)
+        ends = split["before"]["completionS"], split["after"]["completionS"]
+        assert ends == pytest.approx((45_000, 37_200), abs=30)
+        assert found["before"]["meanCompletionS"] - found["after"]["meanCompletionS"] == pytest.approx(2600, abs=30)
+        assert found["before"]["gpuHours"] - found["after"]["gpuHours"] == pytest.approx(40, abs=0.1)
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=6", queue="quick", least_bandwidth=60)
+
+
 async def only_default(namespaces):
     return frozenset(namespaces) & {"default"}
 

@@ -2,8 +2,11 @@
 {{- define "muster.recordClaim" -}}
 {{- $record := .Values.record | default dict -}}
 {{- $choice := hasKey $record "persistent" | ternary $record.persistent "auto" -}}
-{{- /* `helm template` looks nothing up, nor does Argo CD, which runs that: they get a claim. */ -}}
-{{- $possible := or $record.storageClass (not (lookup "v1" "Namespace" "" "default")) -}}
+{{- /*
+`helm template` looks nothing up, nor does Argo CD, which runs that. They get a claim in observe mode only: one that finds
+no volume would hold up the installation of the scheduler.
+*/ -}}
+{{- $possible := or $record.storageClass (and (include "muster.observes" .) (not (lookup "v1" "Namespace" "" "default"))) -}}
 {{- if and (not $possible) (eq (toString $choice) "auto") -}}
 {{- $possible = lookup "v1" "PersistentVolumeClaim" .Release.Namespace "muster-record" -}}
 {{- range (lookup "storage.k8s.io/v1" "StorageClass" "" "").items -}}
@@ -16,4 +19,19 @@
 
 {{- define "muster.recordSize" -}}
 {{- (.Values.record).size | default "1Gi" }}
+{{- end }}
+
+{{/* The scheduler's settings that the simulator has too, as NAME=VALUE,... A document stands for itself by a file name. */}}
+{{- define "muster.replayedSettings" -}}
+{{- $pairs := list -}}
+{{- $names := list "preempt" "queue" "policy" "quotas" "least-bandwidth" "patience-s" "reservation-idle-percent" "fair-share-after-s" "min-runtime" "soft-time-limit" "time-limit" "max-notice-s" -}}
+{{- range $name := $names -}}
+{{- if hasKey ($.Values.scheduler.documents | default dict) $name -}}
+{{- $pairs = append $pairs (printf "%s=%s.yaml" $name $name) -}}
+{{- else if hasKey ($.Values.scheduler.settings | default dict) $name -}}
+{{- $value := get $.Values.scheduler.settings $name -}}
+{{- $pairs = append $pairs (printf "%s=%s" $name (ternary (toJson $value) (toString $value) (kindIs "float64" $value))) -}}
+{{- end -}}
+{{- end -}}
+{{- join "," $pairs -}}
 {{- end }}

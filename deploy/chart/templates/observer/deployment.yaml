@@ -4,6 +4,8 @@
 {{- fail (printf "mode=observe installs only the observer, but %s.enabled is true; set it to false, or mode to schedule" $part) }}
 {{- end }}
 {{- end }}
+{{- end }}
+{{- if include "muster.hasObserver" . }}
 {{- $claim := include "muster.recordClaim" . }}
 apiVersion: apps/v1
 kind: Deployment
@@ -59,6 +61,10 @@ spec:
             {{- with get ($.Values.scheduler.settings | default dict) $option }}
             - {{ printf "--%s=%v" $option . | quote }}
             {{- end }}
+            {{- end }}
+            {{- if include "muster.schedules" . }}
+            - --beside-scheduler
+            - {{ printf "--scheduler-settings=%s" (include "muster.replayedSettings" .) | quote }}
             {{- end }}
           ports:
             - {name: health, containerPort: 9446}

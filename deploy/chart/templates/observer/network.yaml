@@ -1,4 +1,4 @@
-{{- if and (include "muster.observes" .) .Values.networkPolicy.enabled }}
+{{- if and (include "muster.hasObserver" .) .Values.networkPolicy.enabled }}
 # In: the probes. Out: the API server, and DNS.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -1,4 +1,4 @@
-{{- if include "muster.observes" . }}
+{{- if include "muster.hasObserver" . }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -32,6 +32,12 @@ rules:
   - apiGroups: [kueue.x-k8s.io]
     resources: [workloads, topologies]
     verbs: [list, watch]
+  {{- if include "muster.schedules" . }}
+  # The set-up with which the record is replayed, and whose jobs may not start.
+  - apiGroups: [muster.dev]
+    resources: [tenants, scoringpolicies, queuestops]
+    verbs: [list, watch]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -1,4 +1,4 @@
-{{- $used := and (include "muster.observes" .) (include "muster.recordClaim" .) (not (.Values.record).existingClaim) }}
+{{- $used := and (include "muster.hasObserver" .) (include "muster.recordClaim" .) (not (.Values.record).existingClaim) }}
 {{- if or $used (include "muster.leftVolume" (list . "muster-record")) }}
 {{- /* A claim that exists can't change its class or shrink, as an upgrade without the earlier values would ask. */}}
 {{- $existing := dig "spec" dict (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "muster-record") }}

@@ -1,0 +1,81 @@
+"""``kubectl muster history``: the jobs of a record that have ended."""
+
+import csv
+import datetime
+import io
+import json
+from collections.abc import Mapping
+
+from scheduler.common import bad_input, scheduler_client
+from scheduler.kubectl import record_files, tables, views
+from scheduler.model import reasons
+
+
+def listed(
+    files: record_files.Files, namespace: str, tenant: str, since_s: float, most: int
+) -> scheduler_client.Answer:
+    """Return the `most` runs that ended last, from the Unix time `since_s` on. "" matches any namespace or tenant.
+
+    Raises `BadInput` if the record is corrupt.
+    """
+    text = files[record_files.TRACE].decode("utf-8-sig", errors="replace")
+    csv.field_size_limit(max(csv.field_size_limit(), len(text)))  # the pods of a large gang are one cell
+    rows = csv.DictReader(io.StringIO(text, newline=None))
+    try:
+        jobs = [_job(row) for row in rows if row["state"] == "ended" and int(row["end_s"]) >= since_s]
+    except (KeyError, ValueError, TypeError, OverflowError, OSError, csv.Error) as error:
+        problem = f"line {rows.line_num} is no row of a record: {error}"
+        remedy = "use the files as --save has written them"
+        raise bad_input.BadInput(problem, file=record_files.TRACE, remedy=remedy) from error
+    own = [job for job in jobs if namespace in ("", job["namespace"]) and tenant in ("", job["tenant"])]
+    own.sort(key=lambda job: job["ended"])
+    return {"total": len(own), "gpuHours": round(sum(job["gpuHours"] for job in own), 2), "jobs": own[-most:]}
+
+
+def _job(row: Mapping[str, str]) -> scheduler_client.Answer:
+    namespace, _, name = row["name"].partition("#")[0].partition("/")
+    submit_s, end_s = int(row["submit_s"]), int(row["end_s"])
+    start_s = int(row["start_s"] or row["first_start_s"] or end_s)
+    runs = json.loads(row["pod_runs"])
+    return {
+        "namespace": namespace,
+        "name": name,
+        "tenant": row["tenant"],
+        "outcome": row.get("outcome") or "unknown",
+        "gpus": int(row["pods"]) * int(row["gpus"]) if not row["roles"] else _gpus(row["roles"]),
+        "submitted": _stamp(submit_s),
+        "ended": _stamp(end_s),
+        "waitS": max(0, start_s - submit_s),
+        "runS": max(0, end_s - start_s),
+        "gpuHours": round(sum(gpus * (end - start) for _, gpus, start, end, *_ in runs) / 3600, 3),
+        "nodes": sorted({node for node, *_ in runs}),
+    }
+
+
+def _gpus(roles: str) -> int:
+    return sum(role["count"] * role["request"].get("gpus", 0) for role in json.loads(roles))
+
+
+def _stamp(time_s: int) -> str:
+    return datetime.datetime.fromtimestamp(time_s, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+
+
+def table(paper: tables.Paper, answer: scheduler_client.Answer, namespace: str) -> None:
+    """Print the jobs, the latest last."""
+    if not answer["jobs"]:
+        paper.line(f"The record has no such finished job{f' in namespace {namespace}' if namespace else ''}.")
+        return
+    heads = ("NAMESPACE", "NAME", "TENANT", "GPUS", "OUTCOME", "ENDED", "WAITED", "RAN", "GPU-HOURS")
+    rows = (
+        (
+            *(job[key] for key in ("namespace", "name", "tenant", "gpus", "outcome", "ended")),
+            views.duration(job["waitS"]),
+            views.duration(job["runS"]) if job["nodes"] else "-",
+            f"{job['gpuHours']:.1f}",
+        )
+        for job in answer["jobs"]
+    )
+    first = 1 if namespace else 0
+    paper.table(heads[first:], (row[first:] for row in rows), last_wraps=False)
+    if answer["total"] > len(answer["jobs"]):
+        paper.line(f"These are the latest of {reasons.counted(answer['total'], 'job')}; --limit shows more.")
