@@ -162,3 +162,14 @@ def test_columns_may_be_named_in_other_letter_case_and_ids_have_a_point(tmp_path
     columns = {"name": "case", "submit": "came", "duration": "took", "gpus": "Cards"}
     trace = traces.read(path, traces.Options(columns=columns))
     assert trace.names.tolist() == ["201", "202"] and trace.gpus().tolist() == [8, 1]
+
+
+def test_a_column_of_waits_stands_for_the_starts(tmp_path: Path) -> None:
+    rows = "job_id,submit_time,{},run_time,gpu_num,node_num\na,100,{},3600,16,2\nb,700,{},600,1,1\n"
+    by_wait = read(tmp_path, rows.format("wait_time", 50, 0))
+    by_start = read(tmp_path, rows.format("start_time", 150, 700))
+    assert facts(by_wait) == facts(
+        by_start
+    ) and by_wait.recorded_wait_s.tolist() == by_start.recorded_wait_s.tolist() == [50, 0]
+    [taken] = (note for note in by_wait.notes if note.startswith("columns were taken"))
+    assert "wait=wait_time" in taken and "node_num" not in taken
