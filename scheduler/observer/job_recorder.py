@@ -87,8 +87,8 @@ class JobRecorder:
                 self.failed_at.pop(uid, None)
             elif (pod.claims or pod.extended) and (identity := cache.gang_of(pod)):
                 dirty[identity.key] = identity
-        for pod in map(cache.pod_of, self._job_of) if stops_changed else ():
-            if pod and pod.gates and (identity := cache.gang_of(pod)):
+        for known in map(cache.pod_of, self._job_of) if stops_changed else ():
+            if known and known.gates and (identity := cache.gang_of(known)):
                 dirty[identity.key] = identity
         for _, identity in sorted(dirty.items()):
             self._read_gang(identity, moment)

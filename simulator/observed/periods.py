@@ -104,7 +104,7 @@ def _figures(history: histories.History, period: Period) -> dict[str, Any]:
     gpus = [histories.gpus(runs[0]) for runs in jobs]
     level, split = _split(history, jobs)
     hours = sum(job.gpu_seconds(period.first_s, period.last_s) for job in history.jobs) / 3600
-    rows: tuple[tuple[str, str, float | None, Callable[[float], str]], ...] = (
+    rows: tuple[tuple[str, str, float | None, Callable[[Any], str]], ...] = (
         ("jobs", "jobs", len(jobs), units.count),
         (
             "unfinished",

@@ -319,6 +319,7 @@ def build(name: str, shapes: Sequence[JobShape], **given: Unpack[Columns]) -> Tr
         began_s=given.get("began_s", 0.0),
         recorded_wait_s=None if start is None else _frozen(np.maximum(start - submit, 0.0)[order]),
         has_eligible_times=eligible is not None,
+        has_lost_work=False,
         **columns,
     )
     return trace if np.isnan(waited).all() else with_backlog(trace, waited[order])
