@@ -1,4 +1,4 @@
-"""The case that the demonstration reports in detail: three GPU generations under Muster and two baselines."""
+"""The case that the demonstration reports in detail: NVL72 racks under Muster, a plain and a configured Kueue."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from scheduler.common import lazy_imports
 
 with lazy_imports.deferred():
+    from scheduler import policies
     from scheduler.model import fabrics, graph_exports
     from scheduler.placement import scoring_policies
     from simulator import defaults, demo_cases, scenario
@@ -19,12 +20,14 @@ if TYPE_CHECKING:
 FLEET = "demo"
 """The preset with every kind of device, for ``muster-sim compare demo``."""
 
-POLICIES = ("muster", "kueue", "dra-first-fit")
+POLICIES = ("muster", "kueue", "kueue-configured")
 JOBS = 500
 SEEDS = (0, 1)
 """With fewer jobs, chance often decides between gain and loss. Never choose the seeds by the result."""
 
 RUNTIME = "collectives"
+"""The model of run times for `FLEET`."""
+
 TITLE = "Muster demonstration"
 
 
@@ -38,13 +41,11 @@ class Demo:
 
     def trace(self, seed: int) -> Trace:
         """Draw the workload."""
-        return demo_cases.generations(self.fleet, self.jobs, seed)
+        return demo_cases.RACKS.draw(self.fleet, self.jobs, seed)
 
     def scenario(self, chosen: scoring_policies.ScoringPolicy, seed: int) -> scenario.Scenario:
         """Return one policy's scenario: the same jobs for every policy of a seed."""
-        return replace(
-            demo_cases.GENERATIONS.scenario(self.jobs, chosen, seed), fleet=self.fleet, trace=self.trace(seed)
-        )
+        return replace(demo_cases.RACKS.scenario(self.jobs, chosen, seed), fleet=self.fleet, trace=self.trace(seed))
 
     def record(self, seeds: tuple[int, ...]) -> provenance.Provenance:
         """Return what determines the result."""
@@ -58,10 +59,11 @@ class Demo:
             ),
         ]
         queues = defaults.recorded({each.metadata.name: defaults.queue(each) for each in self.policies})
-        return provenance.record(inputs, {"jobs": len(trace), **queues, "runtime": RUNTIME, "target": "learned"}, seeds)
+        settings = {"jobs": len(trace), **queues, "runtime": demo_cases.RUNTIME, "target": "learned"}
+        return provenance.record(inputs, settings, seeds)
 
 
 def build(jobs: int = JOBS) -> Demo:
     """Return the demonstration."""
-    case = demo_cases.GENERATIONS
-    return Demo(demo_cases.fleet_of(case.racks), tuple(map(case.policy, POLICIES)), jobs)
+    case = demo_cases.RACKS
+    return Demo(demo_cases.fleet_of(case.racks), tuple(map(policies.load, POLICIES)), jobs)

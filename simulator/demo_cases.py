@@ -1,9 +1,9 @@
-"""Four small cases on generated jobs, which illustrate three gains of the benchmarks, and a setting without gain.
+"""Three small cases on generated jobs: an ordinary cluster, and the two settings in which the benchmarks show a gain.
 
 So few jobs would not fill a cluster at the benchmarks' loads. Therefore the racks get only large jobs, and the small jobs
 come as a backlog.
 
-The first three workloads were chosen to show a gain, so they confirm nothing. The gain on racks grows with the length
+The last two workloads were chosen to show a gain, so they confirm nothing. The gain on racks grows with the length
 of the replay, because split jobs let Kueue's queue build up.
 """
 
@@ -25,6 +25,9 @@ from simulator.report import figures
 from simulator.trace import jobs, pods, samples, synthetic, workloads
 
 WAIT = "wait, mean (s)"
+RUNTIME = "none"
+"""Only the stated cost of a split changes a run time."""
+
 WRONG = 10.0
 """A declared run time is up to this many times too long or too short."""
 
@@ -79,29 +82,12 @@ def _gpus(fleet: fabrics.Fabric) -> int:
     return sum(len(node.gpus) for node in fleet.nodes())
 
 
-def generations(fleet: fabrics.Fabric, count: int, seed: int) -> jobs.Trace:
-    """Draw jobs of which few select a GPU model."""
-    classes = [
-        workloads.JobClass(name="single", weight=45),
-        workloads.JobClass(name="pair", weight=15, gpus=2),
-        workloads.JobClass(name="quad", weight=15, gpus=4),
-        workloads.JobClass(name="node", weight=12, gpus=8),
-        workloads.JobClass(name="hopper", weight=4, gpus=8, gpu_models=["H100-SXM5-80GB"]),
-        workloads.JobClass(name="gang-16", weight=6, gpus=16, preferred="rack"),
-        workloads.JobClass(name="gang-32", weight=3, gpus=32, preferred="rack"),
-    ]
-    spec = workloads.Spec(jobs=count, fleet_gpus=_gpus(fleet), offered_load=0.7, burstiness=1.5, classes=classes)
-    return _drawn("generations", spec, seed)
-
-
 @dataclass(frozen=True, slots=True, eq=False)
 class Case:
     """A cluster with its jobs, and the measure that is reported of it.
 
     Attributes
     ----------
-    stated : RunTime
-        What Muster's policy says about run times.
     real : RunTime
         How much longer a split gang runs, under every policy.
     """
@@ -112,14 +98,7 @@ class Case:
     racks: Racks
     draw: Callable[[fabrics.Fabric, int, int], jobs.Trace]
     declared: bool = False
-    runtime: str = "none"
-    stated: scoring_policies.RunTime = field(default_factory=scoring_policies.RunTime)
     real: scoring_policies.RunTime = field(default_factory=scoring_policies.RunTime)
-
-    def policy(self, name: str) -> scoring_policies.ScoringPolicy:
-        """Return a built-in policy as this case sets it up."""
-        policy = policies.load(name)
-        return policy if defaults.is_peer(policy) else scoring_policies.stating(policy, self.stated)
 
     def scenario(self, count: int, policy: scoring_policies.ScoringPolicy, seed: int) -> scenario.Scenario:
         """Return the replay of `count` jobs under a policy with its own queue. A seed gives every policy the same jobs."""
@@ -134,7 +113,7 @@ class Case:
             policy,
             targets.TargetWorkload(()),
             defaults.queue(policy),
-            runtime=runtimes.by_name(self.runtime),
+            runtime=runtimes.by_name(RUNTIME),
             seed=seed,
             learns=not defaults.is_peer(policy),
             crossing_costs=self.real.crossings,
@@ -148,15 +127,6 @@ RACKS = Case(
     (("gb200-nvl72", catalog.TRAYS_PER_RACK),) * 4,
     large_jobs,
     real=scoring_policies.RunTime(crossing_percent={"rack": 50}),
-)
-GENERATIONS = Case(
-    "GPU generations",
-    "20 NVLink and PCIe nodes of three GPU generations, if the GPUs are equally fast and the policy says so",
-    WAIT,
-    (*[("hgx-h100", 4)] * 2, *[("dgx-a100", 4)] * 2, ("l40s-8", 4)),
-    generations,
-    runtime="collectives",
-    stated=scoring_policies.RunTime(gpu_speeds=dict.fromkeys(("H100", "A100", "L40S"), 1)),
 )
 DECLARED = Case(
     "declared run times",
@@ -173,11 +143,11 @@ PLAIN = Case(
     DECLARED.racks,
     functools.partial(training, 0.85, 64),
 )
-CASES = (RACKS, DECLARED, GENERATIONS, PLAIN)
+CASES = (PLAIN, DECLARED, RACKS)
 
 
 def measured(count: int, item: tuple[Case, str, int], stopped: workers.Stopped) -> dict[str, float] | None:
     """Replay a case under a policy with a seed, and return its measures, or None if the replay was interrupted."""
     case, policy, seed = item
-    outcome = scenario.run(case.scenario(count, case.policy(policy), seed), stopped=stopped, accounted=False).outcome
+    outcome = scenario.run(case.scenario(count, policies.load(policy), seed), stopped=stopped, accounted=False).outcome
     return None if outcome.partial else figures.measures(outcome)

@@ -24,7 +24,8 @@ with lazy_imports.deferred():
 
 CAUTION = (
     "These samples are small and noisy, so they differ from the README's longer replays in docs/benchmarks.md."
-    " The first three were chosen to show a gain. On the racks, Kueue does as well if every job requires one."
+    " The last two were chosen to show a gain. The configured Kueue has priority classes by declared run time, and"
+    " requires a rack. Muster has its defaults."
 )
 
 
@@ -53,10 +54,10 @@ CAUTION = (
 @console.workers_option
 @console.json_option
 def command(out: Path, seeds: int, jobs: int, workers: workers.Processes, as_json: bool) -> None:
-    """Compare Muster with a model of Kueue in four small simulations, and write a report.
+    """Compare Muster with models of a plain and a configured Kueue in three small simulations, and write a report.
 
-    They have NVL72 racks, three GPU generations, and equal nodes with and without declared run times. The report's
-    details and the other files are those of the GPU generations, with first fit as a further baseline.
+    They have 16 equal nodes without and with declared run times, and NVL72 racks. The report's details and the other
+    files are those of the racks.
 
     For shares, MIG partitions and inference pools, run muster-sim replay demo --fleet demo.
 
@@ -65,7 +66,7 @@ def command(out: Path, seeds: int, jobs: int, workers: workers.Processes, as_jso
     """
     results.check(out)
     made = demo.build(jobs)
-    basis = f"Muster against a model of Kueue, each with its own queue: {jobs} generated jobs, {units.counted(seeds, 'seed')}."
+    basis = f"Muster against a model of plain Kueue: {jobs} generated jobs, {units.counted(seeds, 'seed')}."
     if not as_json:
         click.echo(f"\n{basis}\n")
     with contextlib.ExitStack() as stack:
@@ -83,7 +84,7 @@ def command(out: Path, seeds: int, jobs: int, workers: workers.Processes, as_jso
         record = made.record(tuple(range(seeds)))
         result = results.of_comparison(comparison, record, [each.as_json() for each in partings])
         result["cases"] = [dataclasses.asdict(each) for each in answers]
-        sentences = [f"On {each.condition}, {each.result} {each.work}" for each in answers]
+        sentences = [f"On {each.condition}, {each.result} {each.work} {each.beside_configured}" for each in answers]
         opening = page.Opening(f"{basis} {CAUTION}", sentences, demo_answers.drawing(answers)) if answers else None
         folder = stack.enter_context(results.exchanging(out))
         parted, fleet = [each.sheets() for each in partings], fleet_sheets.sheets(made.fleet)
@@ -94,7 +95,7 @@ def command(out: Path, seeds: int, jobs: int, workers: workers.Processes, as_jso
         console.put_json(result)
     else:
         for each in answers:
-            click.echo(f"On {each.condition},\n   {each.result} {each.work}")
+            click.echo(f"On {each.condition},\n   {each.result} {each.work}\n   {each.beside_configured}")
         click.echo(f"\n{click.wrap_text(CAUTION, 120)}\nreport: {out / 'report.html'}")
     replay.finish(comparison.partial, out if as_json or comparison.partial else None)
 
@@ -103,7 +104,7 @@ def _answers(
     detailed: comparisons.Comparison, jobs: int, processes: workers.Processes, stopped: workers.Stopped
 ) -> list[demo_answers.Answer]:
     """Replay the cases beside the detailed one, and return the answers of all that were not interrupted."""
-    sides, done = demo.POLICIES[:2], demo_cases.GENERATIONS
+    sides, done = demo.POLICIES, demo_cases.RACKS
     values = {(done, policy): detailed.samples[policy] for policy in sides}
     items = list(itertools.product((case for case in demo_cases.CASES if case is not done), sides, detailed.seeds))
     measured = workers.answers(functools.partial(demo_cases.measured, jobs), items, processes, stopped)

@@ -3,7 +3,7 @@
 import math
 import statistics
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from simulator.report import figures, page, plots
 from simulator.report.sheets import comparison_sheets
@@ -22,6 +22,7 @@ class Answer:
     muster: Sequence[float]
     kueue: Sequence[float]
     gpu_hours_ratio: float = 1.0
+    configured_kueue: Sequence[float] = ()
 
     @property
     def ratio(self) -> float:
@@ -36,15 +37,23 @@ class Answer:
     @property
     def result(self) -> str:
         """The sentence that follows the condition."""
-        means = statistics.fmean(self.muster), statistics.fmean(self.kueue)
+        return f"the mean {self.noun} is {self._beside(self.kueue)}."
+
+    @property
+    def beside_configured(self) -> str:
+        """The sentence that compares the same measure with the configured Kueue's."""
+        return f"Beside a configured Kueue, it is {self._beside(self.configured_kueue)}."
+
+    def _beside(self, peer: Sequence[float]) -> str:
+        means = statistics.fmean(self.muster), statistics.fmean(peer)
         both = " against ".join(comparison_sheets.with_units(self.measure, means))
         if math.isclose(*means, rel_tol=SAME):
-            return f"the mean {self.noun} is about the same ({both})."
+            return f"about the same ({both})"
         gains = means[0] < means[1]
-        agree = sum(a < b if gains else a > b for a, b in zip(self.muster, self.kueue, strict=True))
+        agree = sum(a < b if gains else a > b for a, b in zip(self.muster, peer, strict=True))
         seeds = "" if agree == len(self.muster) else f", but only on {agree} of {len(self.muster)} seeds"
-        size = f"{100 * abs(self.ratio - 1):.0f} % " if means[1] else ""
-        return f"the mean {self.noun} is {size}{'shorter' if gains else 'longer'} ({both}){seeds}."
+        size = f"{100 * abs(means[0] / means[1] - 1):.0f} % " if means[1] else ""
+        return f"{size}{'shorter' if gains else 'longer'} ({both}){seeds}"
 
     @property
     def work(self) -> str:
@@ -55,17 +64,17 @@ class Answer:
 
 
 def of(name: str, condition: str, measure: str, *sides: Sequence[Mapping[str, float]]) -> Answer:
-    """Return the answer from each seed's measures under Muster and under Kueue."""
-    muster, kueue = ([seed[measure] for seed in side] for side in sides)
-    ours, theirs = (sum(seed[figures.GPU_HOURS] for seed in side) for side in sides)
-    return Answer(name, condition, measure, muster, kueue, ours / theirs)
+    """Return the answer from each seed's measures under Muster, the plain and the configured Kueue."""
+    muster, kueue, configured = ([seed[measure] for seed in side] for side in sides)
+    ours, theirs = (sum(seed[figures.GPU_HOURS] for seed in side) for side in sides[:2])
+    return Answer(name, condition, measure, muster, kueue, ours / theirs, configured)
 
 
 def drawing(answers: Sequence[Answer]) -> page.Drawing:
-    """Draw each case's measure and GPU-hours in percent of Kueue's."""
+    """Draw each case's measure in percent of plain Kueue's."""
     series = [
-        ("mean time", [100 * each.ratio for each in answers]),
-        ("GPU-hours for the same work", [100 * each.gpu_hours_ratio for each in answers]),
+        ("Muster, without configuration", [100 * each.ratio for each in answers]),
+        ("configured Kueue", [100 * replace(each, muster=each.configured_kueue).ratio for each in answers]),
     ]
-    svg = plots.bars("results", [f"{each.name}:\n{each.noun}" for each in answers], series, "% of Kueue's")
-    return page.Drawing("Muster in percent of Kueue (below 100 is a gain)", svg)
+    svg = plots.bars("results", [f"{each.name}:\n{each.noun}" for each in answers], series, "% of plain Kueue's")
+    return page.Drawing("Mean times in percent of plain Kueue (below 100 is a gain)", svg)

@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 
 from benchmarks.queues import placement, waits
+from scheduler import policies
 from scheduler.model.machine_models import catalog
 from simulator import cli, demo, demo_cases
 from simulator.fleet import fleets
@@ -41,26 +42,21 @@ def test_demo_workload_mixes_gangs_shares_partitions_and_pools() -> None:
     ],
 )
 def test_the_words_follow_the_figures(muster, kueue, words) -> None:
-    assert words in demo_answers.Answer("", "", demo_cases.WAIT, muster, kueue).result
+    assert words in demo_answers.Answer("", "", demo_cases.WAIT, muster, kueue, 1, [1, 1]).result
+    assert words in demo_answers.Answer("", "", demo_cases.WAIT, muster, [1, 1], 1, kueue).beside_configured
 
 
 @pytest.mark.parametrize(("hours", "words"), [(80, "20 % fewer"), (98, "about as many"), (110, "10 % more")])
 def test_gpu_hours_are_compared_with_those_of_kueue(hours, words) -> None:
-    sides = ([{demo_cases.WAIT: 0, figures.GPU_HOURS: each}] for each in (hours, 100))
+    sides = ([{demo_cases.WAIT: 0, figures.GPU_HOURS: each}] for each in (hours, 100, 1))
     assert words in demo_answers.of("", "", demo_cases.WAIT, *sides).work
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("scheduler", [placement.MUSTER, placement.KUEUE])
-def test_the_cases_have_the_settings_of_the_benchmarks(scheduler) -> None:
-    def settings(made):
-        machines = sorted(node.machine for node in made.fleet.nodes())
-        return made.policy, made.queue, made.learns, made.trace.shapes, made.trace.submit_s.tolist(), machines
-
-    full, case = placement.scenario_of(placement.Cell(placement.GENERATIONS, scheduler, "", 1)), demo_cases.GENERATIONS
-    assert settings(case.scenario(len(full.trace), case.policy(scheduler.policy), 1)) == settings(full)
+def test_the_cases_have_the_settings_of_the_benchmarks() -> None:
     assert demo_cases.RACKS.real == placement.run_time_of(placement.COSTLY, "true")
-    plain, declared = (each.scenario(20, full.policy, 1).trace for each in (demo_cases.PLAIN, demo_cases.DECLARED))
+    plain, declared = (
+        each.scenario(20, policies.load("muster"), 1).trace for each in (demo_cases.PLAIN, demo_cases.DECLARED)
+    )
     assert not plain.expected_s.any() and (declared.expected_s == waits.declared(declared, 1).expected_s).all()
 
 
@@ -70,12 +66,12 @@ def test_the_terminal_the_report_and_the_json_have_the_same_answers(tmp_path: Pa
     printed, report = capsys.readouterr().out, (tmp_path / "demo/report.html").read_text()
     result = json.loads((tmp_path / "demo/result.json").read_text())
     answers = re.findall('<p class="answer">(.*?)</p>', report[: report.index("<svg")].replace("\xa0", " "))
-    assert len(answers) == 4 and report.index("<svg") < report.index("<h2") and len(printed.splitlines()) < 20
+    assert len(answers) == 3 and report.index("<svg") < report.index("<h2") and len(printed.splitlines()) < 20
     for answer, case in zip(map(html.unescape, answers), result["cases"], strict=True):
         assert answer in " ".join(printed.split()) and demo_answers.Answer(**case).result in answer
     again = demo_cases.measured(30, (demo_cases.RACKS, "kueue", 1), lambda: False)
-    assert result["cases"][0]["kueue"][1] == again[figures.COMPLETION]
-    assert result["provenance"]["config"]["queue"] == "muster: quick, kueue: skip, dra-first-fit: skip"
+    assert result["cases"][2]["kueue"][1] == again[figures.COMPLETION]
+    assert result["provenance"]["config"]["queue"] == "muster: quick, kueue: skip, kueue-configured: skip"
     assert all((tmp_path / f"demo/{name}-jobs.csv").exists() for name in demo.POLICIES)
     assert "<details><summary><h2>Fleet</h2>" in report and "<details open" not in report
     for table in ("Jobs that changed", "First divergent decision", "<h2>Fleet</h2>", "makespan"):
@@ -86,7 +82,7 @@ def test_the_terminal_the_report_and_the_json_have_the_same_answers(tmp_path: Pa
 def test_an_interrupted_case_has_no_answer(tmp_path: Path, capsys, monkeypatch) -> None:
     monkeypatch.setattr(demo_cases, "measured", lambda *_: None)
     assert cli.main(["demo", "--out", str(tmp_path), "--jobs=10", "--seeds=1", "--workers=1", "--json"]) == 130
-    assert json.loads(capsys.readouterr().out)["partial"] == "interrupted after 1 of 4 cases"
+    assert json.loads(capsys.readouterr().out)["partial"] == "interrupted after 1 of 3 cases"
 
 
 @pytest.mark.slow
