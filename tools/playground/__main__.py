@@ -72,7 +72,7 @@ def _play() -> None:
         with _cluster() as home:
             say("[3/4] Starting 16 simulated nodes and Muster")
             site = installation.start(home)
-            environment = _write_environment(site)
+            environment = _write_environment(site, installation.start_observer(home))
             say("[4/4] Submitting the teams' workloads")
             console = installation.start_console(home, environment)
             workloads.submit(home)
@@ -123,13 +123,14 @@ def _cluster() -> Iterator[clusters.Cluster]:
         home.close()
 
 
-def _write_environment(site: sites.Site) -> dict[str, str]:
+def _write_environment(site: sites.Site, observer: str) -> dict[str, str]:
     """Write the file that points a shell's kubectl and `kubectl muster` to the playground, and return its variables."""
     variables = {
         "KUBECONFIG": str(site.home.kubeconfig),
         "KUBECACHEDIR": os.environ["KUBECACHEDIR"],
         "MUSTER_SERVER": f"https://127.0.0.1:{site.webhook_port}",
         "MUSTER_CA": str(site.home.authority.ca),
+        "MUSTER_OBSERVER": observer,
     }
     programs = site.home.folder / "bin"
     programs.mkdir()

@@ -4,6 +4,7 @@ import re
 import sys
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Any
 
 import yaml
 
@@ -42,11 +43,27 @@ def flags(volume: Path) -> list[str]:
     [deployment] = sites.manifest("deployment.yaml")
     [container] = deployment["spec"]["template"]["spec"]["containers"]
     kept = [each.replace(VOLUME, str(volume)) for each in container["args"] if not each.startswith(OF_THE_POD)]
-    defaults, recommended = (
-        yaml.safe_load((CHART / name).read_text()) for name in ("values.yaml", "values-recommended.yaml")
-    )
-    settings = {"protect": defaults["protect"], **recommended["scheduler"]["settings"]}
+    settings = {"protect": _values("values.yaml")["protect"], **_recommended()}
     return [*kept, "--identity=playground", *(f"--{name}={value}" for name, value in settings.items())]
+
+
+def _values(name: str) -> dict[str, Any]:
+    return dict(yaml.safe_load((CHART / name).read_text()))
+
+
+def _recommended() -> dict[str, Any]:
+    return dict(_values("values-recommended.yaml")["scheduler"]["settings"])
+
+
+def start_observer(home: clusters.Cluster) -> str:
+    """Start the record of jobs, and return its address."""
+    record, health = ports.free(2)
+    argv = [sys.executable, "-m", "scheduler.service.cli", "observe", "--host=127.0.0.1", "--beside-scheduler"]
+    argv += [f"--kubeconfig={home.kubeconfig}", f"--folder={home.folder / 'record'}"]
+    argv += [f"--record-port={record}", f"--health-port={health}"]
+    argv += [f"--scheduler-settings=preempt={_recommended()['preempt']}"]
+    home.parts.start("observer", argv, cwd=sites.ROOT)
+    return f"http://127.0.0.1:{record}"
 
 
 def start_console(home: clusters.Cluster, environment: Mapping[str, str]) -> str:
