@@ -36,8 +36,6 @@ from tests.testbed.parts import envoy
 
 FORMER = "9960d510"
 SECONDS, ROUNDS = 4, 3
-DECISIONS = 500
-"""Requests a second at which the latency is measured."""
 
 MESSAGE = {"role": "user", "content": 'Read "main.py" again, and explain why the second test fails.\n' * 4}
 BODIES = {"small body": ({"model": "llama"}, 300), "130 kB": ({"model": "llama", "messages": [MESSAGE] * 450}, 100)}
@@ -75,7 +73,10 @@ class Bench:
             for body in BODIES:
                 yield f"processor time against 0.4.0: {body}", functools.partial(self._ratio, releases, folder, body)
             for body in BODIES:
-                yield f"decision p95 at 500/s: {body}", functools.partial(self._p95, releases["now"], folder, body)
+                yield (
+                    f"decision p95, cores half idle: {body}",
+                    functools.partial(self._p95, releases["now"], folder, body),
+                )
 
     def _ratio(self, releases: dict[str, Release], folder: Path, body: str) -> tuple[float, str]:
         """Return the processor time of Envoy and Muster for a request, as a part of the former release's."""
@@ -93,19 +94,25 @@ class Bench:
         return totals["now"] / totals[FORMER], f"{rate}/s: {'; '.join(notes)}"
 
     def _p95(self, release: Release, folder: Path, body: str) -> tuple[float, str]:
-        """Return the median of the rounds' p95 in ms, as the client sees it."""
-        runs = self.runs[f"latency, {body}"] = [
-            _round(release, folder, body, DECISIONS, SECONDS) for _ in range(ROUNDS)
-        ]
+        """Return the median of the rounds' p95 in ms, as the client sees it, while all programs use half of the cores."""
+        load = functools.partial(_load, release, folder, body)
+        rate = hooks.half_load_rate(lambda rate: load(rate, 2), BODIES[body][1])
+        runs = self.runs[f"latency, {body}"] = [load(rate, SECONDS) for _ in range(ROUNDS)]
         p50, p95, others = (statistics.median(run[key] for run in runs) for key in ("p50", "p95", "others_cores"))
-        return p95, f"p50 {p50:.2f} ms; other programs used {others:.1f} cores"
+        used = rate * statistics.median(sum(run["processor_ms"].values()) for run in runs) / 1e3 / hooks.CORES
+        return p95, f"{rate}/s use {used:.0%} of the cores; p50 {p50:.2f} ms; other programs used {others:.1f} cores"
+
+
+def _load(release: Release, folder: Path, body: str, rate: int, seconds: int) -> dict[str, Any]:
+    result = hooks.load(release.port, rate, seconds, folder / "token", "--body", f"@{folder / body}")
+    if result["codes"] != {"200": rate * seconds}:
+        raise figure.Missing(f"not all of {rate * seconds} requests were served: {result['codes']}")
+    return result
 
 
 def _round(release: Release, folder: Path, body: str, rate: int, seconds: int) -> dict[str, Any]:
     before = release.seconds()
-    result = hooks.load(release.port, rate, seconds, folder / "token", "--body", f"@{folder / body}")
-    if result["codes"] != {"200": rate * seconds}:
-        raise figure.Missing(f"not all of {rate * seconds} requests were served: {result['codes']}")
+    result = _load(release, folder, body, rate, seconds)
     time.sleep(1.0)  # for the last access log
     used = {name: 1e3 * (after - before[name]) / (rate * seconds) for name, after in release.seconds().items()}
     return result | {"processor_ms": used}

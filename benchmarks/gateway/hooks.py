@@ -14,7 +14,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -35,6 +35,7 @@ RATES = (200, 300, 400, 500, 600, 800, 1000, 1250, 1500, 2000, 3000, 4000)
 """The rates at which Muster's decision is timed, until its p95 exceeds `DECISION_MS`."""
 
 DECISION_MS = 10.0
+CORES = len(os.sched_getaffinity(0))
 
 
 class Bench:
@@ -82,11 +83,9 @@ class Bench:
 
     def _half_idle(self, chain: chains.Chain, plain: int, token: Path) -> tuple[float, str]:
         """Return the p95 at the rate at which all programs together use half of the cores."""
-        cores, rate = len(os.sched_getaffinity(0)), RATES[1]
-        for _ in range(ROUNDS):  # A request costs less at higher rates, because requests share a flush.
-            rate = round(cores / 2 * 1e3 / sum(load(chain.port, rate, 2, token)["processor_ms"].values()))
+        rate = half_load_rate(lambda rate: load(chain.port, rate, 2, token), RATES[1])
         p95, note = self._median("half idle", chain, plain, rate, token)
-        return p95, f"{rate}/s use {rate * self._processor('half idle')[0] / 1e3 / cores:.0%} of the cores; {note}"
+        return p95, f"{rate}/s use {rate * self._processor('half idle')[0] / 1e3 / CORES:.0%} of the cores; {note}"
 
     def _highest_rate(self, chain: chains.Chain, token: Path) -> tuple[float, str]:
         """Return the highest of `RATES` up to which all requests are allowed and the median p95 is within the limit."""
@@ -113,6 +112,13 @@ class Bench:
         result = load(port, 1, 1, token, "--burst", str(BURST))
         refused = sum(count for code, count in result["codes"].items() if code in ("401", "403"))
         return refused, f"{BURST} connections at once: {result['codes']}, slowest percentile {result['p99']:.0f} ms"
+
+
+def half_load_rate(run: Callable[[int], dict[str, Any]], rate: int) -> int:
+    """Return the rate at which all programs together use half of the cores; `run` is a `load`, first at `rate`."""
+    for _ in range(ROUNDS):  # A request costs less at higher rates, because requests share a flush.
+        rate = max(1, round(CORES / 2 * 1e3 / sum(run(rate)["processor_ms"].values())))
+    return rate
 
 
 def load(port: int, rate: float, seconds: int, token: Path, *more: str) -> dict[str, Any]:
