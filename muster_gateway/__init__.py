@@ -1,4 +1,4 @@
-"""The gateway's side of Muster: who asks, what they may use, which endpoints suit, and a log that proves it.
+"""Services that an Envoy-based gateway calls to authenticate, authorise, charge and audit requests to models and tools.
 
 It is a program of its own beside the gateway, and decides nothing about devices.
 

@@ -10,7 +10,7 @@ Port = Annotated[int, pydantic.Field(ge=0, le=65535)]
 
 
 class Config(pydantic.BaseModel):
-    """How the gateway's side of Muster runs."""
+    """The settings of ``muster-gateway run``."""
 
     model_config = pydantic.ConfigDict(extra="forbid", frozen=True)
 

@@ -20,7 +20,7 @@ def number(name: str) -> int:
 
 
 class SharedTable:
-    """A table of so many bytes, which a ``with`` block has to itself."""
+    """A shared memory area of a fixed size. A ``with`` block locks it."""
 
     def __init__(self, path: Path, size: int) -> None:
         self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)

@@ -1,1 +1,1 @@
-"""Admission of pods by the same policy: tenant, priority and decision id; requirements of namespaces."""
+"""Applies the GatewayPolicy to new pods: sets their tenant and priority class, and checks their namespace's requirements."""

@@ -1,4 +1,4 @@
-"""Who may answer an Approval, pure: a user under their own name, once, and not the one who asked for it.
+"""Checks an answer to an Approval: a user gives it once, under their own name, and not for their own request.
 
 ``deploy/gateway/approvals.yaml`` says the same in CEL.
 """
@@ -9,14 +9,14 @@ import msgspec
 
 
 class Spec(msgspec.Struct):
-    """Who asked."""
+    """The part of an Approval's spec that names the requester."""
 
     principal: str = ""
     actors: list[str] | None = None
 
 
 class Status(msgspec.Struct):
-    """The answer."""
+    """The approver's answer in an Approval's status."""
 
     state: str = ""
     by: str = ""
@@ -25,7 +25,7 @@ class Status(msgspec.Struct):
 
 
 class Approval(msgspec.Struct):
-    """What is read of an Approval."""
+    """The fields of an Approval object that the webhook reads."""
 
     spec: Spec
     status: Status | None = None

@@ -1,4 +1,4 @@
-"""What namespaces require of pods with GPUs, or of all pods: a known identity, signed images, a sandbox; pure.
+"""Checks a pod against its namespace's requirements: a known service account, signed images, a RuntimeClass.
 
 `api_server_policies` says the same in CEL, word for word, but for signatures.
 

@@ -1,4 +1,4 @@
-"""What admission reads of a pod."""
+"""The fields of a pod that the admission webhooks read."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import msgspec
 
 
 class Metadata(msgspec.Struct, rename="camel"):
-    """Who the pod is; `name` is empty until the API server has made it from `generate_name`."""
+    """A pod's metadata; `name` is empty until the API server has made it from `generate_name`."""
 
     name: str = ""
     generate_name: str = ""
@@ -18,7 +18,7 @@ class Metadata(msgspec.Struct, rename="camel"):
 
 
 class Resources(msgspec.Struct):
-    """Extended resources have equal requests and limits, so the limits say it all."""
+    """A container's resource limits. Extended resources have equal requests, so those are not read."""
 
     limits: dict[str, str | int | float] | None = None
 
@@ -44,7 +44,7 @@ class Volume(msgspec.Struct):
 
 
 class Spec(msgspec.Struct, rename="camel"):
-    """What decides about the pod."""
+    """The fields of a pod's spec that admission depends on."""
 
     containers: list[Container] | None = None
     init_containers: list[Container] | None = None

@@ -1,4 +1,4 @@
-"""Pods of a pool get its tenant and priority class, and the id that joins them to what is decided about them, pure.
+"""Computes the patch that gives a pool's pod its tenant, its priority class and a decision ID.
 
 A pod is of a pool if the selector of the InferencePool means it, or if it says so by the annotation ``muster.dev/pool``. Helm
 makes Deployments before InferencePools, so the first pods need the annotation. Its value may have the namespace, as names in

@@ -22,7 +22,7 @@ class User(msgspec.Struct, gc=False):
 
 
 class ReviewRequest(msgspec.Struct, rename="camel"):
-    """The question. `uid` comes back in the answer."""
+    """The request of an AdmissionReview. The response has to repeat its `uid`."""
 
     uid: str
     namespace: str = ""

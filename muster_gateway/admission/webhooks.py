@@ -1,4 +1,4 @@
-"""The webhooks of the API server: pods of pools are marked, and pods are held against what their namespace requires.
+"""The admission webhooks: they label the pods of pools, and validate pods and answers to Approvals.
 
 Each verdict is on record before it is given. A dry run leaves no record.
 """
@@ -30,16 +30,16 @@ class Signatures(Protocol):
 
 
 class NoSignatures:
-    """Stands in where no signature can be checked."""
+    """Replaces the signature check where no signatures are available."""
 
     async def fault(self, image: str, keys: Sequence[str]) -> str:
-        """Return that."""
+        """Return why the image is rejected."""
         return "its signature can't be checked, because no verification is configured"
 
 
 @dataclass(slots=True, eq=False)
 class Webhooks:
-    """The routes, and what they know.
+    """The HTTP handlers of the admission webhooks.
 
     Attributes
     ----------

@@ -29,7 +29,7 @@ class CheckpointError(bad_input.BadInput):
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """What a log says about itself.
+    """A log's name, number of entries and root hash at one moment.
 
     Attributes
     ----------

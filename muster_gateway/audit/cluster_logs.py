@@ -1,4 +1,4 @@
-"""The keeper's records of the cluster: each decision of scheduler and driver is logged once, also after a restart.
+"""Writes each decision of the scheduler and the driver to the audit log once, also after a restart.
 
 `STATE` holds what was logged up to some size of the log. A new keeper reads it, and the entries behind that size.
 """

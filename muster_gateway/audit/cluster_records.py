@@ -1,4 +1,4 @@
-"""What scheduler and driver decided, as records for the log, from the objects into which they write it.
+"""Converts the API objects in which the scheduler and the driver store their decisions into audit records.
 
 GangPlacements hold plans, pods their nodes, ResourceClaims their devices. A GPU's UUID comes from the ResourceSlices, so those
 are observed first.

@@ -15,7 +15,7 @@ HEADER = struct.Struct("<4sII")
 
 @dataclass(frozen=True, slots=True)
 class Frames:
-    """What a part of a journal holds.
+    """The records decoded from a part of a journal file.
 
     Attributes
     ----------

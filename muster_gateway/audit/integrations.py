@@ -1,4 +1,4 @@
-"""The keeper's part: entries go from the journals into the tree, each of them once.
+"""Moves records from the workers' journals into the log's Merkle tree, each exactly once. Runs in the keeper process.
 
 One step writes in this order, and can be cut at any point:
 

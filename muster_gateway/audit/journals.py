@@ -1,4 +1,4 @@
-"""Journals: each process that decides writes its records down before it answers; the keeper takes them into the log.
+"""Write-ahead files for audit records. Each process appends to its own before it answers a request.
 
 A record is on the disk when `Journal.append` returns. All records that wait share one write and one flush. The event loop
 waits for it: every answer needs a flush anyway, and handing batches to a thread took more processor time than they do.

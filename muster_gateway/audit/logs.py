@@ -1,4 +1,4 @@
-"""Logs as they are read: a folder, or a place in a bucket."""
+"""Reads an audit log from a folder or a bucket."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ POLICIES = "policies.json"
 
 
 class Files(Protocol):
-    """Where files of a log lie.
+    """Read access to the files of a log.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Records of the log as canonical JSON, without what may not be in it: credentials, bodies and prompts.
+"""Encodes audit records as canonical JSON, after removing credentials, bodies and prompts.
 
 Those who write records leave these out. This is the last guard. It never refuses a record, since names and values in it
 come from clients.

@@ -14,7 +14,7 @@ from muster_gateway.audit import archives, buckets, checkpoints, integrations, l
 
 
 class Copy:
-    """The copy of one log; only its keeper writes it."""
+    """Uploads one log to a bucket. Only the keeper process that writes the log may do so."""
 
     def __init__(self, folder: Path, address: str) -> None:
         self._folder = folder

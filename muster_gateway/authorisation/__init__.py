@@ -1,1 +1,1 @@
-"""Authorisation: requests of each wire form, decided in one way."""
+"""Decides whether a request may pass, in the same way for gRPC, HTTP and AuthZEN."""

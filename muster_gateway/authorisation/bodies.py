@@ -31,7 +31,7 @@ FORM_CHARSETS = CHARSETS | {"iso-8859-1"}
 
 @dataclass(frozen=True, slots=True)
 class Body:
-    """What the body says.
+    """The model, tool and action that were read from a request's body.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""A client's HTTP request as rules read it, whichever way the gateway has sent it.
+"""Converts a client's HTTP request, as a gateway forwards it, into the fields that rules read.
 
 A server may take the method, the path or the model from more places than one. Where these disagree, Muster does not guess
 which one counts: the request is ambiguous.

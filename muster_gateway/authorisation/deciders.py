@@ -47,7 +47,7 @@ Answer = Callable[[Decision], None]
 
 
 class Journal(Protocol):
-    """Where records are kept."""
+    """Stores audit records durably."""
 
     def write(self, record: Mapping[str, Any], written: Callable[[OSError | None], None]) -> None:
         """Call `written` when the record is on disk, or with the error for which it is not."""

@@ -1,4 +1,4 @@
-"""What is answered to a request: one value for every wire form."""
+"""The result of an authorisation, independent of the protocol in which it is sent."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ STATUS: Mapping[Outcome, int] = {
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """An answer.
+    """Whether a request may pass, with the reason and the headers' values.
 
     Attributes
     ----------

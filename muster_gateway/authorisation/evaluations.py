@@ -1,4 +1,4 @@
-"""AuthZEN 1.0: whether a subject may act on a resource, asked by programs that have recognised the subject themselves.
+"""The AuthZEN 1.0 API, by which a trusted program asks for a decision about a client that it has authenticated itself.
 
 The caller has to prove by a token that it is one of the policy's gateways: the answer says what others may do, and uses up
 their rates.
@@ -34,7 +34,7 @@ STOPS = {"execute_all": None, "deny_on_first_deny": False, "permit_on_first_perm
 
 
 class Evaluations:
-    """The routes."""
+    """The HTTP handlers of the AuthZEN API."""
 
     def __init__(self, decider: Decider) -> None:
         self._decider = decider

@@ -1,4 +1,4 @@
-"""Headers that steer or identify: removed from what clients send, and set by us."""
+"""The headers that route or identify a request. Muster removes the client's, and sets its own."""
 
 from __future__ import annotations
 

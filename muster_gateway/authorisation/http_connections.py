@@ -1,4 +1,4 @@
-"""Connections on which gateways ask whether requests may pass.
+"""A fast path in the HTTP server for authorisation checks, which bypasses the web framework.
 
 A check that comes whole is answered right here: one call reads it, another answers it once its record is on the disk. A task and
 the messages of ASGI would take as much processor time again. What comes in pieces goes the usual way, as do
@@ -86,7 +86,7 @@ class WholeRequests:
 
 
 class GatewayConnection(connection_limits.BoundedProtocol):
-    """A connection of a gateway, or of anybody else.
+    """One connection to a worker's HTTP port.
 
     Parameters
     ----------

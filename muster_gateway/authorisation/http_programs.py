@@ -1,4 +1,4 @@
-"""All that a worker answers over HTTP."""
+"""The ASGI application of a worker's HTTP port."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from scheduler.common.http import listeners, tls
 
 
 class HttpProgram(Starlette):
-    """Checks of gateways come first, and don't go through the framework; there are a thousand of them for one of the others."""
+    """Dispatches HTTP requests. Authorisation checks are by far the most frequent, so they bypass the framework."""
 
     def __init__(self, decider: Decider, others: Iterable[Route] = ()) -> None:
         super().__init__(routes=[*evaluations.Evaluations(decider).routes(), *others])

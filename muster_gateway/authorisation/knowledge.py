@@ -1,4 +1,4 @@
-"""What a worker knows: the last state of each topic that the keeper published."""
+"""A worker's cache of the policy, keys, endpoints, approvals and budgets that the keeper process publishes."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from muster_gateway.principals.principals import ANONYMOUS, Credentials, Princip
 
 
 class Authenticate(Protocol):
-    """Recognises a principal."""
+    """A function that returns the principal for a request's credentials."""
 
     def __call__(self, credentials: Credentials, now: float) -> Principal:
         """Return the principal, or raise `UnknownPrincipal`."""
 
 
 class Hint(Protocol):
-    """Chooses endpoints."""
+    """A function that returns the endpoints of a pool that may serve a tenant."""
 
     def __call__(self, pool: str, tenant: str, near: str) -> Choice:
         """Return where a request may go."""
@@ -35,7 +35,7 @@ def nobody(credentials: Credentials, now: float) -> Principal:
 
 @dataclass(slots=True, eq=False)
 class Knowledge:
-    """The state of each topic.
+    """The cached state on which a worker's decisions depend.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""A refusal in the words of the Model Context Protocol.
+"""Formats a refusal as an error or a tool result of the Model Context Protocol.
 
 The remedy decides who has to read it. The client library logs in and requests scopes, so it gets a challenge. Other
 refusals of a tool are for the model, which sees only tool results.

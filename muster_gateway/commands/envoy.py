@@ -1,4 +1,4 @@
-"""``muster-gateway envoy``: configurations of Envoy, examined and made."""
+"""``muster-gateway envoy``: checks an Envoy configuration, or prints one."""
 
 from __future__ import annotations
 

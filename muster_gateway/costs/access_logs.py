@@ -41,7 +41,7 @@ TRANSIT_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class ServedRequest:
-    """A request that was let pass.
+    """An allowed request, as Envoy's access log reports it.
 
     Attributes
     ----------

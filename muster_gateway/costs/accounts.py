@@ -56,7 +56,7 @@ class Booking:
 
 
 class Interval(msgspec.Struct, array_like=True):
-    """A time that is not booked yet, in microseconds.
+    """A period of GPU time that is not charged yet, in microseconds.
 
     Attributes
     ----------
@@ -74,7 +74,7 @@ class Interval(msgspec.Struct, array_like=True):
 
 
 class State(msgspec.Struct):
-    """All that accounts remember.
+    """The part of `Accounts` that is stored between updates.
 
     Attributes
     ----------
@@ -91,7 +91,7 @@ class State(msgspec.Struct):
 
 @dataclass(slots=True, eq=False)
 class Accounts:
-    """Books the time of servers.
+    """Divides the GPU time of model servers among the tenants whose requests they handled.
 
     Attributes
     ----------

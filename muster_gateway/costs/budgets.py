@@ -1,4 +1,4 @@
-"""What tenants have used of their budgets, kept by day, so that a changed period finds its past.
+"""Each tenant's usage by day, so that a budget's period can change without losing earlier usage.
 
 They are part of the ledger. Release f5088670 had a file for each replica, which is imported once::
 

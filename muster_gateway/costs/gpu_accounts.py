@@ -1,4 +1,4 @@
-"""This replica's side of the accounts: it adds what its workers hear to the shared ledger, and tells them who is over budget."""
+"""Adds this replica's usage reports to the shared ledger, and tells its workers which tenants are over budget."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ log = structlog.get_logger()
 
 @dataclass(slots=True, eq=False)
 class GpuAccounts:
-    """What tenants use.
+    """Collects this replica's usage, and exchanges it with the shared ledger.
 
     Attributes
     ----------

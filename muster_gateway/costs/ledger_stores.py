@@ -1,4 +1,4 @@
-"""Where the ledger is: a ConfigMap, or a file where there is no API server. A write fails if the ledger has changed."""
+"""Stores the ledger in a ConfigMap, or in a file without an API server. A write fails if the ledger has changed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The one state of the accounts that all replicas share: open GPU time, what tenants have used, and who has written what.
+"""The ledger that all replicas share: GPU time not charged yet, each tenant's usage, and each replica's last write.
 
 Each replica reads the ledger, adds what only it has heard, charges the GPU time that is old enough, and writes the ledger back
 unless another replica was first. So every second of a GPU is charged once, by whichever replica gets there, and no replica is
@@ -30,7 +30,7 @@ LARGEST = 700_000
 
 @dataclass(slots=True)
 class Batch:
-    """What a replica has heard and the ledger lacks.
+    """The usage that a replica has collected and not yet written to the ledger.
 
     Attributes
     ----------
@@ -56,7 +56,7 @@ class Batch:
 
 
 class Ledger(msgspec.Struct):
-    """The state; times are seconds since 1970.
+    """The usage of all replicas; times are seconds since 1970.
 
     Attributes
     ----------

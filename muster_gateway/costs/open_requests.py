@@ -48,7 +48,7 @@ class Running(msgspec.Struct, array_like=True, frozen=True):
 
 @dataclass(slots=True)
 class Changes:
-    """What one replica has heard; the fields are those of `OpenRequests`."""
+    """One replica's updates to `OpenRequests`, with the same fields."""
 
     balances: Counter[tuple[str, int]] = field(default_factory=Counter)
     running: dict[str, Running] = field(default_factory=dict)

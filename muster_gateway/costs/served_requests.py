@@ -37,7 +37,7 @@ log = structlog.get_logger()
 
 
 class Report(NamedTuple):
-    """What a worker tells the keeper of a request; `missing` is what the gateway's configuration has lost.
+    """One request's usage, sent by a worker to the keeper; `missing` names what the gateway did not report.
 
     `decision` is set only for a request that may have several reports. Each has all tokens since the request's start.
     A report that `is_prefill` only adds the time of a second server to its request.

@@ -1,4 +1,4 @@
-"""A whole configuration of Envoy with Muster's hooks, as a value that YAML or JSON can hold.
+"""Generates a complete Envoy configuration that calls Muster.
 
 Each setting that is not a matter of taste has its reason in `envoy_faults`, which finds configurations that lack it.
 """
@@ -144,7 +144,7 @@ class MusterTls:
 
 @dataclass(frozen=True, slots=True)
 class Gateway:
-    """What differs from one Envoy to the next.
+    """The addresses and options from which an Envoy configuration is generated.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Parts of a configuration of Envoy, with their places. Fields may be in snake or camel case, as Envoy takes both."""
+"""Walks an Envoy configuration, keeping each value's path for messages. Fields may be in snake or camel case."""
 
 from __future__ import annotations
 

@@ -85,7 +85,7 @@ class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True):
 
 @dataclass(frozen=True, slots=True)
 class ClusterObjects:
-    """Objects as the API has them. A kind that can't be read is empty, and nothing is known from it."""
+    """The API objects from which endpoints are computed. A kind that cannot be read is empty."""
 
     pools: Sequence[JsonObject] = ()
     pods: Sequence[JsonObject] = ()

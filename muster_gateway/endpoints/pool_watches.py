@@ -110,7 +110,7 @@ class _Mirror:
 
 
 class PoolWatches:
-    """Follows an API server.
+    """Watches the API server for changes to pools, pods and devices.
 
     Parameters
     ----------

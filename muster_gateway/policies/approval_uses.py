@@ -1,4 +1,4 @@
-"""How often an approved action was done.
+"""Counts the uses of each approval, so that it allows no more requests than its rule says.
 
 An MCP call takes one use for all its rounds. A client can dress any request up as a later round, and a server that ignores
 that would run the tool again. So each later round needs a *pause*: the gateway's report that the server requested input.
@@ -22,7 +22,7 @@ WAIT_S, POLL_S = 1.5, 0.1
 
 
 class Uses(Protocol):
-    """Counts them."""
+    """A counter of the uses of approvals."""
 
     def take(self, ticket: str, answer: Answer, taken: Callable[[Use], None], request_id: str = "") -> None:
         """Take one use of an approval, and call `taken` with what came of it. Retries of one request share a use."""

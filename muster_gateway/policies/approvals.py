@@ -1,4 +1,4 @@
-"""What people have agreed to, by ticket.
+"""The answers that people gave to requests for approval, by ticket.
 
 A ticket stands for one action of one principal under one rule. Equal requests have equal tickets, so an agent that asks again
 makes no new one, and an agreement can't be used for anything else.
@@ -41,7 +41,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True)
 class Approvals:
-    """The answers that are known."""
+    """The answers that a worker has cached, by ticket."""
 
     answers: Mapping[str, Answer] = field(default_factory=dict)
 

@@ -1,4 +1,4 @@
-"""A policy ready for use: compiled rules, and the answer for a request, pure."""
+"""Compiles a GatewayPolicy's rules, and evaluates them for a request."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ NO_CALLER = NO_RULE.model_copy(update={"name": FOREIGN_POOL})
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """What the rules say; limits and approvals are not yet looked at.
+    """The result of the rules for a request, before limits and approvals are checked.
 
     Attributes
     ----------
@@ -50,7 +50,7 @@ class Verdict:
 
 @dataclass(slots=True, eq=False)
 class CompiledPolicy:
-    """A policy.
+    """A GatewayPolicy with its rules compiled.
 
     Attributes
     ----------

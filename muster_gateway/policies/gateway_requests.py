@@ -1,4 +1,4 @@
-"""What a gateway asks about: one value for every wire form."""
+"""A request to be authorised, independent of the protocol in which the gateway sent it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a call of the Model Context Protocol is.
+"""Parses JSON-RPC calls of the Model Context Protocol.
 
 Since protocol 2026-07-28, a server can answer a call with a request for input. The client then repeats the call with that
 input, under a new ID. Each such request is a *round* of the same call.

@@ -1,4 +1,4 @@
-"""At which paths a model runs. Rules, limits and charges all go by this."""
+"""The URL paths at which a request runs a model. Rules, limits and charges all use these patterns."""
 
 from __future__ import annotations
 

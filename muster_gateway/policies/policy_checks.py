@@ -1,4 +1,4 @@
-"""Finds what a valid policy says that its author can't have meant.
+"""Finds likely mistakes in a valid policy, for ``policy check``.
 
 ``policy check`` refuses all of it. ``run`` loads such a policy and logs the same messages: it decides as it always did, and
 a gateway that refused to start after an upgrade would refuse every request.

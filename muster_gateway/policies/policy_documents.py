@@ -87,7 +87,7 @@ class Rate(_Frozen):
 
 
 class Approval(_Frozen):
-    """A person has to agree; the agreement holds for the same action of the same principal."""
+    """Makes a rule require a person's approval, which holds for the same request of the same principal."""
 
     valid_s: Seconds = 3600.0
     uses: Annotated[int, pydantic.Field(ge=1, le=1_000_000)] = 1
@@ -193,7 +193,7 @@ class Requirements(_Frozen):
 
 
 class Degradation(_Frozen):
-    """What happens while something is away; seconds for which the last answer goes on to hold, 0 to refuse at once.
+    """For how many seconds cached state is used during an outage of each dependency; 0 refuses at once.
 
     Attributes
     ----------
@@ -214,7 +214,7 @@ class Degradation(_Frozen):
 
 
 class PolicySpec(_Frozen):
-    """The policy itself."""
+    """The ``spec`` of a GatewayPolicy."""
 
     trust: trust_documents.Trust = trust_documents.Trust()
     tenants: list[Tenant] = []

@@ -1,4 +1,4 @@
-"""``GatewayPolicyExamples``: what a policy should answer, written down by those who are responsible for it."""
+"""``GatewayPolicyExamples``: test cases for a policy, each a request with its expected decision."""
 
 from __future__ import annotations
 

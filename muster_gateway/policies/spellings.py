@@ -1,4 +1,4 @@
-"""Hosts and paths as rules read them: one text for all spellings that servers take for the same.
+"""Normalises hosts and paths, so that a rule matches every spelling that a server treats as the same.
 
 A rule that denies a path could otherwise be passed by a client that writes the path in another way.
 """

@@ -1,4 +1,4 @@
-"""Whose principal is this? Patterns of identities, as the policy names them."""
+"""Finds a principal's tenant from the policy's identity patterns, groups and claims."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Identity: credentials in, one principal out, or the reason why there is none."""
+"""Authentication: finds the principal that a request's credentials prove, or the reason why they are invalid."""

@@ -1,4 +1,4 @@
-"""Credentials in, one principal out."""
+"""Combines a request's certificate, token and API key into one principal."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ TOKEN_ERRORS = {"bad-scheme": "", "bad-proof": "invalid_dpop_proof"}
 
 
 class Endings(Protocol):
-    """Knows which credentials have ended before their time."""
+    """Reports credentials that are invalid before their expiry, such as the token of a terminated pod."""
 
     def is_gone(self, uid: str) -> bool:
         """Whether a pod has ended; one that is not known yet has not."""

@@ -1,4 +1,4 @@
-"""Keys as they travel (JWK sets, SPIFFE bundles, PEM), and as they verify."""
+"""Parses public keys from JWK sets, SPIFFE bundles and PEM, and verifies signatures with them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Texts from outside, read once: files, values of ConfigMaps, the API server's own keys, addresses."""
+"""Fetches a key source once: a file, a ConfigMap's value, the API server's keys, or a URL."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ LARGEST = 4 << 20
 
 @dataclass(frozen=True, slots=True)
 class Outside:
-    """Where sources are reached; `api` is None where there is no API server."""
+    """The clients with which key sources are fetched; `api` is None without an API server."""
 
     api: client.Client | None
     session: aiohttp.ClientSession

@@ -1,4 +1,4 @@
-"""Who asks: one value for every kind of credential."""
+"""The authenticated client of a request, in one form for every kind of credential."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ NO_CLAIMS: Mapping[str, Any] = {"groups": [], "roles": [], "scopes": [], "namesp
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """A client that was recognised.
+    """An authenticated client.
 
     Attributes
     ----------
@@ -61,7 +61,7 @@ ANONYMOUS = Principal("", "anonymous")
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """What a request shows.
+    """The certificate, token and proof that came with a request.
 
     Attributes
     ----------
@@ -98,7 +98,7 @@ class Credentials:
 
 
 class UnknownPrincipal(ValueError):
-    """Credentials that prove nothing.
+    """Raised for invalid credentials.
 
     Attributes
     ----------

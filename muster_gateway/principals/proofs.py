@@ -1,4 +1,4 @@
-"""Credentials that were verified, remembered until they expire: a signature costs a hundred times as much as a look-up."""
+"""Caches verified credentials until they expire, because checking a signature costs a hundred look-ups."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Key = tuple[Kind, bytes]
 
 @dataclass(frozen=True, slots=True)
 class Proof:
-    """What a credential proves.
+    """The cached result of verifying one credential.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""The part ``trust`` of a GatewayPolicy: whose word counts, and where its keys are."""
+"""The field ``trust`` of a GatewayPolicy: the accepted API keys, issuers and trust domains, and their key sources."""
 
 from __future__ import annotations
 
@@ -112,7 +112,7 @@ class ApiKey(_Frozen):
 
 
 class Trust(_Frozen):
-    """Whose word counts.
+    """The API keys, token issuers and SPIFFE trust domains that a policy accepts.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""What the policy trusts from outside, followed by the keeper and published for the workers: keys, and signatures of images."""
+"""Reloads the public keys and image signatures that the policy refers to, and publishes them to the workers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whose word counts, with the keys that prove it: made in each worker from the policy and the published topic ``trust``.
+"""A worker's table of trusted issuers and trust domains with their current public keys.
 
 The topic is ``{"trustDomains": {NAME: SET}, "issuers": {ISSUER: SET}}``, and a set ``{"keys": [JWK, ...], "until": SECONDS}``:
 after that time (since 1970) the keys are too old to count. It has more, which `trust_sources` and `image_signatures` read.

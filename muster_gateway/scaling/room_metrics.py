@@ -1,4 +1,4 @@
-"""The same counts for Prometheus, by workload: ``/replicas?namespace=ml&workload=Deployment/llama``.
+"""Serves a workload's replica counts to Prometheus: ``/replicas?namespace=ml&workload=Deployment/llama``.
 
 As with other exporters of many targets, the scrape configuration names them.
 """
@@ -26,7 +26,7 @@ GAUGES = {
 
 @dataclass(frozen=True, slots=True)
 class RoomMetrics:
-    """Answers scrapes."""
+    """The HTTP handler that Prometheus scrapes for a workload's replica counts."""
 
     limits: replica_limits.ReplicaLimits
 

@@ -1,4 +1,4 @@
-"""What one more sandbox of a warm pool of agent-sandbox would be."""
+"""Builds the pod that one more sandbox of an agent-sandbox warm pool would have."""
 
 from collections.abc import Mapping
 from typing import Any

@@ -1,4 +1,4 @@
-"""Workloads that an autoscaler scales: what one more replica of each would be."""
+"""Reads a workload that an autoscaler scales, and builds the pods of one more replica."""
 
 import re
 from collections.abc import Mapping
@@ -23,7 +23,7 @@ KINDS = {
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """Which workload is scaled."""
+    """The kind, namespace and name of a scaled workload."""
 
     namespace: str
     kind: str

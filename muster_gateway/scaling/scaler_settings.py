@@ -13,7 +13,7 @@ from scheduler.common import scheduler_client
 
 
 class ScalerSettings(pydantic.BaseModel):
-    """How autoscalers are answered."""
+    """The settings of ``muster-gateway scaler``."""
 
     model_config = pydantic.ConfigDict(extra="forbid", frozen=True)
 

@@ -1,1 +1,1 @@
-"""Processes: one keeper that follows the outside, and workers that answer from what it published."""
+"""A replica's processes. The *keeper* watches the cluster and publishes its state; *workers* answer requests from that."""

@@ -60,7 +60,7 @@ log = structlog.get_logger()
 
 @dataclass(slots=True, eq=False)
 class ApprovalCounts:
-    """Takes uses; approved actions are few, so each has a connection of its own.
+    """Counts a use in the Approval object. Approved requests are rare, so each opens its own connection.
 
     Attributes
     ----------

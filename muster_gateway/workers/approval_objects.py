@@ -1,4 +1,4 @@
-"""Approvals as objects of the API server: what people have to agree to, and what they answered.
+"""Creates an Approval object for each ticket, and watches for people's answers.
 
 A ticket's file is a letter: it goes once its object is there, and a worker that is asked again writes a new one. Objects of a
 ticket and their answers are the same for all replicas. An answer counts from the time that the API server noted for it, since

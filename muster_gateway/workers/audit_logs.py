@@ -1,4 +1,4 @@
-"""The keeper's part of the audit log: journals go into the tree, the cluster's decisions beside them, a copy into a bucket."""
+"""Maintains the audit log in the keeper process: merges the journals, adds the cluster's decisions, and uploads a copy."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The keeper: follows policy, keys, pods and approvals, publishes what it knows, and writes the audit log's tree."""
+"""A replica's parent process. It watches policy, keys, pods and approvals for the workers, and writes the audit log."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ WAIT_S, POLL_S = 0.9, 0.05
 
 @dataclass(slots=True, eq=False)
 class KeyRequests:
-    """The worker's side."""
+    """Holds a worker's requests while the keeper fetches an issuer's keys."""
 
     folder: Path
     known: Knowledge

@@ -1,4 +1,4 @@
-"""The policy's file, followed: a mounted ConfigMap changes while the program runs."""
+"""Reloads the policy file when it changes, as a mounted ConfigMap does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A worker's knowledge, renewed by what the keeper publishes.
+"""Updates a worker's cached state from the files that the keeper publishes.
 
 Keys and endpoints are read with the policy's help. So a new policy rebuilds both.
 """
@@ -40,7 +40,7 @@ class Endings:
 
 @dataclass(slots=True, eq=False)
 class PublishedKnowledge:
-    """What was published last.
+    """Loads the keeper's latest files into a worker's `Knowledge`.
 
     Attributes
     ----------

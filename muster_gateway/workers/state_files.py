@@ -1,4 +1,4 @@
-"""What the keeper knows, published for the workers: one file for each topic, replaced whole.
+"""Passes the keeper's state to the workers as files, one for each topic, each replaced atomically.
 
 Workers answer from memory and never wait for the outside. Each file says until when it holds, so that a worker knows how old
 its knowledge is while the keeper or the API server is away.
@@ -46,7 +46,7 @@ def read(folder: Path, topic: Topic) -> Any:
 
 @dataclass(slots=True, eq=False)
 class StateFiles:
-    """The topics as a worker sees them.
+    """Reads the keeper's state files in a worker.
 
     Attributes
     ----------

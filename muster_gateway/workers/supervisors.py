@@ -33,7 +33,7 @@ log = structlog.get_logger()
 
 
 class WorkerError(OSError):
-    """A worker that does not stay."""
+    """Raised if a worker process keeps exiting."""
 
 
 @dataclass(slots=True, eq=False)

@@ -1,4 +1,4 @@
-"""Tickets: what a person has to agree to, handed from a worker to the keeper as one file each."""
+"""Passes requests that need approval from a worker to the keeper, as one file for each ticket."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One worker: answers Envoy and HTTP clients from what the keeper published, and writes each decision down first.
+"""A worker process. It answers Envoy and HTTP clients from cached state, and records each decision first.
 
 Envoy holds one connection to an address for each of its threads. So each worker also listens on a port of its own, which lets a
 gateway that knows them all share out its checks.

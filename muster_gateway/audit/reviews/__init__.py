@@ -1,1 +1,1 @@
-"""What people ask of a log: whether it is whole, what happened to a request, and whether it would happen again."""
+"""Reads finished audit logs, to verify them, search them, and replay their decisions."""

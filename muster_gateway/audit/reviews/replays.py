@@ -1,4 +1,4 @@
-"""Recorded requests, decided again by the policy of their time.
+"""Evaluates recorded requests again, each with the policy that applied at its time.
 
 Approvals are checked against the answers in the log. The log has no credentials, and no state of rates, budgets or
 endpoints, so a refusal for one of those stands.
@@ -23,7 +23,7 @@ Replayer = Callable[[Mapping[str, Any], str], str | None]
 
 @dataclass(slots=True)
 class Replay:
-    """What became of the records.
+    """The result of a replay: which decisions were the same, different or undecidable.
 
     Attributes
     ----------

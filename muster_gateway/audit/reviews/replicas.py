@@ -23,7 +23,7 @@ IDS_AT_ONCE = 1000
 
 @dataclass(slots=True)
 class Replicas:
-    """The pods of a namespace.
+    """The gateway's pods in a namespace, searched with ``kubectl exec``.
 
     Attributes
     ----------

@@ -25,7 +25,7 @@ EXPIRED = "the checkpoint at {} entries can't be checked, because those entries 
 
 @dataclass(slots=True)
 class Report:
-    """What became of a log.
+    """The result of verifying one log.
 
     Attributes
     ----------

@@ -1,1 +1,1 @@
-"""What proves that a token belongs to who shows it: the key to which it is bound, or that nobody has used it."""
+"""Protection against stolen tokens: tokens that are bound to a key, and single-use tokens."""

@@ -41,7 +41,7 @@ class _Ids(id_generator.RandomIdGenerator):
 
 
 class SpanExports:
-    """The way of spans to a collector; used by one thread at a time.
+    """Exports spans to a collector; used by one thread at a time.
 
     Parameters
     ----------

@@ -30,7 +30,7 @@ Attribute = str | int | tuple[str, ...]
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a span is: its trace, and an id in it.
+    """A span's trace ID and span ID.
 
     Attributes
     ----------
@@ -45,7 +45,7 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class RequestSpan:
-    """A span that is over; times in seconds since 1970.
+    """A finished span; times are seconds since 1970.
 
     Attributes
     ----------

@@ -1,4 +1,4 @@
-"""Begins to export spans where an endpoint is named; the gateway runs without the packages that it needs."""
+"""Starts exporting spans if a collector is configured. Without one, the OpenTelemetry packages are not needed."""
 
 from __future__ import annotations
 
