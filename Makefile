@@ -174,7 +174,7 @@ testbed-checks: $(STAMP) ## after changing the testbed: run its own tests and re
 	@$(MAKE) --no-print-directory parts TIERS=ci
 	$(BIN)/python -m tests.testbed_checks
 
-envoy-gateway: $(STAMP) ## after changing deploy/gateway/examples/envoy-gateway.yaml: run it through Envoy Gateway's translator; needs Go
+envoy-gateway: $(STAMP) ## after changing the manifests for Envoy Gateway in deploy/gateway/examples: run them through its translator; needs Go
 	$(BIN)/python -m tests.gateway.envoy_gateway.translations
 
 # The compiler needs an old protobuf and Python 3.11 or 3.12, so it runs in an environment of its own.

@@ -96,7 +96,7 @@ def _filters(manager: Part) -> _Filters:
 
 def _is_extended(part: Part) -> bool:
     context, prefix = part.get("context_extensions"), str(part.get("path_prefix")).lstrip("/").partition("/")[0]
-    is_named = isinstance(context, Mapping) and envoy_configs.is_extended(context)
+    is_named = isinstance(context, Mapping) and envoy_configs.is_extended(envoy_reroutes.unredacted(context))
     return is_named or (f"/{prefix}/" in PREFIXES and prefix.endswith(envoy_configs.EXTENDED_SUFFIX))
 
 

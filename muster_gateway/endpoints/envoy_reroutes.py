@@ -19,6 +19,9 @@ KEEP_THE_ROUTE = re.compile(
 )
 """The filters that never make Envoy choose the route again. An unknown one may."""
 
+REDACTED = "[redacted]"
+"""What a dump of Envoy shows for the value of every context extension."""
+
 GUARD = "the filters `envoy-gateway` and `muster-confirmation` of envoy-gateway.yaml"
 
 
@@ -60,7 +63,14 @@ def _settings(scopes: Scopes) -> Iterator[Part]:
 
 def _context(scopes: Scopes) -> dict[str, str]:
     contexts = [each.get("check_settings", "context_extensions") for each in _settings(scopes)]
-    return {name: value for each in reversed(contexts) if isinstance(each, Mapping) for name, value in each.items()}
+    merged = {name: value for each in reversed(contexts) if isinstance(each, Mapping) for name, value in each.items()}
+    return unredacted(merged, str(scopes[0].get("route", "cluster")))
+
+
+def unredacted(context: Mapping[str, str], cluster: str = "") -> dict[str, str]:
+    """Return context extensions with the values that their names imply. Each cluster counts as a pool of its own."""
+    implied = {"muster": "v2", "hint": "header" if "pool" in context else "metadata", "pool": f"(of {cluster})"}
+    return {name: implied.get(name, value) if value == REDACTED else value for name, value in context.items()}
 
 
 def _checks(entries: list[Part]) -> list[int]:

@@ -70,15 +70,15 @@ def start(home: clusters.Cluster, parts: process.Group, folder: Path) -> int:
     return started(home, parts, folder)[0].http
 
 
-def started(home: clusters.Cluster, parts: process.Group, *folders: Path) -> list[Ports]:
+def started(home: clusters.Cluster, parts: process.Group, *folders: Path, host: str = "127.0.0.1") -> list[Ports]:
     """Start a replica in each folder, and wait for all."""
-    every = [_begun(home, parts, folder) for folder in folders]
+    every = [_begun(home, parts, folder, host) for folder in folders]
     for folder, own in zip(folders, every, strict=True):
         parts.wait(parts.parts[folder.name], functools.partial(chains.is_ready, own.operations), 60)
     return every
 
 
-def _begun(home: clusters.Cluster, parts: process.Group, folder: Path) -> Ports:
+def _begun(home: clusters.Cluster, parts: process.Group, folder: Path, host: str) -> Ports:
     folder.mkdir()
 
     def read(kind: str, name: str) -> Any:
@@ -89,7 +89,7 @@ def _begun(home: clusters.Cluster, parts: process.Group, folder: Path) -> Ports:
     [container] = read("statefulset", NAME)["spec"]["template"]["spec"]["containers"]
     options = dict(word.removeprefix("--").split("=", 1) for word in container["args"])
     options |= {"port": shared, "worker-ports": own, "http-port": web, "operations-port": operations}
-    options |= {"host": "127.0.0.1", "namespace": SPACE, "kubeconfig": _kubeconfig(home, folder)}
+    options |= {"host": host, "namespace": SPACE, "kubeconfig": _kubeconfig(home, folder)}
     options |= {"policy": folder / "policy.yaml", "audit": folder / "audit", "run-folder": folder / "run"}
     words = [f"--{name}={value}" for name, value in options.items()]
     argv = [Path(sys.executable).with_name(container["command"][0]), *container["command"][1:], *words]

@@ -152,7 +152,6 @@ def started(folder: Path) -> Iterator[Site]:
         )
         envoy.start(parts, folder, config)
         endpoints = {
-            "models": [(address, models) for address in chains.SERVERS],
             "tools": [("127.0.0.1", tools)],
             "picker": [("127.0.0.1", picker)],
             "muster": [("127.0.0.1", replica.shared) for replica in running],

@@ -2,7 +2,8 @@
 # docs/reference/gateway-attach.md explains what to change. It expects
 #   - Muster's chart in muster-system, with gateway.enabled;
 #   - Envoy Gateway with config.envoyGateway.extensionApis.enableEnvoyPatchPolicy=true;
-#   - in namespace ml: pods with the label app=chat, the Services chat-picker and tools, and the TLS Secret agents-tls.
+#   - in namespace ml: pods with the label app=chat, the Service chat-picker, and the TLS Secret agents-tls;
+#   - for the route `tools`, the Service tools.
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
 metadata:
@@ -24,7 +25,11 @@ spec:
             - type: ALS
               als:
                 type: HTTP
-                backendRefs: [{namespace: muster-system, name: muster-gateway, port: 9450}]
+                backendRefs: [{namespace: muster-system, name: muster-gateway-replicas, port: 9450}]
+                backendSettings:
+                  healthCheck: {active: {type: GRPC}, panicThreshold: 1}
+                  # Without pings, the log would stay with a hung replica.
+                  http2: {connectionKeepalive: {interval: 5s, timeout: 4s}}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
@@ -47,7 +52,12 @@ spec:
     # Pickers and servers believe these headers, so no client may set them. Tokens can't be counted in a compressed answer.
     earlyRequestHeaders:
       set: [{name: accept-encoding, value: identity}]
-      remove: [test-epp-endpoint-selection]
+      remove:
+        - test-epp-endpoint-selection
+        - x-prefiller-host-port
+        - x-encoder-hosts-ports
+        - x-kv-cache-source-host-port
+        - x-data-parallel-host-port
       removeOnMatch:
         - {type: Prefix, value: x-muster-}
         - {type: Prefix, value: x-gateway-}
@@ -63,20 +73,19 @@ metadata: {name: gateways-of-ml, namespace: muster-system}
 spec:
   from:
     - {group: gateway.envoyproxy.io, kind: SecurityPolicy, namespace: ml}
-    - {group: gateway.envoyproxy.io, kind: EnvoyExtensionPolicy, namespace: ml}
     - {group: gateway.envoyproxy.io, kind: EnvoyProxy, namespace: ml}
-  to: [{group: "", kind: Service, name: muster-gateway}]
+  to: [{group: "", kind: Service, name: muster-gateway-replicas}]
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: BackendTLSPolicy
 metadata: {name: muster-gateway, namespace: muster-system}
 spec:
-  targetRefs: [{group: "", kind: Service, name: muster-gateway}]
+  targetRefs: [{group: "", kind: Service, name: muster-gateway-replicas}]
   validation:
     hostname: muster-gateway.muster-system.svc
     caCertificateRefs: [{group: "", kind: ConfigMap, name: muster-gateway-ca}]
 ---
-# Muster and the picker read the pool. Envoy Gateway routes to one only with an extension, so a Service selects the same pods.
+# Muster and the picker read the pool. Envoy Gateway routes to one only with an extension, so the route names a Service.
 apiVersion: inference.networking.k8s.io/v1
 kind: InferencePool
 metadata: {name: chat, namespace: ml}
@@ -94,7 +103,10 @@ spec:
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
-metadata: {name: chat, namespace: ml}
+metadata:
+  name: chat
+  namespace: ml
+  annotations: {gateway.envoyproxy.io/muster-pool: ml/chat}
 spec:
   parentRefs: [{name: agents}]
   rules:
@@ -107,53 +119,85 @@ kind: BackendTrafficPolicy
 metadata: {name: chat, namespace: ml}
 spec:
   targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: chat}]
-  loadBalancer:
-    type: RoundRobin
-    endpointOverride: {extractFrom: [{header: x-gateway-destination-endpoint}]}
+  routingType: Service # so that the route stays while the pool has no pods
   circuitBreaker: {maxConnections: 100000, maxPendingRequests: 100000, maxParallelRequests: 100000}
 ---
-apiVersion: gateway.envoyproxy.io/v1alpha1
-kind: SecurityPolicy
-metadata: {name: chat, namespace: ml}
-spec:
-  targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: chat}]
-  extAuth:
-    contextExtensions: [{name: pool, type: Value, value: ml/chat}]
-    grpc:
-      backendRefs: [{namespace: muster-system, name: muster-gateway, port: 9450}]
-      backendSettings:
-        circuitBreaker: {maxConnections: 100000, maxPendingRequests: 100000, maxParallelRequests: 100000}
-    bodyToExtAuth: {maxRequestBytes: 16777216}
-    timeout: 5s
-    statusOnError: 503
----
-# In this order: Muster says which endpoints suit the request, and the picker chooses one of them.
 apiVersion: gateway.envoyproxy.io/v1alpha1
 kind: EnvoyExtensionPolicy
 metadata: {name: chat, namespace: ml}
 spec:
   targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: chat}]
   extProc:
-    - backendRefs: [{namespace: muster-system, name: muster-gateway, port: 9450}]
-      backendSettings:
-        circuitBreaker: {maxConnections: 100000, maxPendingRequests: 100000, maxParallelRequests: 100000}
-      processingMode: {request: {}}
-      metadata:
-        accessibleNamespaces: [envoy.filters.http.ext_authz]
-        writableNamespaces: [envoy.lb.subset_hint]
-      messageTimeout: 5s
-      statusOnError: 503
     - backendRefs: [{name: chat-picker, port: 9002}]
       backendSettings:
         circuitBreaker: {maxConnections: 100000, maxPendingRequests: 100000, maxParallelRequests: 100000}
-      processingMode:
-        request: {body: FullDuplexStreamed}
-        response: {body: FullDuplexStreamed}
       metadata:
         accessibleNamespaces: [envoy.lb.subset_hint, envoy.lb]
         writableNamespaces: [envoy.lb]
       messageTimeout: 5s
       statusOnError: 503
+---
+apiVersion: gateway.envoyproxy.io/v1alpha1
+kind: EnvoyPatchPolicy
+metadata: {name: chat, namespace: ml}
+spec:
+  targetRef: {group: gateway.networking.k8s.io, kind: Gateway, name: agents}
+  type: JSONPatch
+  jsonPatches:
+    # Envoy selects a request's filters before the model is known. So every request passes the picker's filter, which
+    # acts only if the final route is this pool's.
+    - type: type.googleapis.com/envoy.config.listener.v3.Listener
+      name: ml/agents/https
+      operation:
+        op: replace
+        jsonPath: $..http_filters[?(@.name == 'envoy.filters.http.ext_proc/envoyextensionpolicy/ml/chat/extproc/0')]
+        path: disabled
+        value: false
+    - type: type.googleapis.com/envoy.config.route.v3.RouteConfiguration
+      name: ml/agents/https
+      operation:
+        op: replace
+        jsonPath: $..typed_per_filter_config['envoy.filters.http.ext_proc/envoyextensionpolicy/ml/chat/extproc/0']
+        value:
+          "@type": type.googleapis.com/envoy.extensions.filters.http.ext_proc.v3.ExtProcPerRoute
+          overrides:
+            processing_mode:
+              request_header_mode: SEND
+              request_body_mode: FULL_DUPLEX_STREAMED
+              request_trailer_mode: SEND
+              response_header_mode: SEND
+              response_body_mode: FULL_DUPLEX_STREAMED
+              response_trailer_mode: SEND
+    # If some endpoints must not serve a request, the picker gets the list of the others.
+    - type: type.googleapis.com/envoy.config.listener.v3.Listener
+      name: ml/agents/https
+      operation:
+        op: add
+        jsonPath: $..http_filters[?(@.name == 'envoy.filters.http.ext_proc/envoyextensionpolicy/ml/chat/extproc/0')]
+        value:
+          name: muster-hint-chat
+          typed_config:
+            "@type": type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
+            default_source_code:
+              inline_string: |
+                function envoy_on_request(request)
+                  local metadata = request:streamInfo():dynamicMetadata()
+                  local endpoints = (metadata:get("envoy.filters.http.ext_authz") or {}).endpoints
+                  if endpoints then metadata:set("envoy.lb.subset_hint", "x-gateway-destination-endpoint-subset", endpoints) end
+                end
+    # Envoy sends a request to the pod that Muster has confirmed, even if that pod has only just started.
+    - type: type.googleapis.com/envoy.config.cluster.v3.Cluster
+      name: httproute/ml/chat/rule/0
+      operation:
+        op: replace
+        path: ""
+        value:
+          name: httproute/ml/chat/rule/0
+          type: ORIGINAL_DST
+          lb_policy: CLUSTER_PROVIDED
+          original_dst_lb_config: {metadata_key: {key: envoy.lb, path: [{key: x-gateway-destination-endpoint}]}}
+          connect_timeout: 5s
+          circuit_breakers: {thresholds: [{max_connections: 100000, max_pending_requests: 100000, max_requests: 100000}]}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
@@ -175,19 +219,25 @@ spec:
   targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: tools}]
   circuitBreaker: {maxConnections: 100000, maxPendingRequests: 100000, maxParallelRequests: 100000}
 ---
-# For the whole Gateway, so that a route without a SecurityPolicy of its own is authorised too.
+# One for the whole Gateway. Muster finds the pool from the request's model, or else from the route's annotation.
 apiVersion: gateway.envoyproxy.io/v1alpha1
 kind: SecurityPolicy
 metadata: {name: agents, namespace: ml}
 spec:
   targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: agents}]
   extAuth:
+    # These tell Muster that the gateway has the patches below.
+    contextExtensions: [{name: muster, type: Value, value: v2}, {name: hint, type: Value, value: metadata}]
+    includeRouteMetadata: true
+    recomputeRoute: true
     grpc:
-      backendRefs: [{namespace: muster-system, name: muster-gateway, port: 9450}]
+      backendRefs: [{namespace: muster-system, name: muster-gateway-replicas, port: 9450}]
       backendSettings:
-        circuitBreaker: {maxConnections: 100000, maxPendingRequests: 100000, maxParallelRequests: 100000}
+        loadBalancer: {type: RoundRobin}
+        healthCheck: {active: {type: GRPC}, panicThreshold: 1}
+        circuitBreaker: {maxConnections: 100000, maxPendingRequests: 100000, maxParallelRequests: 100000, maxParallelRetries: 100000}
     bodyToExtAuth: {maxRequestBytes: 16777216}
-    timeout: 5s
+    timeout: 30s
     statusOnError: 503
 ---
 # What Envoy Gateway has no fields for.
@@ -213,13 +263,125 @@ spec:
         jsonPath: $..with_request_body
         path: pack_as_bytes
         value: true
-    # The picker learns who served a request.
+    # Envoy avoids a replica that is not ready. Envoy Gateway's own check omits the ALPN that a gRPC server demands.
     - type: type.googleapis.com/envoy.config.cluster.v3.Cluster
-      name: httproute/ml/chat/rule/0
+      name: securitypolicy/ml/agents/extauth/0
+      operation: &health
+        op: replace
+        path: /health_checks/0
+        value:
+          grpc_health_check: {authority: muster-gateway.muster-system.svc}
+          tls_options: {alpn_protocols: [h2]}
+          interval: 1s
+          no_traffic_interval: 1s
+          timeout: 2s
+          unhealthy_threshold: 2
+          healthy_threshold: 1
+    - type: type.googleapis.com/envoy.config.cluster.v3.Cluster
+      name: accesslog_als_0_0
+      operation: *health
+    # If a replica fails, cannot decide, or is silent for max_interval, Envoy also asks another.
+    - type: type.googleapis.com/envoy.config.listener.v3.Listener
+      name: ml/agents/https
+      operation:
+        op: replace
+        jsonPath: $..http_filters[?(@.name == 'envoy.filters.http.ext_authz/securitypolicy/ml/agents')]
+        path: typed_config/grpc_service
+        value: &muster
+          envoy_grpc: {cluster_name: securitypolicy/ml/agents/extauth/0, authority: muster-gateway.muster-system.svc}
+          timeout: 30s
+          initial_metadata: [{key: x-envoy-hedge-on-per-try-timeout, value: "true"}]
+          retry_policy:
+            retry_on: connect-failure,refused-stream,reset,retriable-4xx,envoy-ratelimited
+            num_retries: 3
+            retry_back_off: {base_interval: 0.01s, max_interval: 3s}
+            host_selection_retry_max_attempts: 16
+            retry_host_predicate:
+              - name: other-replica
+                typed_config:
+                  "@type": type.googleapis.com/envoy.extensions.retry.host.previous_hosts.v3.PreviousHostsPredicate
+    # Each request gets an ID, so that a repeated check counts once. Without it, Muster allows nothing.
+    - type: type.googleapis.com/envoy.config.listener.v3.Listener
+      name: ml/agents/https
       operation:
         op: add
-        path: /load_balancing_policy/policies/0/typed_extension_config/typed_config/selected_host_key
-        value: {key: envoy.lb, path: [{key: x-gateway-destination-endpoint-served}]}
+        path: /filter_chains/0/filters/0/typed_config/http_filters/0
+        value:
+          name: muster-request
+          typed_config:
+            "@type": type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+            mutations:
+              request_mutations: [{append: {header: {key: x-muster-request, value: "%UNIQUE_ID%"}}}]
+    # The pool that answers is the pool that was authorised.
+    - type: type.googleapis.com/envoy.config.listener.v3.Listener
+      name: ml/agents/https
+      operation:
+        op: add
+        jsonPath: $..http_filters[?(@.name == 'envoy.filters.http.router')]
+        value:
+          name: envoy-gateway
+          typed_config:
+            "@type": type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua
+            clear_route_cache: false
+            default_source_code:
+              inline_string: |
+                -- Runs after every filter that can change the route. It refuses a request whose route does not lead to the pool that
+                -- Muster authorised. Envoy shows a script only the route's metadata under its filter's name, hence "envoy-gateway".
+                local PICKED = "x-gateway-destination-endpoint"
+
+                local function route_pool(request)
+                  for _, resource in ipairs(request:route():metadata():get("resources") or {}) do
+                    local pool = (resource.annotations or {})["muster-pool"]
+                    if pool and pool ~= "-" then return pool end
+                  end
+                  return ""
+                end
+
+                local function is_allowed(request)
+                  local metadata, headers = request:streamInfo():dynamicMetadata(), request:headers()
+                  local decision = metadata:get("envoy.filters.http.ext_authz") or {}
+                  if (decision.pool or "") ~= route_pool(request) then return false end
+                  headers:remove("x-muster-known")
+                  headers:remove("x-muster-endpoints")
+                  local picked = tostring((metadata:get("envoy.lb") or {})[PICKED] or ""):match("[^, ]+")
+                  if not picked then return true end
+                  metadata:set("envoy.lb", PICKED, picked) -- the cluster takes a single address, and uses no other
+                  metadata:set("envoy.lb", PICKED .. "-served", picked)
+                  local prefill = headers:get("x-llm-d-prefiller-host-port") or headers:get("x-prefiller-host-port")
+                  if prefill then metadata:set("muster.picker", "prefill", prefill) end
+                  -- The next filter has Muster confirm an endpoint that the decision did not list.
+                  local listed = decision.endpoints and "," .. table.concat(decision.endpoints, ",") .. "," or decision.known or ""
+                  if not listed:find("," .. picked .. ",", 1, true) then
+                    for _, name in ipairs({"decision", "tenant", "pool"}) do metadata:set("muster.unconfirmed", name, decision[name] or "") end
+                    metadata:set("muster.unconfirmed", "picked", picked)
+                  end
+                  return true
+                end
+
+                function envoy_on_request(request)
+                  local ran, allowed = pcall(is_allowed, request) -- Envoy would let a request pass after an error
+                  if not (ran and allowed) then
+                    local problem = "the route does not lead to the pool that was authorised; see its annotation muster-pool"
+                    request:respond({[":status"] = "403", ["content-type"] = "application/json"},
+                      '{"error": {"code": "denied", "message": "' .. problem .. '"}}')
+                  end
+                end
+    # Muster confirms a pod that has started while the request waited in the picker.
+    - type: type.googleapis.com/envoy.config.listener.v3.Listener
+      name: ml/agents/https
+      operation:
+        op: add
+        jsonPath: $..http_filters[?(@.name == 'envoy.filters.http.router')]
+        value:
+          name: muster-confirmation
+          typed_config:
+            "@type": type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz
+            transport_api_version: V3
+            stat_prefix: confirmation
+            grpc_service: *muster
+            filter_enabled_metadata: {filter: muster.unconfirmed, path: [{key: picked}], value: {present_match: true}}
+            metadata_context_namespaces: [muster.unconfirmed]
+            status_on_error: {code: ServiceUnavailable}
     # Tokens are counted.
     - type: type.googleapis.com/envoy.config.listener.v3.Listener
       name: ml/agents/https

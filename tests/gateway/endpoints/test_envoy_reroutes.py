@@ -4,7 +4,7 @@ import copy
 
 import pytest
 
-from muster_gateway.endpoints import envoy_configs, envoy_faults, envoy_limits
+from muster_gateway.endpoints import envoy_configs, envoy_faults, envoy_limits, envoy_parts
 from tests.gateway.endpoints.test_envoy_faults import PLACES, manager, route
 
 FILTERS = f"{envoy_configs.TYPES}.filters.http"
@@ -57,6 +57,17 @@ def test_an_earlier_filter_counts_if_routes_select_the_check() -> None:
 
 def test_a_picker_can_change_a_route_that_matches_our_headers() -> None:
     assert is_reported(two_pools(header="x-muster-tenant"))
+
+
+def test_a_dump_hides_the_values_of_context_extensions() -> None:
+    config = two_pools()
+    route(config)["route"]["cluster"] = "code"
+    for part in envoy_parts.of(config):
+        if context := part.get("context_extensions"):
+            context.update(dict.fromkeys(context, "[redacted]"))
+    assert problems(config) == []
+    manager(config)["http_filters"].insert(2, {"name": "by-model", "typed_config": BY_BODY})
+    assert is_reported(config)
 
 
 def test_a_route_to_several_clusters() -> None:

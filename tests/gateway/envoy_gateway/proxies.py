@@ -12,30 +12,30 @@ from tests.testbed.parts import pki
 
 LISTENER = "ml/agents/https"
 CLUSTERS = {
-    "httproute/ml/chat/rule/0": "models",
     "httproute/ml/tools/rule/0": "tools",
-    "envoyextensionpolicy/ml/chat/extproc/1": "picker",
+    "envoyextensionpolicy/ml/chat/extproc/0": "picker",
+    "envoyextensionpolicy/ml/code/extproc/0": "code-picker",
 }
-"""All others lead to Muster."""
+"""All others that have endpoints lead to Muster."""
 
 
 def bootstrap(
     port: int, endpoints: Mapping[str, Sequence[tuple[str, int]]], own: pki.Pair, muster_ca: Path
 ) -> dict[str, Any]:
-    """Return the configuration; `endpoints` has models, tools, picker and muster."""
+    """Return the configuration; `endpoints` has those of tools, picker, code-picker and muster."""
     xds = translations.stored()
     [listener] = [each for each in xds["listeners"] if each["name"] == LISTENER]
     listener["address"] = _address("127.0.0.1", port)
     manager = listener["filter_chains"][0]["filters"][0]["typed_config"]
     del manager["rds"]
     [manager["route_config"]] = xds["routes"]
-    for cluster in xds["clusters"]:
+    for cluster in (each for each in xds["clusters"] if each["type"] == "EDS"):
         del cluster["eds_cluster_config"]
         tls = cluster.get("transport_socket_matches")
         matches = {"envoy.transport_socket_match": tls[0]["match"]} if tls else {}
         listed = [
             {"endpoint": {"address": _address(*address)}, "metadata": {"filter_metadata": matches}}
-            for address in endpoints[CLUSTERS.get(cluster["name"], "muster")]
+            for address in endpoints.get(CLUSTERS.get(cluster["name"], "muster"), ())
         ]
         locality = {"locality": {"region": "here"}, "load_balancing_weight": 1, "lb_endpoints": listed}
         cluster |= {"type": "STATIC", "load_assignment": {"cluster_name": cluster["name"], "endpoints": [locality]}}

@@ -1,6 +1,6 @@
 """Envoy Gateway accepts the manifests, and `envoy check` its result. tests/gateway/test_chart_chain.py sends requests."""
 
-import yaml
+import pytest
 
 from muster_gateway.endpoints import envoy_configs, envoy_faults, envoy_limits, envoy_parts
 from muster_gateway.policies import policy_documents
@@ -14,7 +14,7 @@ def test_the_translation_is_of_these_manifests() -> None:
 
 
 def test_every_policy_and_route_is_accepted() -> None:
-    items = yaml.safe_load_all(translations.MANIFESTS.read_text())
+    items = translations.objects()
     named = [
         f"{item['kind']} {item['metadata']['name']}" for item in items if item["kind"].endswith(("Policy", "Route"))
     ]
@@ -27,4 +27,42 @@ def test_the_result_has_no_fault_and_counts_tokens_as_the_printed_configuration_
     spec = {"tenants": [{"name": "a", "tokensPerMinute": 5}], "rules": [{"name": "a", "when": "true", "approval": {}}]}
     policy = policy_documents.PolicySpec.model_validate(spec)
     assert envoy_faults.faults(XDS, reads_body=True) + envoy_limits.faults(XDS, policy) == []
-    assert envoy_configs.token_filter() in [part.value for part in envoy_parts.of(XDS)]
+    values = [part.value for part in envoy_parts.of(XDS)]
+    for lua in (envoy_configs.token_filter(), envoy_configs.guard_filter(), envoy_configs.hint_filter()):
+        assert lua in values
+
+
+def filters(xds):
+    return xds["listeners"][-1]["filter_chains"][0]["filters"][0]["typed_config"]["http_filters"]
+
+
+def without(name):
+    return lambda xds: filters(xds).remove(next(each for each in filters(xds) if each["name"] == name))
+
+
+def forget(field):
+    return lambda xds: [part.value.pop(field, None) for part in envoy_parts.of(xds)]
+
+
+def add_router(position):
+    router = {"name": "by-body", "typed_config": {"@type": f"{envoy_configs.TYPES}.filters.http.wasm.v3.Wasm"}}
+    return lambda xds: filters(xds).insert(position, router)
+
+
+@pytest.mark.parametrize(
+    ("change", "problem"),
+    [
+        (add_router(-3), None),
+        (add_router(-1), "can change the route after it was compared"),
+        (without("envoy-gateway"), "no filter compares a request's final route"),
+        (without("muster-confirmation"), "can reach a new pod of another tenant"),
+        (without("muster-hint-chat"), "no filter gives the picker a hint"),
+        (forget("route_metadata_context_namespaces"), "does not see the annotation"),
+        (forget("annotations"), "does not know the route's pool"),
+    ],
+)
+def test_envoy_check_notices_what_lets_another_pool_answer(change, problem) -> None:
+    xds = translations.stored()
+    change(xds)
+    problems = "\n".join(fault.problem for fault in envoy_faults.faults(xds))
+    assert problem in problems if problem else not problems

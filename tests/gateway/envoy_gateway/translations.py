@@ -1,10 +1,10 @@
-"""What Envoy Gateway's own translator makes of deploy/gateway/examples/envoy-gateway.yaml.
+"""What Envoy Gateway's own translator makes of envoy-gateway.yaml and second-pool.yaml in deploy/gateway/examples.
 
     python -m tests.gateway.envoy_gateway.translations      # make envoy-gateway
 
-The translator takes up to 15 minutes of processor time to compile. So its output is kept in `xds.json`, with the digest of the
-manifests, and tests run a real Envoy with that. The Lua script is left out of both: a patch copies it unread, so a change to
-it needs no new translation.
+The translator takes minutes to compile. So its output is kept in `xds.json`, with the digest of the manifests, and tests run
+a real Envoy with that. The Lua scripts are left out of both: a patch copies them unread, so a change to one needs no new
+translation.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
-import os
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -22,49 +21,51 @@ from typing import Any
 import yaml
 
 from muster_gateway.endpoints import envoy_parts
-from tests.testbed import build, versions
+from tests.gateway.envoy_gateway import programs
 from tests.testbed.parts import pki
 
 HERE = Path(__file__).parent
-MANIFESTS = HERE.parents[2] / "deploy/gateway/examples/envoy-gateway.yaml"
+MANIFESTS = [HERE.parents[2] / f"deploy/gateway/examples/{name}.yaml" for name in ("envoy-gateway", "second-pool")]
 XDS = HERE / "xds.json"
-SERVICES = {"muster-system/muster-gateway": 9450, "ml/chat-picker": 9002, "ml/tools": 8000}
+SERVICES = {
+    "muster-system/muster-gateway-replicas": 9450,
+    "ml/chat-picker": 9002,
+    "ml/code-picker": 9002,
+    "ml/tools": 8000,
+}
 """Those that the manifests expect."""
 
 KINDS = {"Listener": "listeners", "RouteConfiguration": "routes", "Cluster": "clusters"}
 
 
-SCRIPT = '"(the script of the manifests)"'
+def objects() -> list[dict[str, Any]]:
+    """Return the objects of the manifests, with the second pool."""
+    return [item for path in MANIFESTS for item in yaml.safe_load_all(path.read_text())]
 
 
-def _script() -> str:
-    """Return the script of the manifests as JSON."""
-    parts = envoy_parts.of({"items": list(yaml.safe_load_all(MANIFESTS.read_text()))})
-    [script] = filter(None, (part.get("inline_string") for part in parts))
-    return json.dumps(script)
+def _scripts() -> dict[str, str]:
+    """Return each script of the manifests as JSON, by the text that stands for it."""
+    scripts = filter(None, (part.get("inline_string") for part in envoy_parts.of({"items": objects()})))
+    return {f'"(script {number})"': json.dumps(script) for number, script in enumerate(dict.fromkeys(scripts))}
+
+
+def _without_scripts(text: str) -> str:
+    for name, script in _scripts().items():
+        text = text.replace(script, name)
+    return text
 
 
 def digest() -> str:
-    """Return the digest of what the manifests say; comments and the script do not count."""
-    text = json.dumps(list(yaml.safe_load_all(MANIFESTS.read_text())))
-    return hashlib.sha256(text.replace(_script(), SCRIPT).encode()).hexdigest()
+    """Return the digest of what the manifests say; comments and scripts do not count."""
+    return hashlib.sha256(_without_scripts(json.dumps(objects())).encode()).hexdigest()
 
 
 def stored() -> Any:
-    """Return the translation, with the script."""
-    return json.loads(XDS.read_text().replace(SCRIPT, _script()))
-
-
-def translator() -> Path:
-    """Return the translator, which is compiled once."""
-    sources = sorted((HERE / "translator").iterdir())
-    name = hashlib.sha256(b"".join(path.read_bytes() for path in sources)).hexdigest()[:16]
-    program = versions.cache() / "bin" / f"envoy-gateway-{name}" / "translate"
-    if not program.exists():
-        argv = [build.go_command(), "build", "-trimpath", "-gcflags=all=-N -l -dwarf=false", "-o", program, "."]
-        flags = {"CGO_ENABLED": "0", "GOFLAGS": "-buildvcs=false"}
-        subprocess.run(argv, cwd=HERE / "translator", env=os.environ | flags, check=True)
-    return program
+    """Return the translation, with the scripts."""
+    text = XDS.read_text()
+    for name, script in _scripts().items():
+        text = text.replace(name, script)
+    return json.loads(text)
 
 
 def _objects(folder: Path) -> Iterator[dict[str, Any]]:
@@ -75,7 +76,7 @@ def _objects(folder: Path) -> Iterator[dict[str, Any]]:
         name: base64.b64encode(path.read_bytes()).decode()
         for name, path in (("tls.crt", pair.cert), ("tls.key", pair.key))
     }
-    items = [item for item in yaml.safe_load_all(MANIFESTS.read_text()) if item["kind"] != "InferencePool"]
+    items = [item for item in objects() if item["kind"] != "InferencePool"]
 
     def core(kind: str, name: str, **content: Any) -> dict[str, Any]:
         namespace, _, name = name.rpartition("/")
@@ -108,15 +109,25 @@ def _conditions(value: Any, owner: str = "") -> Iterator[str]:
         yield from _conditions(list(value.values()), owner)
 
 
+def _annotate(routes: Any) -> None:
+    """Add the annotations of HTTPRoutes as the controller does. The translator's reader of files drops them."""
+    named = {item["metadata"]["name"]: item["metadata"] for item in objects() if item["kind"] == "HTTPRoute"}
+    for part in envoy_parts.of(routes):
+        if part.get("kind") == "HTTPRoute" and (annotations := named[part.get("name")].get("annotations")):
+            part.value["annotations"] = {key.partition("/")[2]: value for key, value in annotations.items()}
+
+
 def main() -> None:
     """Translate the manifests, and write `xds.json`."""
     with tempfile.TemporaryDirectory() as folder:
         text = yaml.safe_dump_all(_objects(Path(folder)))
-    said = json.loads(subprocess.run([translator()], input=text.encode(), stdout=subprocess.PIPE, check=True).stdout)
+    argv = [programs.ENVOY_GATEWAY.path(), "translate"]
+    said = json.loads(subprocess.run(argv, input=text.encode(), stdout=subprocess.PIPE, check=True).stdout)
     kept = {KINDS[kind]: items for name, items in said["xds"].items() if (kind := name.rpartition(".")[2]) in KINDS}
+    _annotate(kept["routes"])
     conditions = sorted(set(_conditions([said["resources"], said["patches"]])))
     text = json.dumps({"manifests": digest(), "conditions": conditions, **kept}, indent=1, sort_keys=True)
-    XDS.write_text(text.replace(_script(), SCRIPT) + "\n")
+    XDS.write_text(_without_scripts(text) + "\n")
     print(*conditions, sep="\n")
 
 

@@ -26,7 +26,9 @@ class Envoy:
     admin: str
 
 
-def start(parts: process.Group, folder: Path, config: Mapping[str, Any], name: str = "envoy") -> Envoy:
+def start(
+    parts: process.Group, folder: Path, config: Mapping[str, Any], name: str = "envoy", deadline_s: float = READY_S
+) -> Envoy:
     """Start Envoy with a bootstrap configuration; its `admin` part is added here, on a free port.
 
     It is ready when all its listeners are, as its own ``/ready`` says.
@@ -49,7 +51,7 @@ def start(parts: process.Group, folder: Path, config: Mapping[str, Any], name: s
         "100",
     ]
     admin = f"http://127.0.0.1:{port}"
-    part = parts.start(name, argv, ready=lambda: _ready(admin), deadline_s=READY_S)
+    part = parts.start(name, argv, ready=lambda: _ready(admin), deadline_s=deadline_s)
     return Envoy(part, admin)
 
 

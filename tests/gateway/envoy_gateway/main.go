@@ -1,7 +1,5 @@
-// Translates Gateway API manifests with Envoy Gateway's own translators, and prints the statuses and the xDS resources
-// as JSON. `egctl experimental translate` does the same, but takes several times as long to compile.
-//
-// The path of this module is below Envoy Gateway's, because its translators are internal packages.
+// Envoy Gateway without its other commands, which take several times as long to compile. `server` is its controller.
+// `translate` runs manifests through its translators, and prints the statuses and the xDS resources as JSON.
 package main
 
 import (
@@ -12,9 +10,11 @@ import (
 	"os"
 
 	"google.golang.org/protobuf/encoding/protojson"
+	ctrl "sigs.k8s.io/controller-runtime"
 	gwapiv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/envoyproxy/gateway/api/v1alpha1"
+	"github.com/envoyproxy/gateway/internal/cmd"
 	"github.com/envoyproxy/gateway/internal/gatewayapi"
 	"github.com/envoyproxy/gateway/internal/gatewayapi/resource"
 	"github.com/envoyproxy/gateway/internal/logging"
@@ -29,6 +29,18 @@ func must[T any](value T, err error) T {
 }
 
 func main() {
+	if os.Args[1] == "translate" {
+		translate()
+		return
+	}
+	server := cmd.GetServerCommand(func(runner string, err error) { log.Fatal(runner, ": ", err) })
+	server.SetArgs(os.Args[2:])
+	if err := server.ExecuteContext(ctrl.SetupSignalHandler()); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func translate() {
 	// Loading validates each object against its CRD.
 	resources := must(resource.LoadResourcesFromYAMLBytes(must(io.ReadAll(os.Stdin)), false, nil))
 	logger := logging.DefaultLogger(os.Stderr, v1alpha1.LogLevelError)

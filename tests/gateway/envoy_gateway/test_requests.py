@@ -1,0 +1,89 @@
+"""Requests through a real Envoy with Envoy Gateway's stored translation, two pools, and a mock picker for each."""
+
+import asyncio
+import contextlib
+import ssl
+import urllib.request
+
+import aiohttp
+import grpc
+import pytest
+
+from muster_gateway.audit import logs
+from muster_gateway.audit.reviews import searches
+from muster_gateway.commands.envoy import SERVICE
+from tests import patience
+from tests.gateway import chains, pickers
+from tests.gateway.endpoints import objects
+from tests.gateway.envoy_gateway import proxies
+from tests.testbed.machine import ports
+from tests.testbed.parts import envoy, pki
+
+pytestmark = [pytest.mark.external, pytest.mark.slow]
+
+FAULTY, CHAT, CODE = chains.SERVERS
+POLICY = f"""{chains.POLICY}\
+  pools:
+  - {{{{name: ml/chat, models: [llama], callers: ["*"]}}}}
+  - {{{{name: ml/code, models: [coder], callers: [research]}}}}
+"""
+
+
+def cluster(port, one_pool=chains.cluster):
+    listed = one_pool(port)
+    pods, slices = ([item for item in listed["items"] if item["kind"] == kind] for kind in ("Pod", "ResourceSlice"))
+    pods[2]["metadata"]["labels"]["app"] = "code"
+    slices[0]["spec"]["devices"][0]["taints"] = [{"key": "gpu.muster.dev/gpu-lost", "effect": "NoExecute"}]
+    listed["items"].append({"kind": "InferencePool", **objects.pool("code", ports=(port,))})
+    return listed
+
+
+@contextlib.asynccontextmanager
+async def serving(picker):
+    server, port = grpc.aio.server(), ports.one()
+    server.add_generic_rpc_handlers((picker.handler(),))
+    server.add_insecure_port(f"127.0.0.1:{port}")
+    await server.start()
+    try:
+        yield [("127.0.0.1", port)]
+    finally:
+        await server.stop(0)
+
+
+async def test_only_the_authorised_pool_answers(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(chains, "cluster", cluster)
+    authority, (muster, port), chat, code = pki.Authority(tmp_path), ports.free(2), pickers.Picker(), pickers.Picker()
+    pair = authority.issue("muster", (SERVICE,))
+    settings = (f"--port={muster}", f"--tls-certificate={pair.cert}", f"--tls-key={pair.key}")
+    async with serving(chat) as first, serving(code) as second, aiohttp.ClientSession() as session:
+        with chains.running(tmp_path / "chain", policy=POLICY, settings=settings) as chain:
+            endpoints = {"muster": [("127.0.0.1", muster)], "picker": first, "code-picker": second}
+            config = proxies.bootstrap(port, endpoints, authority.issue("agents"), authority.ca)
+            proxy = envoy.start(chain.parts, tmp_path, config, "envoy-gateway")
+            tls, decisions = ssl.create_default_context(cafile=authority.ca), []
+
+            async def ask(team, model, path="/v1/chat", **headers):
+                headers["authorization"] = f"Bearer {chain.token(f'ns/{team}/sa/a')}"
+                url = f"https://127.0.0.1:{port}{path}"
+                async with session.post(url, json={"model": model}, headers=headers, ssl=tls) as answer:
+                    decisions.append(answer.headers.get("x-muster-decision"))
+                    return (await answer.json())["served"].partition(":")[0] if answer.status == 200 else answer.status
+
+            code.own_choice = f"{CODE}:{chain.models}"
+            assert await ask("sales", "llama") == CHAT, "the hint leaves out the faulty GPU"
+            assert await ask("research", "coder") == CODE
+            assert (chat.lengths, code.lengths) == ([1], [0]), "only the pool's own picker is asked"
+            assert await ask("sales", "coder") == 403
+            assert await ask("sales", "llama", **{"x-muster-pool": "ml/code"}) == CHAT
+            assert await ask("research", "coder", "/nowhere") == 404
+            with await asyncio.to_thread(urllib.request.urlopen, f"{proxy.admin}/clusters") as page:
+                assert b"failed_active_hc" not in page.read()
+
+            chat.own_choice = code.own_choice
+            assert await ask("sales", "llama") == 503, "a picker cannot choose another pool's pod"
+
+            def causes():
+                found = searches.find(logs.open_logs(str(chain.audit)), decisions[-1])
+                return {match.record["cause"] for match in found if "cause" in match.record}
+
+            await patience.until(lambda: causes() == {"unconfirmed-pick"})
