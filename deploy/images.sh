@@ -12,13 +12,14 @@ Builds the named images, or all of them, as [REGISTRY/]muster-scheduler:TAG and 
   -r, --registry NAME    put before the images' names, e.g. registry.example.org/gpu
   -t, --tag TAG          the version by default; a new build that is to replace another needs a tag of its own
   -b, --base IMAGE       base image with Python 3.11 or later (python:3.13-slim)
+  -g, --go IMAGE         image with Go 1.26 or later and gcc, which builds NVIDIA's hook for the driver (golang:1.26)
   -p, --platform LIST    e.g. linux/amd64,linux/arm64 (this machine's); for others it needs QEMU (Debian: qemu-user-static)
   -o, --output FOLDER    write each image there as an archive, with its parts list (SPDX) and SHA256SUMS
   -k, --sign-key FILE    sign SHA256SUMS with this Ed25519 key
       --push             push the images
   -h, --help             show this text
 
-SOURCE_URL names the repository in the images' labels.
+SOURCE_URL names the repository in the images' labels. GOPROXY names another proxy for Go modules.
 
 A key:    openssl genpkey -algorithm ed25519 -out sign.key && openssl pkey -in sign.key -pubout -out sign.pub
 A check:  openssl pkeyutl -verify -pubin -inkey sign.pub -rawin -in SHA256SUMS -sigfile SHA256SUMS.sig && sha256sum -c SHA256SUMS
@@ -30,13 +31,14 @@ fail() {
   exit 2
 }
 
-engine='' registry='' version='' base=python:3.13-slim platform='' output='' key='' push='' names=()
+engine='' registry='' version='' base=python:3.13-slim go=golang:1.26 platform='' output='' key='' push='' names=()
 while [ $# -gt 0 ]; do
   case $1 in
     -e | --engine) engine=${2:?"$1 needs a value"}; shift ;;
     -r | --registry) registry=${2:?"$1 needs a value"}; shift ;;
     -t | --tag) version=${2:?"$1 needs a value"}; shift ;;
     -b | --base) base=${2:?"$1 needs a value"}; shift ;;
+    -g | --go) go=${2:?"$1 needs a value"}; shift ;;
     -p | --platform) platform=${2:?"$1 needs a value"}; shift ;;
     -o | --output) output=${2:?"$1 needs a value"}; shift ;;
     -k | --sign-key) key=${2:?"$1 needs a value"}; shift ;;
@@ -91,6 +93,7 @@ full() { # The name by which a kubelet asks for an image: containerd and CRI-O l
 build() { # target, name of the image, name of its file
   local options=(-f deploy/Containerfile --target "$1" --build-arg "BASE=$base" --build-arg "LOCK=$(lock "$1")"
     --build-arg "CREATED=$SOURCE_DATE_EPOCH")
+  [ "$1" != driver ] || options+=(--build-arg "GO=$go" ${GOPROXY:+--build-arg "GOPROXY=$GOPROXY"})
   local label
   for label in "title=$3" "description=The $1 of Muster, a gang scheduler for GPU workloads" "version=$release" \
     licenses=Apache-2.0 "created=$created" ${revision:+"revision=$revision"} ${SOURCE_URL:+"source=$SOURCE_URL"}; do

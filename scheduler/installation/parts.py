@@ -2,8 +2,8 @@
 
     python3 -m scheduler.installation.parts ROOT NAME > NAME.spdx.json
 
-Debian packages are read from dpkg's status file, and Python packages from their metadata. Nothing in the image is run,
-and the output is reproducible. SOURCE_DATE_EPOCH sets the date.
+Debian packages are read from dpkg's status file, Python packages from their metadata, and Go modules from the list that
+their build leaves. Nothing in the image is run, and the output is reproducible. SOURCE_DATE_EPOCH sets the date.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ DISTRIBUTION = "muster-scheduler"
 
 @dataclass(frozen=True, slots=True, order=True)
 class Package:
-    """An installed Debian or Python package.
+    """An installed Debian or Python package, or a Go module of a program.
 
     Attributes
     ----------
@@ -56,8 +56,8 @@ class Distribution:
 
 
 def packages(root: Path) -> list[Package]:
-    """Return the Debian and Python packages installed in a root file system, sorted."""
-    return sorted({*_debian(root), *_python(root)})
+    """Return the packages installed in a root file system, sorted."""
+    return sorted({*_debian(root), *_python(root), *_go(root)})
 
 
 def distribution(root: Path) -> Distribution:
@@ -102,6 +102,13 @@ def _python(root: Path) -> Iterator[Package]:
             name = re.sub(r"[-_.]+", "-", fields["Name"]).lower()
             url = f"pkg:pypi/{name}@{fields['Version']}"
             yield Package(fields["Name"], fields["Version"], url, fields["License-Expression"] or "")
+
+
+def _go(root: Path) -> Iterator[Package]:
+    """Yield the modules of Go programs, whose lists have a path and a version on each line."""
+    for file in root.glob("usr/share/doc/*/go-modules.txt"):
+        for name, version in map(str.split, file.read_text().splitlines()):
+            yield Package(name, version, f"pkg:golang/{name}@{version}")
 
 
 def document(

@@ -42,6 +42,13 @@ def root(folder):
     return folder
 
 
+def test_the_modules_of_a_go_program_are_listed(tmp_path):
+    listed = tmp_path / "usr/share/doc/hook/go-modules.txt"
+    listed.parent.mkdir(parents=True)
+    listed.write_text("golang.org/x/sys v0.49.0\n")
+    assert "pkg:golang/golang.org/x/sys@v0.49.0" in {package.url for package in parts.packages(root(tmp_path))}
+
+
 def test_each_package_has_its_url(tmp_path):
     """With the qualifiers by which scanners find Debian's advisories: these are about source packages of a release."""
     debian = "distro=debian-13"

@@ -24,6 +24,13 @@ PROJECT = manuals.ROOT
 BASE = "localhost/debian-python:trixie"
 BASE_OF_THE_RECIPE = "localhost/python:3.13-slim"
 """Found here before any registry is asked for `python:3.13-slim`."""
+GO_OF_THE_RECIPE = "localhost/golang:1.26"
+GO_RECIPE = f"""FROM {BASE}
+RUN apt-get update -qq && apt-get install -qq --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*
+COPY . /usr/local/go
+ENV PATH=/usr/local/go/bin:/usr/sbin:/usr/bin:/sbin:/bin GOTOOLCHAIN=local
+"""
+"""Stands in for `golang:1.26`, with the testbed's Go."""
 ROOM = 6 << 30
 """Bytes that the layers of all builds may take; a build whose requirements changed adds 800 MB."""
 
@@ -100,6 +107,7 @@ def environment(report: build.Report, registry: str = "") -> dict[str, str]:
         "BUILD_OPTIONS": "--isolation chroot --pull=false -v /etc/ssl/certs:/etc/ssl/certs:ro",
     }
     _base(kept, variables, report)
+    _go(kept, variables, report)
     _trim(kept / "store", variables)
     return variables
 
@@ -133,8 +141,7 @@ def _trim(store: Path, variables: dict[str, str]) -> None:
 
 def _base(kept: Path, variables: dict[str, str], report: build.Report) -> None:
     """Make the base image where the store lacks it."""
-    inspect = ["buildah", "inspect", "--type", "image", BASE]
-    if subprocess.run(inspect, env=os.environ | variables, capture_output=True).returncode:
+    if not has(BASE, variables):
         report("building the base image from Debian packages")
         archive = kept / "base.tar"
         if not archive.exists():
@@ -146,6 +153,22 @@ def _base(kept: Path, variables: dict[str, str], report: build.Report) -> None:
         recipe.write_text("FROM scratch\nADD base.tar /\nENV PATH=/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8\n")
         run(["buildah", "bud", "--isolation", "chroot", "-t", BASE, "-f", str(recipe), str(kept)], variables)
     run(["buildah", "tag", BASE, BASE_OF_THE_RECIPE], variables)
+
+
+def _go(kept: Path, variables: dict[str, str], report: build.Report) -> None:
+    """Make the image that builds NVIDIA's hook where the store lacks it."""
+    if not has(GO_OF_THE_RECIPE, variables):
+        report("building the image with Go")
+        root = subprocess.check_output([build.go_command(report), "env", "GOROOT"], text=True).strip()
+        recipe = kept / "Containerfile.go"
+        recipe.write_text(GO_RECIPE)
+        run(["buildah", "bud", "--isolation", "chroot", "-t", GO_OF_THE_RECIPE, "-f", str(recipe), root], variables)
+
+
+def has(name: str, variables: dict[str, str]) -> bool:
+    """Return whether the store has an image."""
+    inspect = ["buildah", "inspect", "--type", "image", name]
+    return not subprocess.run(inspect, env=os.environ | variables, capture_output=True).returncode
 
 
 def run(argv: list[str], variables: dict[str, str]) -> None:

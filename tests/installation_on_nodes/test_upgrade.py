@@ -18,6 +18,7 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 
 from scheduler.common.apiserver import client
@@ -103,7 +104,9 @@ def with_chart(commit: str, site: Site, fleet: presets.Fleet, tmp_path: Path) ->
     _, install, first_gang, _ = manuals.commands(str(tmp_path / page), title)
     try:
         manuals.run(f"{manuals.filled(install, {'REGISTRY': site.registry})} --wait && {first_gang}", home, tmp_path)
-        gangs.start(home, live.template("one", 1), *(gangs.job(name, selector=REAL) for name in ("stays", "ends")))
+        stays, ends = (gangs.job(name, selector=REAL) for name in ("stays", "ends"))
+        stays["spec"]["template"]["spec"]["restartPolicy"] = "OnFailure"
+        gangs.start(home, live.template("one", 1), stays, ends)
         gangs.until(
             "three gangs run", lambda: all(gangs.running(home, name) for name in ("first-gang", "stays", "ends"))
         )
@@ -167,6 +170,25 @@ def replace_gang(home: clusters.Cluster, ending: str, starting: str) -> None:
     )
 
 
+def restart_container(home: clusters.Cluster, prefix: str) -> Path:
+    """Kill the container of a pod whose claim another release has prepared; return the libcuda of its replacement."""
+
+    def process() -> psutil.Process | None:
+        (identity,) = (life[1] for name, life in gangs.lives(home).items() if name.startswith(prefix))
+        for each in (each for node in home.nodes.values() for each in node.processes("pod")):
+            with contextlib.suppress(OSError):  # it has just ended
+                if identity.partition("://")[2] in Path(f"/proc/{each.pid}/cgroup").read_text():
+                    return each
+        return None
+
+    first = gangs.until("the container runs", process)
+    given = first.environ()["MUSTER_DEVICES_GPUS"]
+    first.kill()
+    second = gangs.until("the container runs again", lambda: (now := process()) != first and now)
+    assert second.environ()["MUSTER_DEVICES_GPUS"] == given
+    return Path("/proc", str(second.pid), "root", "usr/lib/x86_64-linux-gnu/libcuda.so.1")
+
+
 @pytest.mark.parametrize(
     "commit",
     [
@@ -193,12 +215,14 @@ async def test_gangs_outlive_helm_upgrade_and_rollback(
     queue.join("birch")  # the former release will read a place that today's has written
     queue.advance()
     replace_gang(home, "ends", "upgraded")
+    assert restart_container(home, "stays-0").is_symlink(), "the hook of today's image has made the link"
 
     async with unharmed(home, "helm rollback"):
         await follow(site, "Roll back", former_release.VERSIONS[commit])
     replace_gang(home, "upgraded", "back")  # first: a gang whose write fails while Muster settles is overtaken
     queue.advance()
     queue.advance()
+    assert restart_container(home, "stays-1").exists()
 
 
 async def test_fifty_gangs_outlive_every_change_of_muster(
