@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 HERE = Path(__file__).parent
-PARTS = ("chart", "driver", "gateway", "inference", "kueue", "scaler", "scheduler", "simulator", "trial")
+PARTS = ("chart", "driver", "gateway", "inference", "kueue", "multikueue", "scaler", "scheduler", "simulator", "trial")
 
 
 class NotEmpty(Exception):

@@ -79,6 +79,19 @@ async def test_from_the_device_plugin_with_partitions(tmp_path: Path) -> None:
         assert "3g" in device
 
 
+async def test_from_the_device_plugin_with_time_slices(tmp_path: Path) -> None:
+    resource = "nvidia.com/gpu.shared"
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        await home.start(port=questions.free_port(), extended_resources=f"{resource}={live.GPU_CLASS}:250")
+        amounts = {"cpu": "1", resource: "1"}
+        spec = {"containers": [{"name": "c", "resources": {"limits": amounts, "requests": dict(amounts)}}]}
+        for name in "ab":
+            await create(home, pod(name, spec))
+        await home.bound(*"ab")
+        claims = await home.claims()
+        assert claims["a"] == claims["b"] and len(claims["a"]) == 1
+
+
 async def test_from_nvidia_s_dra_driver(tmp_path: Path) -> None:
     """Two containers share a GPU; a third has one of a second request."""
     async with running(tmp_path) as home:
@@ -301,6 +314,7 @@ async def test_a_node_changes_over_from_the_device_plugin(tmp_path: Path) -> Non
 ROWS = {
     "NVIDIA's device plugin": test_from_the_device_plugin,
     "its partitions, strategy `mixed`": test_from_the_device_plugin_with_partitions,
+    "its time slices": test_from_the_device_plugin_with_time_slices,
     "NVIDIA's DRA driver, which stays": test_beside_nvidia_s_dra_driver,
     "NVIDIA's DRA driver, which goes": test_from_nvidia_s_dra_driver,
     "KServe, `InferenceService`": test_from_the_device_plugin,

@@ -60,7 +60,8 @@ def test_the_wheel_has_what_the_command_manifests_writes(built: Path) -> None:
         folders = {
             Path(name).parts[3] for name in archive.namelist() if name.startswith("scheduler/installation/deploy/")
         }
-    assert folders == set(manifests.PARTS) == {path.name for path in (ROOT / "deploy").iterdir() if path.is_dir()}
+    in_checkout = {path.name for path in (ROOT / "deploy").iterdir() if path.is_dir()}
+    assert folders == set(manifests.PARTS) == in_checkout - {"cdi-hook"}  # which only builds the driver's image
 
 
 def test_the_source_archive_has_what_installs_muster(built: Path) -> None:
