@@ -3,6 +3,7 @@
 import json
 import re
 
+from tests.gateway.envoy_gateway import programs
 from tests.testbed import versions
 from tools.manual import sources
 
@@ -36,5 +37,7 @@ def test_the_table_has_the_pinned_versions() -> None:
     node = json.loads((versions.HARNESS / "node/package.json").read_text())["dependencies"]
     pinned["MCP SDKs for Python and TypeScript"] = f"{agents['mcp']}, {node['@modelcontextprotocol/sdk']}"
     pinned["`openai-agents`"] = agents["openai-agents"]
+    pinned["Envoy Gateway"] = programs.ENVOY_GATEWAY.version.removeprefix("v")
+    pinned["llm-d's router"] = programs.ROUTER.version.removeprefix("v")
     page = (sources.ROOT / "docs/reference/versions.md").read_text()
     assert dict(re.findall(r"^\| ([^|]+) \| (\d[^|]*) \|", page, re.M)) == pinned

@@ -12,9 +12,11 @@ import pytest
 from muster_gateway.audit import logs
 from muster_gateway.audit.reviews import searches
 from muster_gateway.commands.envoy import SERVICE
+from muster_gateway.endpoints import envoy_configs
 from tests import patience
 from tests.gateway import chains, pickers
 from tests.gateway.endpoints import objects
+from tests.gateway.endpoints.test_envoy_faults import manager
 from tests.gateway.envoy_gateway import proxies
 from tests.testbed.machine import ports
 from tests.testbed.parts import envoy, pki
@@ -50,6 +52,15 @@ async def serving(picker):
         await server.stop(0)
 
 
+def with_prefill(config, endpoint):
+    """Add a filter that names a prefill pod, where llm-d's picker would."""
+    mutation = {"append": {"header": {"key": "x-prefiller-host-port", "value": endpoint}}}
+    kind = f"{envoy_configs.TYPES}.filters.http.header_mutation.v3.HeaderMutation"
+    entry = {"name": "prefill", "typed_config": {"@type": kind, "mutations": {"request_mutations": [mutation]}}}
+    manager(config)["http_filters"].insert(-3, entry)
+    return config
+
+
 async def test_only_the_authorised_pool_answers(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(chains, "cluster", cluster)
     authority, (muster, port), chat, code = pki.Authority(tmp_path), ports.free(2), pickers.Picker(), pickers.Picker()
@@ -59,7 +70,9 @@ async def test_only_the_authorised_pool_answers(tmp_path, monkeypatch) -> None:
         with chains.running(tmp_path / "chain", policy=POLICY, settings=settings) as chain:
             endpoints = {"muster": [("127.0.0.1", muster)], "picker": first, "code-picker": second}
             config = proxies.bootstrap(port, endpoints, authority.issue("agents"), authority.ca)
-            proxy = envoy.start(chain.parts, tmp_path, config, "envoy-gateway")
+            proxy = envoy.start(
+                chain.parts, tmp_path, with_prefill(config, f"{FAULTY}:{chain.models}"), "envoy-gateway"
+            )
             tls, decisions = ssl.create_default_context(cafile=authority.ca), []
 
             async def ask(team, model, path="/v1/chat", **headers):
@@ -71,6 +84,8 @@ async def test_only_the_authorised_pool_answers(tmp_path, monkeypatch) -> None:
 
             code.own_choice = f"{CODE}:{chain.models}"
             assert await ask("sales", "llama") == CHAT, "the hint leaves out the faulty GPU"
+            record = await chains.served(chain, decisions[0])
+            assert (record["pod"], record["prefill"]["pod"]) == ("ml/chat-1", "ml/chat-0")
             assert await ask("research", "coder") == CODE
             assert (chat.lengths, code.lengths) == ([1], [0]), "only the pool's own picker is asked"
             assert await ask("sales", "coder") == 403
