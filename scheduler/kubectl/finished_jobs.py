@@ -10,6 +10,20 @@ from scheduler.common import bad_input, scheduler_client
 from scheduler.kubectl import record_files, tables, views
 from scheduler.model import reasons
 
+COLUMNS = (
+    "name",
+    "tenant",
+    "pods",
+    "gpus",
+    "roles",
+    "submit_s",
+    "eligible_s",
+    "first_start_s",
+    "start_s",
+    "end_s",
+    "pod_runs",
+)
+
 
 def listed(
     files: record_files.Files, namespace: str, tenant: str, since_s: float, most: int
@@ -21,11 +35,17 @@ def listed(
     text = files[record_files.TRACE].decode("utf-8-sig", errors="replace")
     csv.field_size_limit(max(csv.field_size_limit(), len(text)))  # the pods of a large gang are one cell
     rows = csv.DictReader(io.StringIO(text, newline=None))
+    remedy = "use the files as --save has written them"
     try:
-        jobs = [_job(row) for row in rows if row["state"] == "ended" and int(row["end_s"]) >= since_s]
-    except (KeyError, ValueError, TypeError, OverflowError, OSError, csv.Error) as error:
+        if missing := [name for name in COLUMNS if name not in (rows.fieldnames or ())]:
+            problem = f"the first line has no column {missing[0]} between commas"
+            raise bad_input.BadInput(problem, file=record_files.TRACE, remedy=remedy)
+        ended = (row for row in rows if row["end_s"].strip())
+        jobs = [_job(row) for row in ended if int(row["end_s"]) >= since_s]
+    except bad_input.BadInput:
+        raise
+    except (KeyError, ValueError, TypeError, AttributeError, OverflowError, OSError, csv.Error) as error:
         problem = f"line {rows.line_num} is no row of a record: {error}"
-        remedy = "use the files as --save has written them"
         raise bad_input.BadInput(problem, file=record_files.TRACE, remedy=remedy) from error
     own = [job for job in jobs if namespace in ("", job["namespace"]) and tenant in ("", job["tenant"])]
     own.sort(key=lambda job: job["ended"])
@@ -45,7 +65,7 @@ def _job(row: Mapping[str, str]) -> scheduler_client.Answer:
         "gpus": int(row["pods"]) * int(row["gpus"]) if not row["roles"] else _gpus(row["roles"]),
         "submitted": _stamp(submit_s),
         "ended": _stamp(end_s),
-        "waitS": max(0, start_s - submit_s),
+        "waitS": max(0, start_s - int(row["eligible_s"] or start_s)),
         "runS": max(0, end_s - start_s),
         "gpuHours": round(sum(gpus * (end - start) for _, gpus, start, end, *_ in runs) / 3600, 3),
         "nodes": sorted({node for node, *_ in runs}),

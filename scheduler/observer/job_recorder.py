@@ -11,13 +11,16 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
-from scheduler.cluster import caches, control_targets, mirror
+from scheduler.cluster import caches, control_targets, mirror, mirrored_objects
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
 from scheduler.objects import kueue, pods
 from scheduler.observer import job_shapes, records
 from scheduler.workloads import identities, observed_gangs
+
+FAILURES = ("Failed", "FailureTarget")
+"""The conditions of a job that has failed as a whole."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,10 +156,10 @@ class JobRecorder:
         place = records.GATED if is_held or self._is_stopped(job.shape.tenant) else records.PENDING
         for pod in gated:
             if (job.pods[pod.uid], place) == (records.GATED, records.PENDING):
-                _ready(job, moment.now)
+                _ready(job, moment.now - job.waited_s)
             job.pods[pod.uid] = place
-        if place == records.GATED:
-            job.queued_s = 0
+        if place == records.GATED and job.queued_s:
+            job.waited_s, job.queued_s = moment.now - job.queued_s, 0
 
     def _join(self, gang: str, pod: pods.Pod, moment: Moment) -> records.Job:
         """Add a pod to the job history entry of its gang's current run, and return that entry.
@@ -223,9 +226,26 @@ class JobRecorder:
             run.end_s = end_s = max(end_s, run.start_s)
             run.succeeded = pod is not None and pod.phase == "Succeeded" and not pod.deleting
         job.end_s = max(job.end_s, end_s)
-        job.outcome = max(job.outcome, _outcome(pod), key=list(records.Outcome).index)
+        job.outcome = max(job.outcome, self._outcome(pod), key=list(records.Outcome).index)
         if exists:
             self._state.finished_pods.add(uid)
+
+    def _outcome(self, pod: pods.Pod | None) -> records.Outcome:
+        """Return how a pod has ended, from its last state. A pod that is deleted may exit with any code."""
+        if pod is None:
+            return records.Outcome.UNKNOWN
+        if pod.evicted or pod.disrupted:
+            return records.Outcome.EVICTED
+        if pod.finished and not pod.deleting:
+            return records.Outcome.SUCCEEDED if pod.phase == "Succeeded" else records.Outcome.FAILED
+        # A controller deletes the pods of a job that it fails, such as for its deadline, or that is suspended.
+        owner = mirrored_objects.MirroredObjects(self._cache).get(pod.owner.kind, pod.namespace, pod.owner.name)
+        if owner is None or owner["metadata"].get("uid") != pod.owner.uid:
+            return records.Outcome.DELETED
+        conditions = (owner.get("status") or {}).get("conditions") or ()
+        if any(each.get("type") in FAILURES and each.get("status") == "True" for each in conditions):
+            return records.Outcome.FAILED
+        return records.Outcome.SUSPENDED if (owner.get("spec") or {}).get("suspend") else records.Outcome.DELETED
 
     def _settle(self, queued: set[str], moment: Moment) -> None:
         """Update the changed jobs' admission and start times, end jobs without pods, and open jobs for queued Workloads."""
@@ -278,17 +298,6 @@ def _queueing(identity: observed_gangs.Identity, workload: kueue.Workload, item:
 
 def _awaits_muster(pod: pods.Pod) -> bool:
     return pod.gates == (names.GATE,)
-
-
-def _outcome(pod: pods.Pod | None) -> records.Outcome:
-    """Return how a pod has ended, from its last state. A pod that is deleted may exit with any code."""
-    if pod is None:
-        return records.Outcome.UNKNOWN
-    if pod.evicted or pod.disrupted:
-        return records.Outcome.EVICTED
-    if pod.deleting or not pod.finished:
-        return records.Outcome.DELETED
-    return records.Outcome.SUCCEEDED if pod.phase == "Succeeded" else records.Outcome.FAILED
 
 
 def _ready(job: records.Job, time_s: int) -> None:

@@ -61,6 +61,7 @@ class Outcome(StrEnum):
     UNKNOWN = ""
     SUCCEEDED = "succeeded"
     DELETED = "deleted"
+    SUSPENDED = "suspended"
     FAILED = "failed"
     EVICTED = "evicted"
 
@@ -136,7 +137,9 @@ class Job(msgspec.Struct, omit_defaults=True):
     ready_s : int
         When its most recent pod was created or ungated.
     queued_s : int
-        When it had enough ungated pods and began to wait for the scheduler, or 0.
+        When it had enough ungated pods and began to wait for the scheduler, or 0. A hold or a stop postpones it by its length.
+    waited_s : int
+        How long it had waited before its latest hold or stop.
     last_start_s : int
         When its last required pod started, or 0.
     end_s : int
@@ -159,6 +162,7 @@ class Job(msgspec.Struct, omit_defaults=True):
     runs: list[PodRun] = []
     pods: dict[str, int] = {}
     outcome: Outcome = Outcome.UNKNOWN
+    waited_s: int = 0
 
 
 class NodeHistory(msgspec.Struct, omit_defaults=True):

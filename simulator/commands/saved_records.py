@@ -38,7 +38,7 @@ def _take(ctx: click.Context, _: click.Parameter, trace: str) -> str:
         for flag in flags.keys() & set(option.opts):
             defaults[option.name or ""] = [flags[flag]] if option.multiple else flags[flag]
             del flags[flag]
-    ctx.default_map = defaults
+    ctx.default_map = defaults | {"keep_impossible": True}  # On a real cluster, somebody submits such jobs.
     if flags:
         console.note([f"this command can't replay these settings of the record: {', '.join(flags)}"])
     return str(folder / records.TRACE)

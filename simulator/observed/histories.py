@@ -76,6 +76,9 @@ def read(files: records.Files, folder: str = "") -> History:
     trace = files[records.TRACE]
     if not state.observed:
         raise records.RecordError("nothing is recorded yet", file=folder, remedy="see whether the observer is ready")
+    if (latest := max(map(max, state.observed))) > LATEST_S:
+        problem = f"observed has the time {latest}, which is not in Unix seconds"
+        raise records.RecordError(problem, file=names[records.STATE], remedy="use the files as they were saved")
     if state.exported_jobs is None:
         state, trace = records.exported(state, records.committed(trace, state, names[records.TRACE]))
     began_s, ended_s = state.observed[0][0], state.observed[-1][1]

@@ -23,7 +23,8 @@ WORDS = {
 }
 
 NOTES = (
-    "A job counts in the period of its submission, an unfinished one with its time so far. Services do not count.",
+    "A job counts in the period of its submission, an unfinished one with its time so far. Services do not count, "
+    "and a job that was deleted before it ran has no completion time.",
     "Each period had other jobs, and the latest has had the least time. To compare on the same jobs, save the record "
     "with --save FOLDER, and run: muster-sim compare FOLDER --policy FILE",
 )
@@ -100,8 +101,9 @@ def _figures(history: histories.History, period: Period) -> dict[str, Any]:
     waits = [
         sum((run.start_s or run.end_s) - (run.queued_s or run.start_s or run.end_s) for run in runs) for runs in jobs
     ]
-    times = [runs[-1].end_s - (runs[0].queued_s or runs[0].submit_s) for runs in jobs]
-    gpus = [histories.gpus(runs[0]) for runs in jobs]
+    wanted = [runs for runs in jobs if runs[0].runs or runs[-1].state != records.JobState.ENDED]
+    times = [runs[-1].end_s - (runs[0].queued_s or runs[0].submit_s) for runs in wanted]
+    gpus = [histories.gpus(runs[0]) for runs in wanted]
     level, split = _split(history, jobs)
     hours = sum(job.gpu_seconds(period.first_s, period.last_s) for job in history.jobs) / 3600
     rows: tuple[tuple[str, str, float | None, Callable[[Any], str]], ...] = (
@@ -119,7 +121,7 @@ def _figures(history: histories.History, period: Period) -> dict[str, Any]:
             sum(run.outcome == records.Outcome.EVICTED for runs in jobs for run in runs),
             units.count,
         ),
-        ("meanCompletionS", "mean completion time", statistics.fmean(times) if jobs else None, units.duration),
+        ("meanCompletionS", "mean completion time", statistics.fmean(times) if times else None, units.duration),
         (
             "weightedCompletionS",
             "completion time weighted by GPUs",

@@ -43,6 +43,7 @@ EXEMPT = {
     "installation/device_protection.py": "is part of the kubectl plugin, which starts without NumPy and the registry",
     "kubectl/assess/dump_fields.py": "lists whose annotations may leave the cluster in a dump; all others are dropped",
     "kubectl/assess/permissions.py": "requires Jobs beside nodes and pods, since every cluster serves them",
+    "kubectl/finished_jobs.py": "has a field `jobs` in its JSON, which means jobs of any operator",
     "kubectl/reports.py": "has a field `jobs` in its JSON, which means jobs of any operator",
 }
 

@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from scheduler.installation import observer_findings
-from scheduler.kubectl import record_files
+from scheduler.kubectl import finished_jobs, record_files
 from scheduler.model import names
 from scheduler.observer import records
 from simulator.observed import histories
@@ -55,6 +55,35 @@ def test_a_held_job_waits_from_its_release(tmp_path):
     assert cluster.jobs()[0][1] == "suspended"
     cluster.change("jobs", "a", lambda job: job["metadata"].update(annotations={}))
     assert run(cluster, "a", 700, 900, ["n0"]).jobs() == [("ml/job-a#1", "ended", 100, 400, 700, 900)]
+
+
+def test_a_hold_takes_only_its_own_length_off_the_wait(tmp_path):
+    cluster = scheduling(tmp_path).start().at(100).job("a", 1, **GATED)
+    for time, notes in ((200, {names.HOLD: "true"}), (230, {}), (300, {names.HOLD: "true"}), (320, {})):
+        cluster.at(time).change("jobs", "a", lambda job, notes=notes: job["metadata"].update(annotations=notes))
+    assert run(cluster, "a", 700, 900, ["n0"]).jobs() == [("ml/job-a#1", "ended", 100, 150, 700, 900)]
+    assert finished_jobs.listed(cluster.files(), "", "", 0, 1)["jobs"][0]["waitS"] == 550
+
+
+@pytest.mark.parametrize(
+    ("part", "fields", "outcome"),
+    [
+        ("status", {"conditions": [{"type": "FailureTarget", "status": "True"}]}, "failed"),
+        ("spec", {"suspend": True}, "suspended"),
+        ("spec", {}, "deleted"),
+    ],
+)
+def test_the_job_says_why_its_pods_were_deleted(tmp_path, part, fields, outcome):
+    cluster = scheduling(tmp_path).start().job("a", 1, **GATED).at(10).ungate("a-0").bind(a_0="n0").at(50)
+    cluster.change("jobs", "a", lambda job: job.setdefault(part, {}).update(fields)).at(51).delete("pods", "a-0")
+    assert [job.outcome for job in histories.read(cluster.at(60).files()).jobs] == [outcome]
+
+
+def test_a_job_that_is_larger_than_the_cluster_stops_no_replay(tmp_path):
+    cluster = run(scheduling(tmp_path / "volume").start().job("a", 1, **GATED), "a", 10, 100, ["n0"])
+    record_files.save(cluster.job("large", 5, **GATED).at(200).files(), tmp_path / "saved")
+    code, out, err = command_line.call("replay", tmp_path / "saved", "--json")
+    assert code == 0 and json.loads(out)["jobs"] == 2, err
 
 
 def test_the_job_of_a_stopped_queue_waits_from_its_resumption(tmp_path):
@@ -151,8 +180,14 @@ async def test_finished_jobs_are_listed(saved):
     assert found == [("job-long", "succeeded", 16, 1, 36_000), ("job-later", "failed", 16, 60, 540)]
     assert "job-later" in (await plugin.call("history", "--from", saved, "-n", "ml")).out
     assert "no such finished job" in (await plugin.call("history", "--from", saved, "--tenant", "web")).out
-    (saved / records.TRACE).write_text("name,state\nx,ended\n")
-    assert "line 2 is no row of a record" in (await plugin.call("history", "--from", saved)).err
+    whole = (saved / records.TRACE).read_text()
+    for text, problem in (
+        ("", "no column name"),
+        (whole.replace(",", ";"), "between commas"),
+        (whole + "x\n", "no row"),
+    ):
+        (saved / records.TRACE).write_text(text)
+        assert problem in (await plugin.call("history", "--from", saved)).err
 
 
 async def test_an_observer_whose_scheduler_is_down_is_not_taken_for_observe_mode(monkeypatch):

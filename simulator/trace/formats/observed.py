@@ -20,7 +20,7 @@ ESTIMATED = "lost pods while the observer was down, so the run time is an estima
 MERGED = "had too many pods to record each, so the run time is an estimate that includes the pauses between them"
 DECLARED = "still ran when the record was saved, and run for as long as they declared"
 LOST_WORK = "run times include the work that evictions have cost, so the replay's evictions cost no more; see --faults"
-NOT_QUEUED = f"left out: suspended or gated, and no {records.STATE} beside the trace shows that Kueue queued them"
+NOT_QUEUED = f"left out: suspended, held or gated, and not known from {records.STATE} to wait in Kueue"
 
 _decode = msgspec.json.Decoder(list[records.PodRun]).decode
 
