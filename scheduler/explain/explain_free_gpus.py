@@ -80,13 +80,14 @@ def _on_excluded(loop: loop_views.LoopView, part: Part) -> Iterator[answer_types
 
 
 def _of_waiting(explainer: explain_gangs.Explain, why: Why, parts: Sequence[Part]) -> answer_types.FreeGpus:
-    """Name the gangs that want some GPUs. If the GPUs would do for them, add the first one's own cause and remedy."""
+    """Name the gangs that want some GPUs. If more GPUs would not help the first, add its own cause and remedy."""
     loop = explainer.loop
     named = list(dict.fromkeys(_name(loop, part.gang.name) for part in parts if part.gang))
     text = OF_WAITING[why].format(gangs=reasons.some(named, NAMED))
     keys = (part.gang.name for part in parts if part.gang and explainer.readable.shows(part.gang.name))
     facts = (loop.tracked[key].status.about for key in keys if key in loop.tracked)
-    if why in (Why.QUOTA, Why.OTHER) and (first := next((each for each in facts if each.cause), None)):
+    first = next((each for each in facts if each.cause), None)
+    if first and (why in (Why.QUOTA, Why.OTHER) or first.reason is reasons.Reason.QUOTA):
         text += f" ({'; '.join(filter(None, (first.cause, first.remedy)))})"
     return answer_types.FreeGpus(cause=why.value, gpus=sum(int(part.gpus.sum()) for part in parts), text=text)
 

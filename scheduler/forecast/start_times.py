@@ -78,13 +78,13 @@ class Expected:
         if self.latest <= now:
             return "was expected to start by now"
         early, late = run_times.span(max(0.0, self.earliest - now)), run_times.span(self.latest - now)
-        until = f"{early} to {late}" if self.latest < math.inf else f"in {early} or later"
+        until = f"80 %: {early} to {late}" if self.latest < math.inf else f"hardly before {early}, possibly much later"
         if self.median - now < GRAIN_S and self.latest - now > SOON_S:
             limit = f"up to {late} (80 %)" if self.latest < math.inf else "much longer"
             return f"may start within a minute, or take {limit}: it depends on when the gangs that run end"
         if self.median - now < GRAIN_S:  # Hedge, since the forecast may come from a few short runs.
-            return f"starts within a minute if the gangs that run end as expected (80 %: {until})"
-        return f"starts in about {run_times.span(max(0.0, self.median - now))} (80 %: {until})"
+            return f"starts within a minute if the gangs that run end as expected ({until})"
+        return f"starts in about {run_times.span(max(0.0, self.median - now))} ({until})"
 
 
 def look_ahead(

@@ -228,6 +228,8 @@ def top(paper: tables.Paper, answer: Answer) -> None:
                 heads.append(head)
                 rows = [[*row, f"{own[key] / unit:g}"] for row, own in zip(rows, answer["tenants"], strict=True)]
         paper.table(heads, rows)
+        if "SHARE" in heads:
+            paper.line("SHARE is the GPUs borrowed now and lately, over the tenant's weight. The lowest borrows next.")
     if answer["nodes"]:
         paper.line()
         heads = ["NODE", "DOMAIN", "GPUS", "FREE", "WHOLE", "SHARED", "PARTITIONED", "FAILED", "CPU", "MEMORY", "GANGS"]

@@ -163,7 +163,7 @@ REMEDIES = {
     Reason.TOO_LARGE: "request less, or add nodes",
     Reason.POD_TOO_LARGE: "request less for each pod, or add a larger node",
     Reason.NO_SUCH_DEVICE: "correct the request, or check the nodes' driver or device plugin",
-    Reason.NO_SUCH_LEVEL: "any label that the nodes have works too, so check its spelling or label them",
+    Reason.NO_SUCH_LEVEL: "check the level's spelling, or add it to the nodes as a label",
     Reason.NO_SUCH_NODE: "correct its nodeSelector or affinity, or label nodes",
     Reason.TAINTS: "add a toleration, or remove the taint",
     Reason.CLOSED: "free or add nodes that it may use, or relax that rule",

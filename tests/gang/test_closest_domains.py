@@ -35,3 +35,12 @@ def test_the_named_rack_is_the_first_to_become_free(in_a, nodes_of_a, in_b, rack
     assert refusal.nearest == f"block/{rack}"
     assert (closest_domains.FREE_SOONER in refusal.causes) == lacks_more
     assert blockers.behind(site.machine, asked, refusal).names == (rack,)
+
+
+def test_a_rack_with_more_free_gpus_is_not_passed_over_in_silence():
+    site = Site(preempt=False)
+    for name, nodes, gpus, fields in (("a", A, 7, SERVICE), ("b", B, 8, hours(1)), ("c", C, 8, SERVICE)):
+        site.run(replace(gang(name, len(nodes), gpus), **fields), nodes)
+    site.submit(gang("own", 2, 8, required="rack"))
+    refusal = diagnoses.why(site.machine, "own")
+    assert refusal.nearest == "block/b" and closest_domains.FREE_SOONER in refusal.causes

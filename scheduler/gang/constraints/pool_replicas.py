@@ -401,11 +401,11 @@ def _reasons(
     if own and replica.spread:
         level = next((at for at in range(1, len(tree.levels)) if len(tree.domains_at(at)) > 1), 0)
         beside = int(own.counts(tree, level)[node])
-        yield f"{beside or 'none'} of {len(own)} others in {_domain(tree, level, node)}"
+        yield f"{_domain(tree, level, node)} has {beside or 'none'} of the service's other replicas"
     if any(answer.grants[0].mask and place.node == fleet.nodes[node].name for place in past):
         yield f"its model ran on {'these GPUs' if _are_loaded(fleet, answer, past) else 'this node'} before"
     elif replica.spread and node in own.nodes:
-        yield "its model runs on this node too"
+        yield "its model already runs on this node"
     elif fleet.nodes[node].name in replica.image_nodes:
         yield "this node has its image"
 

@@ -27,10 +27,11 @@ FREE_SOONER = Cause("FreeSooner")
 
 
 class _Outlook(NamedTuple):
-    """When a domain has the GPUs for a gang, and how many of its pods it holds now."""
+    """When a domain has the GPUs for a gang, how many of its pods it holds now, and its free GPUs."""
 
     free_at: float
     pods: int
+    gpus: int
     vertex: int
 
 
@@ -43,13 +44,14 @@ def with_prospect(probe: probes.Probe, refusal: Rejection) -> Rejection:
     able = [each for each in outlooks if each.free_at < NEVER]
     if not able or outlooks[0].free_at == -math.inf:  # In the second case it lacks something other than GPUs.
         return refusal
-    best = min(able, key=lambda each: (-each.pods, each.free_at))
+    best = min(able, key=lambda each: (-each.pods, each.free_at, -each.gpus))
     if best.free_at < UNKNOWN:
-        best = min(able, key=lambda each: (each.free_at, -each.pods))
-    there = probe.refuse(probe.asked, within=best.vertex) if best.vertex != named else None
+        best = min(able, key=lambda each: (each.free_at, -each.pods, -each.gpus))
+    there = probe.refuse(probe.asked, within=best.vertex) if best.vertex != named else refusal
     if there is None or there.reason is Reason.SEARCH_LIMIT or not there.nearest:
         return refusal
-    return refusal.lacking_as(there).preceded_by(*[FREE_SOONER] * (best.pods < outlooks[0].pods))
+    lacks_more = any((each.pods, each.gpus) > (best.pods, best.gpus) for each in outlooks)
+    return (refusal if there is refusal else refusal.lacking_as(there)).preceded_by(*[FREE_SOONER] * lacks_more)
 
 
 def _outlooks(probe: probes.Probe, named: int) -> Iterator[_Outlook]:
@@ -59,7 +61,7 @@ def _outlooks(probe: probes.Probe, named: int) -> Iterator[_Outlook]:
     size, most = request.gpus, probe.when_empty(request)
     need = asked.minimum if len(asked.roles) == 1 else -(-asked.gpus // size)
     free = (probe.free.gpu_free == WHOLE_GPU_MILLI).sum(axis=1) * probe.free.up
-    pods = tree.sums(np.minimum(most, free // size))
+    pods, gpus = tree.sums(np.minimum(most, free // size)), tree.sums(free)
     others = np.flatnonzero((tree.level == tree.level[named]) & (tree.sums(most) >= need) & (pods < need))
     order = others[np.argsort(-pods[others], kind="stable")].tolist()
     read = 0
@@ -76,7 +78,7 @@ def _outlooks(probe: probes.Probe, named: int) -> Iterator[_Outlook]:
                 min(int(most[row]), (milli[row] + more) // (size * WHOLE_GPU_MILLI)) for more in (0, freed)
             )
             held, free_at, milli[row] = held + after - before, at, milli[row] + freed
-        yield _Outlook(free_at if held >= need else NEVER, int(pods[vertex]), vertex)
+        yield _Outlook(free_at if held >= need else NEVER, int(pods[vertex]), int(gpus[vertex]), vertex)
 
 
 def _ends(probe: probes.Probe, row: int) -> Iterator[tuple[float, int, int]]:

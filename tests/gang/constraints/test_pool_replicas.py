@@ -47,7 +47,7 @@ def test_many_small_replicas_leave_whole_nodes_to_others() -> None:
     machine = zones()
     places = [start(machine, replica(f"r{number}")) for number in range(12)]
     assert len({node for node, _ in places}) == 3
-    assert places[-1][1].endswith("its model runs on this node too")
+    assert places[-1][1].endswith("its model already runs on this node")
 
 
 def test_replicas_share_two_racks_evenly_and_a_full_one_keeps_none_waiting() -> None:

@@ -56,7 +56,7 @@ async def refused(team: teams.Team, gang: str, word: str, reason: str, text: str
         assert not any(pod["spec"].get("nodeName") for pod in await team.pods())
 
 
-MORE_LEVELS = "any label that the nodes have works too, so check its spelling or label them"
+MORE_LEVELS = "check the level's spelling, or add it to the nodes as a label"
 
 
 async def test_levels_that_the_fleet_does_not_have(unharmed: teams.Team) -> None:
