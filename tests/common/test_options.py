@@ -90,7 +90,7 @@ def test_a_wrong_duration_names_its_option(tmp_path, value):
 
 
 def options_of(program):
-    group = pkgutil.resolve_name(flags.PROGRAMS[program])
+    group = pkgutil.resolve_name(flags.PROGRAMS[program][1])
     return [each for _, command in commands(group, "") for each in command.params if isinstance(each, click.Option)]
 
 
@@ -105,6 +105,6 @@ def test_the_simulator_takes_the_names_of_the_scheduler():
     live = {options.flag(name).rstrip("-s"): options.flag(name) for name in config.Config.model_fields}
     del live["--reservation"]  # --reservation-s is a timeout, and --reservations a file of bookings
     shared = [
-        (live[stem], each.opts) for each in options_of("muster-sim") if (stem := each.opts[0].rstrip("-s")) in live
+        (live[stem], each.opts) for each in options_of("flags-simulator") if (stem := each.opts[0].rstrip("-s")) in live
     ]
     assert shared and [own for name, own in shared if name not in own] == []

@@ -213,7 +213,9 @@ def test_no_right_reaches_secrets_or_makes_pods() -> None:
             assert "*" not in rule["verbs"] + rule["resources"] + rule["apiGroups"]
             assert "secrets" not in rule["resources"]
             assert not ("pods" in rule["resources"] and "create" in rule["verbs"])
-            assert not {"nodes/status", "pods/exec", "pods/binding", "serviceaccounts/token"} & set(rule["resources"])
+            assert not {"nodes/status", "pods/exec", "pods/binding"} & set(rule["resources"])
+            if "serviceaccounts/token" in rule["resources"]:  # a role for people, which nothing binds
+                assert (item["metadata"]["name"], rule["resourceNames"]) == ("muster-queue-admin", ["muster-reader"])
 
 
 def test_the_taint_is_the_one_that_the_scheduler_looks_for() -> None:

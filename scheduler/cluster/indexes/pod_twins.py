@@ -69,6 +69,7 @@ class _Status(msgspec.Struct, rename="camel", omit_defaults=True, gc=False):
     resource_claim_statuses: msgspec.Raw = msgspec.Raw()
     extended_resource_claim_status: msgspec.Raw = msgspec.Raw()
     node_allocatable_resource_claim_statuses: msgspec.Raw = msgspec.Raw()
+    extra_node_allocatable_resources: msgspec.Raw = msgspec.Raw()
 
 
 class _Object(msgspec.Struct, gc=False):

@@ -73,8 +73,10 @@ def test_teams(read):
 
 def test_tuning(read):
     async def play(reader):
-        await reader.run(f"kubectl apply -f {EXAMPLES}/scoring-policy.yaml")
-        await reader.check("kubectl get scoringpolicies")
+        for name in ("scoring-policy", "placement-costs"):
+            await reader.run(f"kubectl apply -f {EXAMPLES}/{name}.yaml")
+        policies = reader.cluster.of("scoringpolicies.muster.dev")
+        assert len(policies) == 2 and all(each["status"]["accepted"] == each["spec"] for each in policies)
 
     read("tuning", 4, play)
 

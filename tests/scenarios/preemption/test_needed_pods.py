@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import pytest
 
-from scheduler.explain import explain_whatif
+from scheduler.explain import explain_gangs, explain_whatif, history
 from scheduler.model import names
 from scheduler.record import journals, ledger, logs, replays
 from tests.scenarios.differential import job_controllers, sites
@@ -195,9 +195,8 @@ def test_a_what_if_names_the_gpus_of_one_pod():
         await CASES["shards"].create(site)
         await site.wait(10)
         machine, wanted = site.cluster.home.scheduler.loop.machine, small_core.gang("high", 1, 1, priority=9)
-        answer = explain_whatif.clearing(
-            explain_whatif._evicted(machine, wanted), wanted, site.cluster.home.scheduler, evicts=True
-        )
+        explainer = explain_gangs.Explain(site.cluster.home.scheduler.loop, "test", history.History(), None)
+        answer = explain_whatif.clearing(explain_whatif._evicted(machine, wanted), wanted, explainer, evicts=True)
         assert [each.gpus for each in answer.gangs] == [1]
 
     sites.run(play, "a", preempt="execute")
