@@ -268,6 +268,7 @@ def parts(
     *,
     dynamic_mig: bool = True,
     hardware: object = None,
+    release: str = "580.126.20",
 ) -> claim_owner.Collaborators:
     """Return what a state needs on a node in `root`; call it again for another instance or after a crash."""
     folder = root / PLUGINS
@@ -283,7 +284,7 @@ def parts(
         locks.Locks(folder / "locks"),
         cdi_files.CdiFolder(root / "var/run/cdi", DRIVER),
         device_metadata.MetadataFolder(folder / "metadata", str(folder / "metadata"), DRIVER),
-        contents.Source(files, device, daemons, lambda: "580.126.20", gives_imex_channel=lambda: True),
+        contents.Source(files, device, daemons, lambda: release, gives_imex_channel=lambda: True),
         device,
         daemons,
         programs,

@@ -106,7 +106,9 @@ class Node:
     async def start(self) -> None:
         self._dead = False
         self.inventory = await inventories.Inventory.take(self.probe, self._names)
-        parts = host.parts(self.root, self.inventory.published, self.claims, hardware=self.probe)
+        parts = host.parts(
+            self.root, self.inventory.published, self.claims, hardware=self.probe, release=machine.DRIVER
+        )
         daemons = simulated_host.SimulatedDaemons(parts.daemons.folder, "", simulated_host.programs())
         parts = replace(
             parts, machine=self.inventory, rediscover=self.inventory.refresh, daemons=daemons, programs=daemons.programs

@@ -4,35 +4,11 @@ import hashlib
 import json
 
 import pytest
-from click.testing import CliRunner
 from cryptography.hazmat.primitives.asymmetric import ed25519
 
 from muster_gateway import cli
 from muster_gateway.audit import checkpoints, frames, integrations, journals
-
-POLICY = """
-apiVersion: muster.dev/v1alpha1
-kind: GatewayPolicy
-metadata: {name: agents}
-spec:
-  rules:
-  - {name: planners, when: "principal.id.startsWith('spiffe://example.org/')"}
-"""
-DIGEST = hashlib.sha256(POLICY.encode()).hexdigest()
-
-
-def request(decision, principal, outcome, **fields):
-    who = {"id": principal, "kind": "workload", "evidence": "x509-svid", "actors": [], "claims": {}}
-    asked = {"method": "POST", "path": "/v1/chat", "pool": "a/llm"}
-    return {
-        "time": 100.0,
-        "decision": decision,
-        "hook": "authorisation",
-        "outcome": outcome,
-        "policy": DIGEST,
-        "principal": who,
-        "request": asked,
-    } | fields
+from tests.gateway.audit.command_lines import DIGEST, POLICY, request, run
 
 
 @pytest.fixture
@@ -76,13 +52,6 @@ def folder(tmp_path):
     integrator.step(0.0)
     integrator.close()
     return place
-
-
-def run(*arguments):
-    result = CliRunner().invoke(cli.group, ["audit", *map(str, arguments)], standalone_mode=False)
-    if result.exception:
-        raise result.exception
-    return result.return_value, result.stdout
 
 
 def test_verify_proves_a_log_and_what_was_there_before(folder, tmp_path):

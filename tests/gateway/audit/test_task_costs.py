@@ -10,7 +10,7 @@ from muster_gateway.audit import checkpoints, integrations, journals, logs, tree
 from muster_gateway.costs import access_logs, served_requests
 from muster_gateway.costs.token_counts import Tokens
 from muster_gateway.endpoints import hints
-from tests.gateway.audit.test_commands import request, run
+from tests.gateway.audit.command_lines import request, run
 
 T = 1_800_000_000.0
 TRACE = "a1" * 16

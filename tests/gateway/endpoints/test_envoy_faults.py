@@ -11,21 +11,11 @@ from muster_gateway.authorisation import headers
 from muster_gateway.commands import envoy
 from muster_gateway.endpoints import envoy_configs, envoy_faults, envoy_limits, envoy_parts
 from muster_gateway.policies import policy_documents
+from tests.gateway.endpoints.bootstraps import PLACES, manager, route
 
-PLACES = {
-    "listener": ("127.0.0.1", 8080),
-    "workers": (("127.0.0.1", 9460), ("127.0.0.1", 9461)),
-    "servers": (("10.0.0.1", 8000),),
-    "picker": ("picker.ml", 9002),
-    "pool": "ml/chat",
-}
 TLS = envoy_configs.ClientCertificates("/svid/chain.pem", "/svid/key.pem", "/svid/roots.pem")
 ONE_HOOK = envoy_configs.bootstrap(envoy_configs.Gateway(**PLACES, tls=TLS, log_file="/dev/stdout"))
 BY_STREAM = envoy_configs.bootstrap(envoy_configs.Gateway(**PLACES, hint="ext_proc"))
-
-
-def manager(config):
-    return config["static_resources"]["listeners"][0]["filter_chains"][0]["filters"][0]["typed_config"]
 
 
 def filters(config):
@@ -37,10 +27,6 @@ def moved(config, name, position):
     entry = next(entry for entry in entries if entry["name"] == name)
     entries.remove(entry)
     entries.insert(position, entry)
-
-
-def route(config):
-    return manager(config)["route_config"]["virtual_hosts"][0]["routes"][0]
 
 
 def trust_tokens(config):

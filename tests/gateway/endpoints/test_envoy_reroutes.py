@@ -5,7 +5,7 @@ import copy
 import pytest
 
 from muster_gateway.endpoints import envoy_configs, envoy_faults, envoy_limits, envoy_parts
-from tests.gateway.endpoints.test_envoy_faults import PLACES, manager, route
+from tests.gateway.endpoints.bootstraps import PLACES, manager, route
 
 FILTERS = f"{envoy_configs.TYPES}.filters.http"
 BY_BODY = {"@type": f"{FILTERS}.lua.v3.Lua", "default_source_code": {"inline_string": "-- sets x-model"}}

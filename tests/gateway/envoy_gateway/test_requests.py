@@ -16,7 +16,7 @@ from muster_gateway.endpoints import envoy_configs
 from tests import patience
 from tests.gateway import chains, pickers
 from tests.gateway.endpoints import objects
-from tests.gateway.endpoints.test_envoy_faults import manager
+from tests.gateway.endpoints.bootstraps import manager
 from tests.gateway.envoy_gateway import proxies
 from tests.testbed.machine import ports
 from tests.testbed.parts import envoy, pki
