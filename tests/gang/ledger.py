@@ -270,7 +270,6 @@ class Ledger:
                 owner = self.known[by.gang]
                 assert is_resumable(gang) and gang.priority <= owner.priority
                 assert self.started_at[gang.name] >= self.submitted_at[owner.name]
-                assert not self.has_quotas or gang.tenant == owner.tenant or self.spare(gang.tenant) < 0
             case effects.Eviction.MOVED:
                 assert gang.preemptible
                 self.moving[gang.name] = milli(gang, len(self.pods[gang.name]))

@@ -129,6 +129,17 @@ def test_a_service_that_grows_ends_the_reservation_that_it_makes_futile():
     assert days.machine.snapshot.free_gpus == 1 and not days.reserved_for()
 
 
+def test_a_service_that_takes_the_quota_elsewhere_ends_the_reservation():
+    days = cluster(2, quotas=(queue_config.Quota("ml", 4, 4), queue_config.Quota("web", 4, 0)))
+    days.submit(gang("chat", 1, 2, serves=True, tenant="ml"))
+    days.job("runs", 1, DAY, tenant="ml")
+    days.job("large", 1, HOUR, tenant="web")
+    days.until(200)
+    assert days.reserved_for() == "large"
+    days.submit(gang("urgent", 1, 1, serves=True, priority=1, tenant="web"))
+    assert "urgent" in days.running and not days.reserved_for()
+
+
 def test_a_foreign_pod_ends_a_reservation_beside_a_service():
     days = cluster(1, "skip")
     days.submit(gang("chat", 1, 1, serves=True))

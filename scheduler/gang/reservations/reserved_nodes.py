@@ -126,13 +126,19 @@ def _reserve(
 
 
 def release_ended(state: machine_state.MachineState) -> bool:
-    """Cancel the reservations whose gangs no longer wait or whose nodes are taken for good; return whether there were any."""
+    """Cancel the reservations whose gangs no longer wait, or whose nodes or quota are taken for good.
+
+    Returns whether there were any.
+    """
     endless = endless_gangs.EndlessGangs(state)
-    ended = [
-        each
-        for each in state.reservations.starving
-        if each.owner.name not in state.queue.waiting or _is_taken_for_good(state, each, endless)
-    ]
+
+    def has_ended(reserved: Reservation) -> bool:
+        if (entry := state.queue.waiting.get(reserved.owner.name)) is None:
+            return True
+        lacks_quota = not state.ledger.allows(entry.gang) and bool(endless.blockers(entry))
+        return lacks_quota or _is_taken_for_good(state, reserved, endless)
+
+    ended = list(filter(has_ended, state.reservations.starving))
     _release(state, ended)
     return bool(ended)
 
