@@ -100,14 +100,14 @@ def test_after_an_error_there_is_another_set_and_none_is_left_over(
     assert xids(probe.wait(1)) == [("4", 79)] and sets.open == 1
 
 
-def test_an_event_of_no_gpu_that_is_known_is_dropped_and_told(
-    probe: nvml.NvmlProbe, path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_an_event_of_no_gpu_that_is_known_is_dropped_and_told(probe: nvml.NvmlProbe, path: Path) -> None:
     assert probe.wait(0) == []
+    told = []
+    probe._events._report = lambda message, **_: told.append(message)
     probe._events._uuids.clear()
     machine.xid(path, 4, 79)
     assert probe.wait(0.1) == []
-    assert "an event of no GPU that is known" in capsys.readouterr().out
+    assert told == ["an event of no GPU that is known"]
 
 
 @pytest.mark.parametrize("code", [UNINITIALIZED, NOT_LOADED, RM_MISMATCH])
