@@ -104,7 +104,7 @@ def play(scene: stage.Stage, chain: chains.Chain, run: Run) -> bool:
     for _ in process.until(20, 0.2):  # until the gateway has seen the pods and their devices
         if (answer := chain.ask(CHAT, KEY, BODY)).status == 200:
             served = found(chain, answer.headers["x-muster-decision"], "served")
-            if "GPU-" in "".join(served):
+            if "GPU-demo" in "".join(served):
                 break
     say(f"   HTTP {answer.status}  {answer.content()['usage']['total_tokens']} tokens")
     for refused in (chain.ask(CHAT, "sk-unknown", BODY), chain.ask(CHAT, KEY, {"model": "llama-draft"})):
@@ -115,7 +115,7 @@ def play(scene: stage.Stage, chain: chains.Chain, run: Run) -> bool:
     hooks = ("authorisation", "plan", "binding", "allocation", *(("device",) if scene.drivers else ()))
     way = found(chain, decision, *hooks)
     say(*(f"   {line}" for line in way))
-    gpus = sorted({word.rstrip(",") for line in way for word in line.split() if word.startswith("GPU-")})
+    gpus = sorted({word.rstrip(",") for line in way for word in line.split() if word.startswith("GPU-demo")})
     say(
         "",
         f"Decision {decision} is in",
