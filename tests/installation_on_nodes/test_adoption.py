@@ -148,6 +148,12 @@ def test_gangs_start_whole_on_the_plugin(story: Story, home: clusters.Cluster) -
     kubectl_muster(home, "doctor")
     end(home, "large")
 
+    def finished():
+        return {job["name"]: job for job in json.loads(kubectl_muster(home, "history -A -o json"))["jobs"]}
+
+    gangs.until("the record goes on", lambda: {"job-small", "job-large"} <= finished().keys())
+    assert finished()["job-large"]["waitS"] > 0 and "periods" in json.loads(kubectl_muster(home, "report -o json"))
+
 
 def test_the_same_manifest_gets_exact_devices_on_a_node_that_is_handed_over(
     story: Story, home: clusters.Cluster
