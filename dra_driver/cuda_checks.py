@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from dra_driver import driver_roots
 from dra_driver.containers import driver_libraries, host_files
 from dra_driver.findings import Check, Finding, Verdict
 from dra_driver.probe import roots, sysfs
@@ -55,12 +56,23 @@ def _failed(what: str, found: str, remedy: str, gpus: Iterable[devices.Gpu]) -> 
     return Check(Finding(what, Verdict.FAIL, found, remedy), tuple(gpus))
 
 
+def _raise_unreadable(read: Callable[[Path], object], paths: Iterable[Path]) -> None:
+    """Raise the `OSError` of a path that may exist and cannot be read. The searches take such a path for missing."""
+    for path in paths:
+        with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+            read(path)
+
+
 def _libraries(host: Host, what: str) -> Iterator[Check]:
     driver, release = host.files.driver, host.release
     libraries = list(driver_libraries.libraries(driver, release))
     if cuda := driver_libraries.cuda(libraries):
         yield Check(Finding(what, Verdict.OK, f"{len(libraries)} of release {release} in {cuda.file.parent}"))
     else:
+        names = (*driver_roots.LIBRARY_FOLDERS, *driver.libraries)
+        folders = [driver_roots.resolve(driver.folder, name) for name in names]
+        _raise_unreadable(os.stat, folders)
+        _raise_unreadable(os.listdir, folders)
         # Without a release it is not known which file to look for.
         yield _failed(what, *driver_libraries.lack(driver, release), host.gpus if release else ())
 
@@ -75,7 +87,9 @@ def _nodes(host: Host, what: str) -> Iterator[Check]:
     if not common and not own:
         yield Check(Finding(what, Verdict.OK, str(files.driver.devices)))
         return
-    names = ", ".join(map(str, files.missing_nodes(own.values())))
+    missing = files.missing_nodes(own.values())
+    _raise_unreadable(os.stat, missing)
+    names = ", ".join(map(str, missing))
     minors = "".join(f" -c {minor}" for minor in own.values())
     by_hand = f"run `nvidia-modprobe -c 255{minors}` and `nvidia-modprobe -u -c 0` on the node"
     gpus = host.gpus if common else own
@@ -96,16 +110,20 @@ def _fabric_manager(host: Host, what: str) -> Iterator[Check]:
     remedy = "install nvidia-fabricmanager of the GPU driver's release, and start it"
     if any(name.startswith(FABRIC_MANAGER) for name in names):
         yield Check(Finding(what, Verdict.OK, "it runs"))
-    elif not any(names) or _is_container(root.at("proc")):
+    elif not any(names) or _hides_processes(root.at("proc")):
         state = "not checked: the node has NVSwitches, and the processes of its host are not visible"
         yield Check(Finding(what, Verdict.WARN, state, f"if CUDA reports error 802, {remedy}"))
     else:
-        state = "the node has NVSwitches and no nv-fabricmanager runs: CUDA doesn't start (error 802)"
+        # From Hopper on, a GPU stays registered when the process ends: CUDA may start, but NCCL's multicast fails.
+        state = "the node has NVSwitches and no nv-fabricmanager runs: CUDA doesn't start (error 802), or NCCL fails"
+        remedy += "; if it has run since the boot, reset the GPUs first"
         yield _failed(what, state, remedy, (gpu for gpu in host.gpus if not gpu.stays_in_mig_mode))
 
 
-def _is_container(proc: Path) -> bool:
-    """Return whether a ``/proc`` shows only some of the machine's processes, as on a node of kind."""
+def _hides_processes(proc: Path) -> bool:
+    """Return whether a ``/proc`` shows only some of the machine's processes, as on a node of kind or with ``hidepid``."""
+    if (proc / "self").exists() and not roots.text(proc / "1/comm"):
+        return True
     for pid in ("1", "self"):
         with contextlib.suppress(OSError):  # only root may read that of another user's process
             return os.readlink(proc / pid / "ns/pid") != FIRST_PID_NAMESPACE

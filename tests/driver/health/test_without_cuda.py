@@ -1,5 +1,6 @@
 """GPUs on which CUDA cannot start get no new pods and return by themselves, and each fault of a GPU is an Event."""
 
+import errno
 import os
 from pathlib import Path
 
@@ -54,6 +55,38 @@ def test_the_processes_of_a_container_do_not_show_that_the_fabric_manager_is_mis
     os.symlink("pid:[4026532999]", tmp_path / "proc/1/ns/pid")
     results = cuda_checks.run(cuda_checks.Host(host_files.HostFiles(tmp_path), MACHINE.gpus, RELEASE))
     assert not any(result.excluded for result in results)
+
+
+def test_hidden_processes_do_not_show_that_the_fabric_manager_is_missing(tmp_path):
+    """With the mount option ``hidepid``, users other than root see only their own."""
+    host.lay_out(tmp_path, MACHINE)
+    host.with_files(tmp_path, host.SWITCHES[0] | {"proc/812/comm": "bash\n", "proc/self/ns/other": ""})
+    os.symlink(cuda_checks.FIRST_PID_NAMESPACE, tmp_path / "proc/self/ns/pid")
+    results = cuda_checks.run(cuda_checks.Host(host_files.HostFiles(tmp_path), MACHINE.gpus, RELEASE))
+    assert {result.finding.verdict for result in results} == {Verdict.OK, Verdict.WARN}
+
+
+@pytest.mark.parametrize(
+    ("call", "path", "code"),
+    [
+        ("listdir", "usr/lib/x86_64-linux-gnu", errno.EMFILE),
+        ("stat", "usr/lib/x86_64-linux-gnu", errno.ESTALE),
+        ("stat", "dev/nvidia-uvm", errno.EIO),
+    ],
+)
+def test_what_cannot_be_read_is_not_missing(tmp_path, monkeypatch, call, path, code):
+    host.lay_out(tmp_path, MACHINE)
+    real = getattr(os, call)
+
+    def failing(name, **more):
+        if str(name) == str(tmp_path / path):
+            raise OSError(code, os.strerror(code), str(name))
+        return real(name, **more)
+
+    monkeypatch.setattr(os, call, failing)
+    results = cuda_checks.run(cuda_checks.Host(host_files.HostFiles(tmp_path), MACHINE.gpus, RELEASE))
+    assert not any(result.excluded for result in results)
+    assert any(os.strerror(code) in result.finding.found for result in results)
 
 
 @pytest.fixture
