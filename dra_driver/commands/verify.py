@@ -11,7 +11,7 @@ import click
 
 from dra_driver import config
 from dra_driver.commands import doctor
-from dra_driver.commands.diagnosis import assumptions, cuda_starts, hardware, proofs, recordings, trials
+from dra_driver.commands.diagnosis import assumptions, cuda_starts, hardware, link_matrices, proofs, recordings, trials
 from dra_driver.device_sharing import mig_hardware
 from dra_driver.findings import Finding, Verdict
 from scheduler.model import reasons
@@ -78,4 +78,7 @@ def _started(findings: Sequence[Finding]) -> int:
 def _proved(config: config.Config, findings: Sequence[Finding]) -> str:
     where = "a mock, which says nothing about real GPUs" if recordings.is_mock(config.root) else "this machine"
     warnings = reasons.counted(sum(finding.verdict is Verdict.WARN for finding in findings), "warning")
-    return f"Proved on {where}: CUDA starts on {reasons.counted(_started(findings), 'GPU')}, with {warnings}."
+    started, gpus = _started(findings), sum(finding.what == cuda_starts.WHAT for finding in findings)
+    some = f"{started} of " if started < gpus else ""
+    uncompared = " The links were not compared." if link_matrices.NOT_COMPARED in findings else ""
+    return f"Proved on {where}: CUDA starts on {some}{reasons.counted(gpus, 'GPU')}, with {warnings}.{uncompared}"

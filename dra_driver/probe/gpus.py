@@ -76,6 +76,7 @@ class Survey:
     numbers: dict[str, int] = field(default_factory=dict)
     _gaps: dict[tuple[str, str], list[str]] = field(default_factory=dict)
     left_out: list[probes.LeftOut] = field(default_factory=list)
+    unanswered: int = 0
 
     def look(self, root: roots.Root, number: int) -> None:
         """Add the GPU with a number of the library, or a problem."""
@@ -92,6 +93,7 @@ class Survey:
 
         identity = self._answer(f"GPU {number}", "discovery", identify)
         if identity is None:
+            self.unanswered += 1
             return
         handle, uuid, bus_id = identity
         unfit = self._unfit(uuid)

@@ -176,6 +176,7 @@ class NvmlProbe:
             unlinked=tuple(sorted(survey.unlinked | self._settling())),
             problems=(*survey.problems, *node.problems, *survey.gaps()),
             remedies={**node.remedies, **survey.gaps()},
+            unanswered=survey.unanswered,
         )
 
     def _accelerators(self) -> tuple[devices.Accelerator, ...]:

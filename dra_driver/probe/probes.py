@@ -127,6 +127,8 @@ class Discovered:
         By problem, where it is not the device that has to be mended.
     left_out : tuple of LeftOut
         Those with a remedy are faults, which `problems` and `remedies` report too.
+    unanswered : int
+        How many GPUs NVML counts that do not say who they are; `problems` has the causes.
     """
 
     topology: nodes.NodeTopology
@@ -138,6 +140,7 @@ class Discovered:
     problems: tuple[str, ...] = ()
     remedies: Mapping[str, str] = field(default_factory=dict)
     left_out: tuple[LeftOut, ...] = ()
+    unanswered: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,6 +19,12 @@ ANSWER_S = 120.0
 """Without a persistence daemon, each GPU takes seconds to start."""
 NAMED = 4
 """How many differences a finding lists."""
+NOT_COMPARED = Finding(
+    "links",
+    Verdict.WARN,
+    "not compared: `nvidia-smi topo -m` prints no matrix, or the GPUs do not report their NVLinks",
+    "install nvidia-smi, and turn MIG mode off",
+)
 
 Cells = dict[tuple[str, str], str]
 """The link between two devices: GPUs by their names in Muster, NICs by those of the kernel."""
@@ -61,8 +67,7 @@ def compare(found: probes.Discovered, text: str) -> Iterator[Finding]:
     ours = {(a, b): cell for at, (a, row) in enumerate(rows) for b, cell in list(zip(names, row, strict=False))[at:]}
     pairs = [pair for pair in ours if pair in theirs and unknown.isdisjoint(pair)]
     if not pairs:
-        state = "not compared: `nvidia-smi topo -m` prints no matrix, or the GPUs do not report their NVLinks"
-        yield Finding("links", Verdict.WARN, state, "install nvidia-smi, and turn MIG mode off")
+        yield NOT_COMPARED
         return
     listed = {a for a, _ in theirs if a.startswith("gpu-")}
     if odd := sorted(listed ^ {gpu.name for gpu in machine.gpus}):

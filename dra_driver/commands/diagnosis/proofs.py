@@ -10,6 +10,7 @@ from dra_driver.commands.diagnosis import assumptions, cuda_starts, link_matrice
 from dra_driver.device_sharing import mig_hardware
 from dra_driver.findings import Finding, Verdict
 from dra_driver.health import model
+from scheduler.model import reasons
 
 
 def matrix(config: config.Config) -> str:
@@ -24,11 +25,15 @@ def check(config: config.Config, matrix: str) -> Iterator[Finding]:
     try:
         with contextlib.closing(backend.probe()) as probe:
             found = probe.discover()
+            if found.unanswered:
+                state = f"no answer from {reasons.counted(found.unanswered, 'GPU')}"
+                yield Finding("health", Verdict.FAIL, state, "reset the GPU, or reboot the machine")
             if config.simulate or not found.topology.gpus:
                 return
             for gpu in found.topology.gpus:
                 if (health := model.polled(model.Health(gpu.uuid, {}), probe.reading(gpu.uuid), 0)).faults:
-                    yield Finding("health", Verdict.WARN, f"{gpu.name}: {health.message}", "reset the GPU")
+                    verdict = Verdict.WARN if health.healthy else Verdict.FAIL
+                    yield Finding("health", verdict, f"{gpu.name}: {health.message}", "reset the GPU")
             yield from link_matrices.compare(found, matrix)
             yield from cuda_starts.check(backend.files(), probe, found)
     except (mig_hardware.HardwareError, OSError, ValueError) as error:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import gzip
-import os
 import re
 import tempfile
 from collections.abc import Callable
@@ -24,7 +23,6 @@ from dra_driver.health import model
 from dra_driver.probe import nvml, probes, roots
 
 NODE = "node"
-_OF_KERNEL = ("proc/stat", "proc/driver/nvidia/version")
 _NAME_WITH_ADDRESS = re.compile(rb"\b(enx|wlx|wwx|ibx|opx|rocex|iwx)[0-9a-f]{12,16}")
 """udev names some interfaces after their MAC address or GUID."""
 
@@ -76,11 +74,12 @@ def take(config: config.Config, matrix: str, verdicts: list[str]) -> Recording:
 
 
 def is_mock(root: Path) -> bool:
-    """Return whether the GPU driver's folder in ``/proc`` is anything but the kernel's."""
-    try:
-        return not os.path.ismount(root / "proc") or len({os.stat(root / name).st_dev for name in _OF_KERNEL}) > 1
-    except OSError:
-        return True
+    """Return whether no GPU is described by the kernel, whose files in ``/proc`` have text but no size.
+
+    The folder above those of the GPUs says nothing: in a container, NVIDIA's runtime covers it with a tmpfs.
+    """
+    files = root.glob("proc/driver/nvidia/gpus/*/information")
+    return not any(roots.text(file) and file.stat().st_size == 0 for file in files)
 
 
 def replay(recording: Recording) -> tuple[probes.Discovered, dict[str, Any]]:

@@ -114,6 +114,7 @@ def test_doctor_verifies_without_a_cluster(rented):
         (lambda it: (it.root / sysfs.LIBRARIES[0]).unlink(), "no libcuda.so"),
         (lambda it: (it.folder / "matrix").write_text(switched(4, 17)), "gpu-0 to gpu-1: NV18, not NV17"),
         (lambda it: (it.folder / "matrix").write_text(switched(5, 18)), "finds gpu-4"),
+        (lambda it: machine.change(it.state, 2, remap_failed=1), "gpu-2: "),
         (lambda it: setattr(it, "output", it.folder / "none/file"), "No such file"),
     ],
 )
@@ -181,3 +182,26 @@ def test_a_recording_writes_nothing_outside_of_its_folder(tmp_path, copy):
     with pytest.raises(ValueError, match="leaves its root"):
         host_copies.unpack(host_copies.Copy(**copy), tmp_path / "root")
     assert not (tmp_path / "out").exists()
+
+
+def test_a_lost_gpu_proves_nothing_although_nvidia_smi_fails_too(rented):
+    machine.change(rented.state, 3, lost=1)
+    (rented.folder / "matrix").write_text("")
+    report, found = rented.verify()
+    assert not report["proved"] and any("1 GPU" in text for text in found["fail"])
+
+
+def test_real_gpus_in_a_container_are_no_mock(rented):
+    """NVIDIA's runtime covers the GPU driver's folder in ``/proc`` with a tmpfs, and binds the kernel's folder of each GPU."""
+    assert recordings.is_mock(rented.root)
+    information = next(rented.root.glob("proc/driver/nvidia/gpus/*/information"))
+    information.unlink()
+    information.symlink_to("/proc/version")
+    assert not recordings.is_mock(rented.root)
+
+
+def test_the_verdict_says_what_was_not_tried(rented):
+    machine.change(rented.state, 0, processes=1)
+    (rented.folder / "matrix").write_text("")
+    verdict = rented.verify()[0]["verdict"]
+    assert "3 of 4 GPUs" in verdict and "links were not compared" in verdict
