@@ -34,6 +34,7 @@ def faults(manager: Part, routes: list[Scopes]) -> Iterator[Fault]:
                 problem = f"requests are authorised for pool {pool}, but the route can send them to several clusters"
                 yield Fault((*route.place, "route", field), problem, "give each pool a route of its own")
     if any(envoy_configs.is_guarded(_context(scopes)) for scopes in routes):
+        yield from _unchecked(manager, routes)
         yield from _of_guard(manager)
     elif len(set(pools)) > 1:
         yield from _of_unguarded(manager, routes)
@@ -86,6 +87,15 @@ def _is_authz(config: Part) -> bool:
 def is_confirmation(config: Part) -> bool:
     """Return whether an ``ext_authz`` filter checks the picker's choice, and not the request."""
     return envoy_configs.UNCONFIRMED in (config.get("metadata_context_namespaces") or ())
+
+
+def _unchecked(manager: Part, routes: list[Scopes]) -> Iterator[Fault]:
+    entries = manager.each("http_filters")
+    checks = [entries[number] for number in _checks(entries)]
+    for scopes in routes:
+        if not any(envoy_parts.is_enabled(check, scopes) for check in checks):
+            problem = "Muster is not asked about this route, because its own SecurityPolicy replaces the Gateway's"
+            yield Fault(scopes[0].place, problem, "set mergeType: StrategicMerge in the route's SecurityPolicy")
 
 
 def _of_guard(manager: Part) -> Iterator[Fault]:

@@ -328,6 +328,8 @@ spec:
                 -- Runs after every filter that can change the route. It refuses a request whose route does not lead to the pool that
                 -- Muster authorised. Envoy shows a script only the route's metadata under its filter's name, hence "envoy-gateway".
                 local PICKED = "x-gateway-destination-endpoint"
+                local UNCHECKED = "Muster was not asked about this route; if it has its own SecurityPolicy, set mergeType: StrategicMerge there"
+                local OTHER_POOL = "the route does not lead to the pool that was authorised; see its annotation muster-pool"
 
                 local function route_pool(request)
                   for _, resource in ipairs(request:route():metadata():get("resources") or {}) do
@@ -337,7 +339,14 @@ spec:
                   return ""
                 end
 
+                -- A route's own SecurityPolicy replaces that of the Gateway, and with it the check. Without a route, Envoy answers 404.
+                local function is_unchecked(request)
+                  local decision = request:streamInfo():dynamicMetadata():get("envoy.filters.http.ext_authz") or {}
+                  return not decision.decision and request:route():metadata():get("resources") ~= nil
+                end
+
                 local function is_allowed(request)
+                  if is_unchecked(request) then return false, UNCHECKED end
                   local metadata, headers = request:streamInfo():dynamicMetadata(), request:headers()
                   local decision = metadata:get("envoy.filters.http.ext_authz") or {}
                   if (decision.pool or "") ~= route_pool(request) then return false end
@@ -359,11 +368,10 @@ spec:
                 end
 
                 function envoy_on_request(request)
-                  local ran, allowed = pcall(is_allowed, request) -- Envoy would let a request pass after an error
+                  local ran, allowed, problem = pcall(is_allowed, request) -- Envoy would let a request pass after an error
                   if not (ran and allowed) then
-                    local problem = "the route does not lead to the pool that was authorised; see its annotation muster-pool"
                     request:respond({[":status"] = "403", ["content-type"] = "application/json"},
-                      '{"error": {"code": "denied", "message": "' .. problem .. '"}}')
+                      '{"error": {"code": "denied", "message": "' .. (problem or OTHER_POOL) .. '"}}')
                   end
                 end
     # Muster confirms a pod that has started while the request waited in the picker.

@@ -49,6 +49,12 @@ def add_router(position):
     return lambda xds: filters(xds).insert(position, router)
 
 
+def override_security_policy(xds):
+    for route in xds["routes"][0]["virtual_hosts"][0]["routes"]:
+        if "/tools/" in route["name"]:
+            del route["typed_per_filter_config"]
+
+
 @pytest.mark.parametrize(
     ("change", "problem"),
     [
@@ -58,6 +64,7 @@ def add_router(position):
         (without("muster-confirmation"), "can reach a new pod of another tenant"),
         (without("muster-hint-chat"), "no filter gives the picker a hint"),
         (forget("route_metadata_context_namespaces"), "does not see the annotation"),
+        (override_security_policy, "Muster is not asked about this route"),
         (forget("annotations"), "does not know the route's pool"),
     ],
 )

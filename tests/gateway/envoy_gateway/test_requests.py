@@ -61,6 +61,14 @@ def with_prefill(config, endpoint):
     return config
 
 
+def with_unchecked_route(config):
+    """Add a route to the MCP server as Envoy Gateway translates one with a SecurityPolicy of its own, such as for CORS."""
+    routes = manager(config)["route_config"]["virtual_hosts"][0]["routes"]
+    tools = next(route for route in routes if "/tools/" in route["name"])
+    routes.insert(0, tools | {"match": {"prefix": "/unchecked"}, "typed_per_filter_config": {}})
+    return config
+
+
 async def test_only_the_authorised_pool_answers(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(chains, "cluster", cluster)
     authority, (muster, port), chat, code = pki.Authority(tmp_path), ports.free(2), pickers.Picker(), pickers.Picker()
@@ -69,7 +77,8 @@ async def test_only_the_authorised_pool_answers(tmp_path, monkeypatch) -> None:
     async with serving(chat) as first, serving(code) as second, aiohttp.ClientSession() as session:
         with chains.running(tmp_path / "chain", policy=POLICY, settings=settings) as chain:
             endpoints = {"muster": [("127.0.0.1", muster)], "picker": first, "code-picker": second}
-            config = proxies.bootstrap(port, endpoints, authority.issue("agents"), authority.ca)
+            endpoints["tools"] = [(CHAT, chain.models)]
+            config = with_unchecked_route(proxies.bootstrap(port, endpoints, authority.issue("agents"), authority.ca))
             proxy = envoy.start(
                 chain.parts, tmp_path, with_prefill(config, f"{FAULTY}:{chain.models}"), "envoy-gateway"
             )
@@ -91,6 +100,7 @@ async def test_only_the_authorised_pool_answers(tmp_path, monkeypatch) -> None:
             assert await ask("sales", "coder") == 403
             assert await ask("sales", "llama", **{"x-muster-pool": "ml/code"}) == CHAT
             assert await ask("research", "coder", "/nowhere") == 404
+            assert await ask("research", "coder", "/unchecked") == 403
             with await asyncio.to_thread(urllib.request.urlopen, f"{proxy.admin}/clusters") as page:
                 assert b"failed_active_hc" not in page.read()
 
