@@ -1,7 +1,7 @@
 """Chooses the endpoints that suit a request: healthy, open to its tenant, and near its partner.
 
 A pod's label ``muster.dev/tenant`` says whose quota it uses. It also restricts who may call the pod, but only if it names a
-tenant of the policy and the pool has no `callers`.
+present or former tenant of the policy and the pool has no `callers`.
 
 A worker loads the published view once and answers from tables. The endpoint picker chooses among what is left.
 """
@@ -89,7 +89,7 @@ class Hints:
     policies : mapping of str to Pool
         What the policy says of them: whose they are, and who is their partner.
     tenants : collection of str, or None
-        The tenants of the policy. With None, every label counts as one.
+        The present and former tenants of the policy. With None, every label counts as one.
     """
 
     pools: Mapping[str, Sequence[Endpoint]]

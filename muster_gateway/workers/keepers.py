@@ -65,6 +65,7 @@ class Keeper:
     _has_policy: asyncio.Event = field(default_factory=asyncio.Event)
     _trust: asyncio.Task[None] | None = None
     _keys: Mapping[str, Any] | None = None
+    _tenants: set[str] = field(default_factory=set)
     _faults: prometheus_client.Gauge = field(init=False)
 
     def __post_init__(self) -> None:
@@ -139,7 +140,8 @@ class Keeper:
         """Keep a policy in the log, where decisions name it by its digest, and hand it to the workers."""
         now = time.time()
         await self.audit.journal.append(records.policy(policy.digest, policy.text, now))
-        self.publish("policy", {"file": self.config.policy, "text": policy.text}, now)
+        tenants = self._remember_tenants(policy, now)
+        self.publish("policy", {"file": self.config.policy, "text": policy.text, "tenants": tenants}, now)
         faults = await asyncio.to_thread(policy_checks.faults, self.config.policy, policy)
         self._faults.set(len(faults))
         for fault in faults:
@@ -153,6 +155,19 @@ class Keeper:
             )
             self._trust = asyncio.create_task(self._follow_keys(policy), name="keys")
         self._has_policy.set()
+
+    def _remember_tenants(self, policy: compiled_policies.CompiledPolicy, now: float) -> list[str]:
+        """Store and return the tenants of this policy and of all earlier ones, so that removing one opens none of its pods."""
+        stored = state_files.read(self.audit.folder, "tenants")
+        self._tenants.update(map(str, stored if isinstance(stored, list) else ()))
+        self._tenants.update(tenant.name for tenant in policy.document.spec.tenants)
+        tenants = sorted(self._tenants)
+        if tenants != (stored or []):
+            try:
+                state_files.publish(self.audit.folder, "tenants", tenants, now)
+            except OSError as error:
+                log.warning("the names of the tenants can't be stored for the next start", problem=str(error))
+        return tenants
 
     async def _follow_keys(self, policy: compiled_policies.CompiledPolicy) -> None:
         spec = policy.document.spec

@@ -57,6 +57,7 @@ class PublishedKnowledge:
     keys_until: float = 0.0
     _bundles: Mapping[str, Any] = field(default_factory=lambda: NO_KEYS)
     _view: Mapping[str, Any] | None = None
+    _remembered_tenants: frozenset[str] = frozenset()
 
     @property
     def is_settled(self) -> bool:
@@ -77,8 +78,9 @@ class PublishedKnowledge:
             "budgets": self.known.budgets,
         }
 
-    def _take_policy(self, value: Mapping[str, str]) -> None:
+    def _take_policy(self, value: Mapping[str, Any]) -> None:
         self.known.policy = self.hooks.policy = compiled_policies.load(value["file"], value["text"])
+        self._remembered_tenants = frozenset(value.get("tenants", ()))
         self._trust()
         self._choose()
 
@@ -117,5 +119,6 @@ class PublishedKnowledge:
         """Choose endpoints by the present policy and view."""
         if self.known.policy is not None and self._view is not None:
             spec = self.known.policy.document.spec
-            self.hints = hints.Hints.load(self._view, spec.pools, {tenant.name for tenant in spec.tenants})
+            tenants = self._remembered_tenants | {tenant.name for tenant in spec.tenants}
+            self.hints = hints.Hints.load(self._view, spec.pools, tenants)
             self.known.hint = self.hints.choice

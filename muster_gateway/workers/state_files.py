@@ -16,7 +16,7 @@ import orjson
 
 from scheduler.common import files
 
-Topic = Literal["policy", "trust", "endpoints", "pods", "approvals", "budgets"]
+Topic = Literal["policy", "trust", "endpoints", "pods", "approvals", "budgets", "tenants"]
 
 Stamp = tuple[int, int]
 
