@@ -224,13 +224,17 @@ class Decider:
             denied = case.refused("denied", f"pool {pool} belongs to another tenant")
             return dataclasses.replace(denied, rule=FOREIGN_POOL, cause="other-tenants")
         # Without a hint, a request can reach a pod that starts later. That pod has to be the caller's, or be confirmed.
-        if choice.known and (envoy_configs.is_extended(request.context) or not choice.may_be_divided):
+        if choice.known and envoy_configs.is_extended(request.context):
             return case.allowed(known=choice.known)
+        is_too_long = choice.header is None and request.context.get("hint") == "header"
+        if choice.known and not (choice.may_be_divided or is_too_long):
+            # Configurations up to 0.4.0 read a missing header as "no endpoint". The hook for ext_proc goes by `known`.
+            return case.allowed(choice.header or "", choice.known)
         if not choice.endpoints:
             return case.unserved(*_lack(choice, pool, tenant), retry_after_s=1.0)
         if envoy_configs.is_guarded(request.context):
             return dataclasses.replace(case.allowed(), subset=choice.endpoints)
-        if choice.header is None and request.context.get("hint") == "header":
+        if is_too_long:
             reason = f"the endpoints of pool {pool} do not fit into a header; configure the hint by ext_proc"
             return case.unserved("long-hint", reason)
         return case.allowed(choice.header or "")

@@ -53,7 +53,7 @@ class Decision:
         Header that shows the endpoint picker where the request may go; "" where the route leads to no pool, and where the
         header would be too long, so that ``ext_proc`` has to send it.
     known : str
-        Set in place of `endpoints` if the picker gets no hint: the endpoints that Envoy need not have confirmed.
+        Set if the picker needs no hint: the endpoints that Envoy need not have confirmed.
     subset : tuple of str
         Set in place of `endpoints` for a gateway that reads the hint from the decision's metadata.
     cause : str

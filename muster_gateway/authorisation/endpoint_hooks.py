@@ -59,7 +59,7 @@ class ExternalProcessor(ext_proc_pb2_grpc.ExternalProcessorServicer):
             return _refused("the route names no pool")
         if "known" in decision and decision["known"].string_value:  # no endpoint has to be left out
             unhinted = ext_proc_pb2.ProcessingResponse()
-            unhinted.request_headers.SetInParent()
+            unhinted.request_headers.response.header_mutation.remove_headers.append(headers.ENDPOINTS)
             return unhinted
         hints = self._hints()
         if hints is None:

@@ -124,7 +124,7 @@ async def test_keys_that_are_away_are_an_outage(tmp_path) -> None:
         ("sales", [], 403, 403),
         ("sales", [""], 403, 403),
         ("", ["", "research"], "no hint", "hint"),
-        ("", ["", ""], "no hint", "no hint"),
+        ("", ["", ""], "no hint", "hint"),
         ("", ["", "sales"], "hint", "hint"),
         ("", ["sales"], 503, 503),
     ],
@@ -137,6 +137,24 @@ async def test_a_hint_only_removes_endpoints(tmp_path, owner, tenants, extended,
     for context, expected in ((envoy_configs.route_context("ml/chat", "header"), extended), ({}, earlier)):
         decision = await decider.decide(request(pool="ml/chat", context=context), NOW)
         assert ("hint" if decision.endpoints else "no hint" if decision.known else decision.status) == expected
+
+
+@pytest.mark.parametrize(
+    ("pods", "context", "status", "has_header"),
+    [
+        (2, {"pool": "ml/chat", "hint": "header"}, 200, True),
+        (2, {}, 200, True),
+        (1000, {"pool": "ml/chat", "hint": "header"}, 503, False),
+        (1000, {"pool": "ml/chat"}, 200, False),
+    ],
+)
+async def test_a_configuration_of_0_4_0_always_gets_the_header(tmp_path, pods, context, status, has_header) -> None:
+    """Without the header, its Envoy tells the picker that no endpoint may serve."""
+    decider, endpoints = setups.decider(tmp_path), [{"address": f"10.0.0.1:{port}"} for port in range(pods)]
+    decider.knowledge.hint = hints.Hints.load({"pools": {"ml/chat": {"endpoints": endpoints}}}).choice
+    decision = await decider.decide(request(pool="ml/chat", context=context), NOW)
+    assert (decision.status, bool(decision.endpoints)) == (status, has_header)
+    assert bool(decision.known) == (status == 200), "a gateway that asks for the hint by ext_proc gets none"
 
 
 async def test_a_pool_without_an_endpoint_for_the_tenant(tmp_path) -> None:

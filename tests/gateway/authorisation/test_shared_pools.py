@@ -59,11 +59,11 @@ async def decided(folder, pools, tenant, pods=({},), request_id="1", **fields):
 async def test_who_pays_for_a_pool_need_not_be_who_calls_it(tmp_path, entry, label, statuses) -> None:
     for tenant, status in zip(KEYS, statuses, strict=True):
         decision, *_ = await decided(
-            tmp_path, [{"name": "ml/chat"} | entry], tenant, [{"tenant": label}], pool="ml/chat"
+            tmp_path, [{"name": "ml/chat"} | entry], tenant, [{"tenant": label}], pool="ml/chat", context=GUARDED
         )
         assert (decision.status, decision.tenant) == (status, tenant)
         if status == 200 == statuses[1]:
-            assert not decision.endpoints, "a hint would keep a waiting request from new pods"
+            assert not (decision.endpoints or decision.subset), "a hint would keep a waiting request from new pods"
 
 
 @pytest.mark.parametrize(
