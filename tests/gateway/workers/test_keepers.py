@@ -8,7 +8,7 @@ from muster_gateway.config import Config
 from muster_gateway.policies import compiled_policies
 from muster_gateway.workers import keepers, state_files
 from tests.gateway.authorisation import setups
-from tests.gateway.workers.test_published_knowledge import published
+from tests.gateway.workers.knowledge import published
 
 POLICY = """
 apiVersion: muster.dev/v1alpha1

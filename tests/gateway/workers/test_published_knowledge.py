@@ -3,18 +3,11 @@
 import orjson
 import pytest
 
-from muster_gateway.admission import webhooks
-from muster_gateway.principals.possession import used_tokens
 from muster_gateway.principals.principals import UnknownPrincipal
-from muster_gateway.workers import published_knowledge
 from tests.gateway.authorisation import setups
 from tests.gateway.principals import authorities
 from tests.gateway.principals import setups as people
-
-
-def published(folder) -> published_knowledge.PublishedKnowledge:
-    endings = published_knowledge.Endings(used_tokens.UsedTokens(folder / "used"))
-    return published_knowledge.PublishedKnowledge(webhooks.Webhooks(setups.Records().append), endings)
+from tests.gateway.workers.knowledge import published
 
 
 def test_a_token_ends_with_its_key_though_it_was_verified_before(tmp_path) -> None:
