@@ -191,14 +191,19 @@ def test_the_output_in_the_readme_is_what_the_test_of_the_quickstart_sees() -> N
     assert "\n".join([command, "```", "", "```text", *shown, "```"]) in PAGES["docs/quickstart.md"]
 
 
-@pytest.mark.parametrize("row", ["Mean wait", "Large gangs that never start, %"])
-def test_the_waits_for_users_are_those_of_recorded_runs(row: str) -> None:
-    section = PAGES["docs/benchmarks.md"].partition("## Waits by queue")[2]
-    [cells] = re.findall(rf"^\| {row} (\|.*)", section, re.M)
+@pytest.mark.parametrize(
+    ("row", "name", "trial"),
+    [
+        ("Mean wait with declared run times, in multiples of plain Kueue's", "mean wait, largest gang {}: declared", 0),
+        ("Mean wait without declared run times", "mean wait, largest gang {}: undeclared", 0),
+        ("Large gangs that never start with declared run times, %", "large gangs that never start, largest gang {}", 1),
+    ],
+)
+def test_the_waits_for_users_are_those_of_recorded_runs(row: str, name: str, trial: int) -> None:
+    [cells] = re.findall(rf"^\| {row} (\|.*)", PAGES["docs/benchmarks.md"], re.M)
     recorded = tomllib.loads(figure.BOUNDS.read_text())["time"]
-    prefix = f"{row.lower().removesuffix(', %')}, largest gang"
-    runs = {round(run, 2) for name, entry in recorded.items() if name.startswith(prefix) for run in entry["trials"]}
-    assert set(figures(cells)) == runs
+    runs = (recorded[name.format(column)]["trials"][trial] for column in ("10 %", "25 and 50 %", "80 and 100 %"))
+    assert figures(cells) == [round(run, 2) for run in runs]
 
 
 def test_every_invariant_that_a_test_names_is_listed() -> None:
@@ -269,14 +274,7 @@ def test_the_loop_of_the_architecture_page_drives_the_machine() -> None:
 
 
 SECTIONS = {
-    "Packing": "openb",
-    "Gangs": "gangs",
-    "Node health": "health",
-    "Speed of the core": "core",
-    "First answers of the simulator": "simulator",
-    "Live cluster": "live",
     "Beside the rivals": "rivals",
-    "Full clusters": "full",
     "Driver": "driver",
     "Gateway": "gateway",
 }
