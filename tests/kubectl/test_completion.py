@@ -43,6 +43,7 @@ async def offered(*words: str) -> tuple[list[str], str]:
                 "doctor",
                 "explain",
                 "gangs",
+                "history",
                 "hold",
                 "mcp",
                 "mix",

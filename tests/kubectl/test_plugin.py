@@ -297,9 +297,8 @@ async def test_whatif_tries_a_policy_on_all_gangs(home: live.Cluster, server: st
     await home.bound("small-0", "small-1")
     said = await plugin.call("whatif", "--policy", "least-allocated", "--server", server)
     assert said.code == 0, said.err
-    assert said.out.startswith(
-        "Tried: least-allocated for the cluster.\nOf 2 gangs that run or wait, 1 would get other"
-    )
+    assert said.out.startswith("Tried: least-allocated for the cluster.\nGangs would complete no sooner and no later")
+    assert "\nOf 2 gangs that run or wait, 1 would get other" in said.out
     assert "stranded GPUs" in said.out and "default/pod-small-" in said.out
 
     (tmp_path / "typo.yaml").write_text("metadata: {name: typo}\nspec:\n  preset: trainig\n")

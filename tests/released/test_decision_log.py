@@ -96,14 +96,17 @@ CHANGED_SINCE_FOURTH = CHANGED_FOR_ALL | {
 CHANGED_SINCE_FIFTH: dict[str, tuple[int, str, int]] = {
     # Each restarted pod costs something, so a gang with fewer pods moves.
     "events-moves8": (47, "Start g11 on n01[2] n01[3]", 14),
+    # When a node is removed, the evictions come before any repair. So they do at event 120 of events-limits.
+    "events-moves9": (61, "Start g34 on n10[0,1,2,3]; Start g48 on n11[0]", 1),
     # The same cost lists the same victims in another order.
-    "events-limits": (86, "Start g80 on n00[2,3]", 1),
+    "events-limits": (86, "Start g80 on n00[2,3]", 2),
     # The small g76 borrows instead of g11, which is no victim any more.
     "events-calendar": (81, "nothing", 6),
     # g87 is covered, so the borrower g72 goes although it has a higher priority.
     "events-notices": (104, "Evict g72 (QuotaReclaimed); Start g103 on n30[0,1,2,3]", 2),
-    # What the victims of a gang with followers free beyond its need goes in queue order, as after any preemption.
-    "events-preemption3": (95, "Start g7 on n10[1]", 2),
+    # A removed node's gangs are evicted in another order. At event 95, what the victims of a gang with followers free
+    # beyond its need goes in queue order, as after any preemption.
+    "events-preemption3": (52, "Start g36 on n10[0,1]", 3),
 }
 """The same for the logs of 0.4.0."""
 

@@ -26,7 +26,8 @@ class Replica:
         api._send = counted
 
     def writes(self):
-        return [(verb, path) for verb, path in self.requests if verb not in ("GET", "LIST")]
+        stored = ((verb, path) for verb, path in self.requests if not path.endswith("/selfsubjectaccessreviews"))
+        return [(verb, path) for verb, path in stored if verb not in ("GET", "LIST")]
 
     def lists(self):
         return {path.rpartition("/")[2] for verb, path in self.requests if verb == "LIST"}
