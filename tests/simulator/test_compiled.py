@@ -220,7 +220,7 @@ def test_priorities_without_run_times_and_many_tenants_are_the_same_replay(seed:
     assert "excluded for it" in "".join(same_replay(trace, scored, queue_config.QueueConfig("quick"), 50))
 
 
-@pytest.mark.parametrize("seed", [0, 3, 4, 7])
+@pytest.mark.parametrize("seed", [0, 1, 3, 4])
 @pytest.mark.usefixtures("one_pool")
 def test_templates_are_the_same_replay(seed: int, monkeypatch) -> None:
     monkeypatch.setattr(run_times, "KINDS", 25 if seed % 2 else 2000)
@@ -365,21 +365,21 @@ def test_the_queue_quick_is_the_same_replay_on_a_public_trace(traces: Path) -> N
     same_replay(trace, scored, defaults.INSTALLED, compiled.CHUNK)
 
 
-def test_a_large_job_without_a_run_time_starts_after_a_week_of_a_stream_of_smaller_ones() -> None:
+def test_a_large_job_without_a_run_time_starts_after_two_weeks_of_a_stream_of_smaller_ones() -> None:
     """Two or three jobs of 32 GPUs run at any time beside a long one, so 128 GPUs are never free by chance."""
     trace = build(
         "stream",
         [pods.training(gpus, pods.PodSize(8)) for gpus in (32, 128, 512)],
-        names=[f"job-{number}" for number in range(180)],
-        submit_s=np.arange(180) * waits.HOUR,
-        duration_s=np.array([200] + [3] * 179) * waits.HOUR,
-        expected_s=np.array([200] + [0] * 179) * waits.HOUR,
-        shape=[2, 0, 1] + [0] * 177,
+        names=[f"job-{number}" for number in range(350)],
+        submit_s=np.arange(350) * waits.HOUR,
+        duration_s=np.array([400] + [3] * 349) * waits.HOUR,
+        expected_s=np.array([400] + [0] * 349) * waits.HOUR,
+        shape=[2, 0, 1] + [0] * 347,
     )
     scored = scorings.compile_scoring(policies.load("muster"), waits.fleet())
     log = map(json.loads, same_replay(trace, scored, defaults.INSTALLED, compiled.CHUNK))
     starts = {line["gang"]: line["t"] / waits.HOUR for line in log if line["effect"] == "Start"}
-    assert starts["job-2"] == 2 + 168 + 2
+    assert starts["job-2"] == 2 + 336 + 2
 
 
 @pytest.mark.slow

@@ -10,12 +10,14 @@ import random
 from collections import Counter
 from dataclasses import replace
 from typing import NamedTuple
+from unittest import mock
 
 import pytest
 
 from scheduler.kubectl import controls
 from scheduler.lifecycle import adoptions, takeovers
 from scheduler.model import names
+from scheduler.service.replica import run_time_records
 from tests.scenarios.differential import cases, node_pools, sites
 from tests.scenarios.differential.cases import Workload
 from tests.scenarios.differential.node_pools import name_of
@@ -157,7 +159,9 @@ async def play(history: list[Change], restarts: bool, site: sites.Site) -> list[
 
 
 def outcomes_of(history: list[Change], restarts: bool) -> list[dict[str, tuple[int, int]]]:
-    return sites.run(functools.partial(play, history, restarts), NODES, preempt="execute")
+    # A new leader forgets the runs since the last save, and these leaders last less than the usual minute.
+    with mock.patch.object(run_time_records, "REST_S", 1.0):
+        return sites.run(functools.partial(play, history, restarts), NODES, preempt="execute")
 
 
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=[pytest.mark.proof] * (seed in IN_CI)) for seed in SEEDS])

@@ -62,7 +62,7 @@ def test_jobs_that_declared_nothing_are_not_served_by_their_true_run_times(tmp_p
     declared = "\n".join([f"{header},expected_s", *(f"{row},{row.split(',')[2]}" for row in rows)])
     gain, none = (tuned(tmp_path, text, "--queue", "skip") for text in (declared, undeclared))
     assert (gain["worth_changing"], none["worth_changing"]) == (True, False)
-    assert (gain["settings"]["queue"], gain["settings"]["patience_s"]) == ("quick", 7 * DAY)
+    assert (gain["settings"]["queue"], gain["settings"]["patience_s"]) == ("quick", 14 * DAY)
     assert none["assumptions"][0].startswith("0 of 36 jobs declared a run time")
 
 
