@@ -83,7 +83,7 @@ def _stamp(time_s: int) -> str:
 def table(paper: tables.Paper, answer: scheduler_client.Answer, namespace: str) -> None:
     """Print the jobs, the latest last."""
     if not answer["jobs"]:
-        paper.line(f"The record has no such finished job{f' in namespace {namespace}' if namespace else ''}.")
+        paper.line(f"No finished jobs were found{f' in namespace {namespace}' if namespace else ''}.")
         return
     heads = ("NAMESPACE", "NAME", "TENANT", "GPUS", "OUTCOME", "ENDED", "WAITED", "RAN", "GPU-HOURS")
     rows = (

@@ -212,6 +212,7 @@ def top(paper: tables.Paper, answer: Answer) -> None:
         f"{share['unusable']} ({share['share']:.0%}) with {reasons.counted(share['size'], 'GPU')} per pod"
         for share in answer["fragmentation"]
     ]
+    paper.line("WHOLE, SHARED and PARTITIONED are in use: by one pod, by several, or as MIG partitions.")
     paper.line(f"Free GPUs that pods of one size would leave unused: {', '.join(shares)}.")
     if free := answer.get("freeGpus"):  # An older scheduler and a standby do not split them.
         paper.line()
@@ -354,7 +355,7 @@ def _left_out(paper: tables.Paper, answer: Answer) -> None:
 
 
 def _bandwidth(gang: Answer) -> str:
-    assumed = " (links assumed)" if gang.get("linksAssumed") else ""
+    assumed = " (assuming the usual links of this GPU model)" if gang.get("linksAssumed") else ""
     return f"{gang['bandwidthMbS'] / 1000:.0f} GB/s predicted{assumed}" if gang["bandwidthMbS"] else ""
 
 

@@ -198,7 +198,10 @@ def placed(placement: placements.Placement) -> str:
         place = f"{reasons.counted(nodes, 'node')} in {place}"
     gpus = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
     gpus += sum(count for grant in placement.grants for _, count in grant.accelerators)
-    mb_s, assumed = placement.bandwidth_mb_s, " (links assumed)" if placement.links_assumed else ""
+    mb_s, assumed = (
+        placement.bandwidth_mb_s,
+        " (assuming the usual links of this GPU model)" if placement.links_assumed else "",
+    )
     speed = f", predicted {mb_s / 1000:.0f} GB/s for a collective{assumed}" if mb_s else ""
     if placement.crossing:
         speed += f", expected to run {placement.crossing / 10:g} % longer than within one domain"

@@ -179,7 +179,7 @@ async def test_finished_jobs_are_listed(saved):
     assert answer["total"] == 5
     assert found == [("job-long", "succeeded", 16, 1, 36_000), ("job-later", "failed", 16, 60, 540)]
     assert "job-later" in (await plugin.call("history", "--from", saved, "-n", "ml")).out
-    assert "no such finished job" in (await plugin.call("history", "--from", saved, "--tenant", "web")).out
+    assert "No finished jobs" in (await plugin.call("history", "--from", saved, "--tenant", "web")).out
     whole = (saved / records.TRACE).read_text()
     for text, problem in (
         ("", "no column name"),
