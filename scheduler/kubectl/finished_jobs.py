@@ -1,12 +1,12 @@
 """``kubectl muster history``: the jobs of a record that have ended."""
 
 import csv
-import datetime
 import io
 import json
 from collections.abc import Mapping
 
 from scheduler.common import bad_input, scheduler_client
+from scheduler.common.apiserver import timestamps
 from scheduler.kubectl import record_files, tables, views
 from scheduler.model import reasons
 
@@ -63,8 +63,8 @@ def _job(row: Mapping[str, str]) -> scheduler_client.Answer:
         "tenant": row["tenant"],
         "outcome": row.get("outcome") or "unknown",
         "gpus": int(row["pods"]) * int(row["gpus"]) if not row["roles"] else _gpus(row["roles"]),
-        "submitted": _stamp(submit_s),
-        "ended": _stamp(end_s),
+        "submitted": timestamps.timestamp(submit_s),
+        "ended": timestamps.timestamp(end_s),
         "waitS": max(0, start_s - int(row["eligible_s"] or start_s)),
         "runS": max(0, end_s - start_s),
         "gpuHours": round(sum(gpus * (end - start) for _, gpus, start, end, *_ in runs) / 3600, 3),
@@ -74,10 +74,6 @@ def _job(row: Mapping[str, str]) -> scheduler_client.Answer:
 
 def _gpus(roles: str) -> int:
     return sum(role["count"] * role["request"].get("gpus", 0) for role in json.loads(roles))
-
-
-def _stamp(time_s: int) -> str:
-    return datetime.datetime.fromtimestamp(time_s, datetime.UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def table(paper: tables.Paper, answer: scheduler_client.Answer, namespace: str) -> None:
