@@ -93,6 +93,19 @@ def test_a_reservation_continues_after_that_of_a_higher_priority():
     assert [days.start(name) for name in ("urgent", "first", "long")] == [1000, 1050, 1060]
 
 
+def test_an_earlier_reservation_of_a_lower_priority_does_not_starve_a_gang():
+    """The small jobs overtake `low` for ever, so its reservation never ends in a start."""
+    days = AgingDays(core(mode="skip", patience_s=100.0))
+    for number in range(40):
+        days.job(f"small{number}", 1, 250.0, priority=1)
+        if number == 0:
+            days.job("low", 6, 10.0)
+        if number == 3:
+            days.job("large", 6, 10.0, priority=1)
+        days.until((number + 1) * 100)
+    assert days.start("large") <= 300 + 100 + 250
+
+
 def test_a_start_that_is_not_confirmed_does_not_end_the_reservation():
     days = AgingDays(core(mode="quick", patience_s=100.0, reservation_s=60.0))
     days.job("runs", 1, 1000.0)

@@ -19,6 +19,7 @@ pass and without backfill, so that each node that becomes free is its own.
 """
 
 import heapq
+import itertools
 import math
 from collections.abc import Container, Iterable, Iterator, Sequence
 
@@ -163,10 +164,19 @@ def is_current(state: state_views.StateView, now: float) -> bool:
 def _uninterruptible(
     state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs
 ) -> list[Reservation]:
-    """Return the reservations that stay whoever else starves. Outside mode ``quick``, all valid ones do."""
+    """Return the reservations that keep their turn outside mode ``quick``: valid ones that no higher priority needs.
+
+    Higher priorities may overtake a reservation for ever, so one of them that starves cannot wait for its end.
+    """
+
+    def yields(entry: queues.Waiting) -> bool:
+        starving = _starving(state, now, endless, ())
+        higher = itertools.takewhile(lambda each: each.gang.priority > entry.gang.priority, starving)
+        return any(node_pools.compete(state, each, entry) for each in higher)
+
     owners = () if state.config.rules.by_deadline else state.reservations.of(Purpose.STARVING)
     entries = filter(None, map(state.queue.waiting.get, owners))
-    return [own for entry in entries if (own := _valid(state, entry, now, endless))]
+    return [own for entry in entries if (own := _valid(state, entry, now, endless)) and not yields(entry)]
 
 
 def _valid(
