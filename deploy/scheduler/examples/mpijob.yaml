@@ -21,3 +21,5 @@ spec:
               image: my-mpi-image
               resources:
                 limits: {nvidia.com/gpu: 8}
+          tolerations:
+            - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}

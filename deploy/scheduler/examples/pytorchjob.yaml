@@ -16,6 +16,8 @@ spec:
               image: my-training-image
               resources:
                 limits: {nvidia.com/gpu: 8}
+          tolerations:
+            - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
     Worker:
       replicas: 1
       template: *pod

@@ -22,3 +22,5 @@ spec:
                 image: my-ray-image
                 resources:
                   limits: {nvidia.com/gpu: 8}
+            tolerations:
+              - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
