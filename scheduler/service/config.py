@@ -177,8 +177,8 @@ class Config(pydantic.BaseModel):
         None,
         description=(
             "Maximum wait in seconds before nodes are reserved for a gang (its starvation deadline). In the default "
-            "queue, quick, each gang's deadline follows from its expected run time, and this is the upper limit: one "
-            "week if unset or 0. In the other queues it is the deadline itself: one hour if unset, and none if 0."
+            "queue, quick, each gang's deadline follows from its expected run time, and this is the upper limit: two "
+            "weeks if unset or 0. In the other queues it is the deadline itself: one hour if unset, and none if 0."
         ),
     )
     reservation_idle_percent: Annotated[float, pydantic.Field(ge=0.1, le=100)] = pydantic.Field(

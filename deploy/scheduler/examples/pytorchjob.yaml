@@ -14,6 +14,7 @@ spec:
           containers:
             - name: pytorch
               image: my-training-image
+              command: [torchrun, train.py]
               resources:
                 limits: {nvidia.com/gpu: 8}
           tolerations:
