@@ -11,6 +11,7 @@ from scheduler.gang import effects
 from scheduler.gang.constraints import one_model
 from scheduler.gang.passes import queue_walks
 from scheduler.gang.queries import node_pools
+from scheduler.gang.reservations import reserved_nodes
 from scheduler.messages import refusal_messages
 from scheduler.model import mig_modes
 from scheduler.placement.packing import several_roles
@@ -123,6 +124,8 @@ def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     monkeypatch.setattr("scheduler.model.gangs.Gang.is_raised", False)
     # A gang whose workload had overrun kept its equals from preempting (g51 in events-idle).
     monkeypatch.setattr(queue_walks, "bars", lambda *_: 0)
+    # With `--queue skip`, a reservation did not yield to a starving gang of higher priority (events-preemption3).
+    monkeypatch.setattr(reserved_nodes, "_yields", lambda *_: False)
     former_rules.use_former_queue(monkeypatch)
     if folder == SIXTH:
         return

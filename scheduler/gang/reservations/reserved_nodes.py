@@ -164,19 +164,23 @@ def is_current(state: state_views.StateView, now: float) -> bool:
 def _uninterruptible(
     state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs
 ) -> list[Reservation]:
-    """Return the reservations that keep their turn outside mode ``quick``: valid ones that no higher priority needs.
-
-    Higher priorities may overtake a reservation for ever, so one of them that starves cannot wait for its end.
-    """
-
-    def yields(entry: queues.Waiting) -> bool:
-        starving = _starving(state, now, endless, ())
-        higher = itertools.takewhile(lambda each: each.gang.priority > entry.gang.priority, starving)
-        return any(node_pools.compete(state, each, entry) for each in higher)
-
+    """Return the reservations that keep their turn outside mode ``quick``: valid ones that no higher priority needs."""
     owners = () if state.config.rules.by_deadline else state.reservations.of(Purpose.STARVING)
     entries = filter(None, map(state.queue.waiting.get, owners))
-    return [own for entry in entries if (own := _valid(state, entry, now, endless)) and not yields(entry)]
+    kept = (entry for entry in entries if not _yields(state, entry, now, endless))
+    return [own for entry in kept if (own := _valid(state, entry, now, endless))]
+
+
+def _yields(
+    state: state_views.StateView, entry: queues.Waiting, now: float, endless: endless_gangs.EndlessGangs
+) -> bool:
+    """Return whether a starving gang of higher priority competes for the nodes of a gang that has a reservation.
+
+    Higher priorities may overtake the reservation for ever, so none of them can wait for its end.
+    """
+    starving = _starving(state, now, endless, ())
+    higher = itertools.takewhile(lambda each: each.gang.priority > entry.gang.priority, starving)
+    return any(node_pools.compete(state, each, entry) for each in higher)
 
 
 def _valid(
