@@ -14,6 +14,7 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.documents.kinds import scoring
 from scheduler.model import names
 from tests.live import allocations, sightings, sites, teams, work
 from tests.live.racks import cordon, cordoned, fifth_machine, three_cordoned, writers
@@ -244,6 +245,25 @@ async def counts_as_used(site: sites.Site, gpus: int) -> bool:
     return bool(used) and sum(used) == gpus
 
 
+@contextlib.asynccontextmanager
+async def expecting_whole_nodes(team: teams.Team) -> AsyncIterator[None]:
+    """Replace the mix that earlier tests have taught Muster. If that has pairs of GPUs, a pair stays free on each node."""
+    spec = {"appliesTo": {"cluster": True}, "expectedPods": [{"count": 1, "gpus": 8}]}
+    item = {"apiVersion": names.API_VERSION, "kind": "ScoringPolicy", "metadata": {"name": team.name}, "spec": spec}
+    path = scoring.KIND.resource.path(team.name)
+
+    async def is_accepted() -> bool:
+        conditions = (await team.api.get(path)).get("status", {}).get("conditions", [])
+        return [each["status"] for each in conditions[:1]] == ["True"]
+
+    await team.api.create(scoring.KIND.resource.path(), item)
+    try:
+        await team.until(is_accepted)
+        yield
+    finally:
+        await team.api.delete(path)
+
+
 @pytest.mark.floor
 async def test_plain_pods_go_where_the_extender_scores_best(team: teams.Team) -> None:
     """Their claims tolerate our taint, so kube-scheduler gives the devices; it packs them only because we say so.
@@ -251,7 +271,7 @@ async def test_plain_pods_go_where_the_extender_scores_best(team: teams.Team) ->
     Before 1.36 there is neither taint nor toleration: whoever of the two is first gives the devices, on the same node.
     """
     tolerating = [{"key": names.OWNED, "operator": "Exists", "effect": "NoSchedule"}]
-    async with teams.Team.open(team.site, team.api, managed=False) as other:
+    async with expecting_whole_nodes(team), teams.Team.open(team.site, team.api, managed=False) as other:
         await other.apply(live.template("free", 1, **({"tolerations": tolerating} if team.site.tainted else {})))
         for i in range(4):
             await team.until(functools.partial(counts_as_used, team.site, i))  # Muster may lag behind the test
