@@ -72,8 +72,13 @@ def test_each_container_has_requests_and_few_rights(everything):
                 assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}, name
                 assert container["securityContext"]["allowPrivilegeEscalation"] is False, name
             if kind in ("Deployment", "DaemonSet"):
-                assert container["livenessProbe"] and container["readinessProbe"] and spec["priorityClassName"], name
-    assert seen == {"muster-scheduler", "muster-dra-driver", "muster-kube-scheduler", "muster-leave", "muster-doctor"}
+                assert container["livenessProbe"] and container["readinessProbe"], name
+                assert ("priorityClassName" in spec) == (name != "muster-observer"), (
+                    "only the observer preempts nothing"
+                )
+    assert seen == {
+        f"muster-{name}" for name in ("scheduler", "dra-driver", "kube-scheduler", "observer", "leave", "doctor")
+    }
 
 
 def test_labels_annotations_and_secrets_of_the_user_reach_each_pod(everything):

@@ -201,10 +201,9 @@ async def test_a_job_survives_a_drain_and_a_preemption(real_team: teams.Team, re
         await team.delete(work.BATCH, "jobs", "urgent")
         [back] = (await run(team, 1, "train")).values()
         assert len({pod["metadata"]["uid"] for pod in (before, drained, back)}) == 3
-        job = await team.get(work.BATCH, "jobs", "train")
-        assert not job["status"].get("failed") and not job["status"].get("conditions"), (
-            "no eviction counts as a failure"
-        )
+        status = (await team.get(work.BATCH, "jobs", "train"))["status"]
+        conditions = {each["type"]: each["status"] for each in status.get("conditions", ())}
+        assert not status.get("failed") and conditions == {"Suspended": "False"}, "no eviction counts as a failure"
     finally:
         site.stop_muster()
         site.start_muster()
