@@ -46,14 +46,17 @@ def cluster_objects(version: str, driver: bool, taint_rules: bool, kueue: bool) 
     """Return the names of the cluster-scoped objects by kind, for a server with or without DeviceTaintRules and Kueue."""
     roles = [
         "muster-certificates",
+        "muster-observer",
         "muster-reader",
         "muster-scheduler",
         "muster-scheduler-extended-resources",
+        "muster-scheduler-suspension",
     ]
     roles += ["muster-scheduler-kueue"] if kueue else []
     of_driver = ["muster-dra-driver"] if driver else []
     roles += of_driver
     owned = [names.OWNED_POLICY] if driver and taint_rules else []
+    validations = sorted([*of_driver, *owned, "muster-suspension"])
     gate = ["muster-placement"] if tuple(map(int, re.findall(r"\d+", version))) >= (1, 36) else []
     objects = {
         "CustomResourceDefinition": DEFINITIONS,
@@ -62,8 +65,8 @@ def cluster_objects(version: str, driver: bool, taint_rules: bool, kueue: bool) 
         "MutatingAdmissionPolicy": gate,
         "MutatingAdmissionPolicyBinding": gate,
         "MutatingWebhookConfiguration": ["muster-scheduler"],
-        "ValidatingAdmissionPolicy": [*of_driver, *owned],
-        "ValidatingAdmissionPolicyBinding": [*of_driver, *owned],
+        "ValidatingAdmissionPolicy": validations,
+        "ValidatingAdmissionPolicyBinding": validations,
         "ClusterRole": sorted([*roles, "muster-placements-view", "muster-queue-admin"]),
         "ClusterRoleBinding": sorted([*roles, "muster-scheduler-readers"]),
         "AdmissionCheck": ["muster-placement"] if kueue else [],

@@ -129,7 +129,7 @@ def test_the_ports_can_be_closed():
     peers = [{"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "monitoring"}}}]
     items = rendered({"networkPolicy": {"from": peers, "toPorts": [8443]}})
     policies = {item["metadata"]["name"]: item["spec"] for item in items if item["kind"] == "NetworkPolicy"}
-    assert [rule["from"] for spec in policies.values() for rule in spec["ingress"]] == [peers, peers]
+    assert [rule["from"] for spec in policies.values() for rule in spec["ingress"]] == [peers] * 3
     assert {"protocol": "TCP", "port": 8443} in policies["muster-scheduler"]["egress"][0]["ports"]
     off = rendered({"networkPolicy": {"enabled": False}})
     assert not [item for item in off if item["kind"] == "NetworkPolicy"]

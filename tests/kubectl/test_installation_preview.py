@@ -116,6 +116,7 @@ async def test_muster_in_another_namespace_is_an_installation(api):
 
 
 @pytest.mark.testbed
+@pytest.mark.regression
 @pytest.mark.parametrize("extras", [False, True])
 @pytest.mark.parametrize("driver", [False, True])
 def test_the_defaults_are_those_of_the_chart(extras, driver):

@@ -224,7 +224,7 @@ def test_an_upgrade_under_a_storm_fails_no_prepare(mig: live.Driver, space: fixt
     for number in range(2):  # one claim in 256 shares its lock file with the slow one, and waits for it
         stormed(space, number)
     live.wait("the new one has calls", lambda: mig.calls("new", "prepare"), 30)
-    leaving = mig.running.pop("old")
+    leaving = mig.running["old"]
     leaving.terminate()
     stormed(space, 2)
     assert leaving.poll() is None and len(mig.calls("old", "prepare")) == 2, "the slow call is under way"
@@ -234,7 +234,7 @@ def test_an_upgrade_under_a_storm_fails_no_prepare(mig: live.Driver, space: fixt
         stormed(space, made)
         made += 1
         assert made < 50, mig.log_text("old")[-2000:]
-    assert leaving.returncode == 0, mig.log_text("old")[-3000:]
+    assert mig.running.pop("old").returncode == 0, mig.log_text("old")[-3000:]
     live.create(space, bodies.pod("after", ["run", "1"], "real-1", template="one"))
     for name in (*(f"storm-{i}" for i in range(made)), "after"):
         live.wait(name, lambda name=name: live.phase(space, name) == "Succeeded", 120)
