@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 import sys
 from pathlib import Path
 
@@ -10,6 +11,7 @@ import yaml
 
 from scheduler.common.apiserver import client
 from tests.live import sites
+from tests.patience import patient
 from tests.testbed import build, clusters
 from tests.testbed.controllers import manifests
 from tests.testbed.fleet import create, presets
@@ -51,7 +53,13 @@ async def start(site: sites.Site, api: client.Client, tls: bool = True) -> tuple
         pair = home.authority.issue(SCALER)
         argv += [f"--tls-certificate={pair.cert}", f"--tls-key={pair.key}", f"--client-ca={home.authority.ca}"]
     argv += [f"--scheduler=https://127.0.0.1:{site.webhook_port}", f"--scheduler-ca={home.authority.ca}"]
-    home.parts.start(SCALER, argv, cwd=sites.ROOT)
+
+    def listens() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    # If KEDA gets no answer to its first call, it may leave the trigger out of its formula for good.
+    home.parts.start(SCALER, argv, ready=listens, deadline_s=patient(30), cwd=sites.ROOT)
     return f"127.0.0.1:{port}", f"{'https' if tls else 'http'}://127.0.0.1:{metrics}"
 
 
