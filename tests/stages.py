@@ -26,6 +26,7 @@ COMPUTING = (
 """Tests that wait for nothing, so they pass however little of a core they get. Asynchronous ones run in virtual time."""
 REAL_TIME = (
     "bench/cluster/test_live.py",
+    "bench/cluster/test_takeovers.py",
     "kueue/test_kueue_records.py",
     "record/test_simulated.py",
     "simulator/test_cli.py",

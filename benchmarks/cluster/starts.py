@@ -40,6 +40,8 @@ class RecordTable(still.Table):
     def __init__(self, items: dict[str, list[JsonDict]]) -> None:
         super().__init__(items)
         self.records = {item["metadata"]["name"]: item for item in items.setdefault(RECORDS, [])}
+        gated = (pod for pod in items.get(still.PODS, ()) if pod["spec"].get("schedulingGates"))
+        self.gated = {pod["metadata"]["name"]: pod for pod in gated}
         self.planned: asyncio.Future[float] = asyncio.get_running_loop().create_future()
         self.writes = 0
 
@@ -52,6 +54,8 @@ class RecordTable(still.Table):
             first, others = self.items[path][:1], len(self.items[path]) - 1
             more = {"continue": "more", "remainingItemCount": others} if others > 0 else {}
             return orjson.dumps({"metadata": {"resourceVersion": "1", **more}, "items": first})
+        if method == "PATCH" and (pod := self.gated.get(path.partition("/pods/")[2].partition("?")[0])):
+            return orjson.dumps(pod)  # The dry run of removing a gate, which comes before each plan.
         if names.PLURAL not in path:
             raise errors.ApiError(403, "Forbidden", f"{method} {path}: only GangPlacements are written here")
         sent = orjson.loads(body or b"{}")
