@@ -6,6 +6,7 @@ from typing import Any
 
 from scheduler.common.apiserver import readable_namespaces, timestamps
 from scheduler.kubectl import tables
+from scheduler.messages import wording
 from scheduler.model import reasons
 
 Answer = Mapping[str, Any]
@@ -355,7 +356,7 @@ def _left_out(paper: tables.Paper, answer: Answer) -> None:
 
 
 def _bandwidth(gang: Answer) -> str:
-    assumed = " (assuming the usual links of this GPU model)" if gang.get("linksAssumed") else ""
+    assumed = wording.links(bool(gang.get("linksAssumed")))
     return f"{gang['bandwidthMbS'] / 1000:.0f} GB/s predicted{assumed}" if gang["bandwidthMbS"] else ""
 
 

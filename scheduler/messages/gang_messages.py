@@ -11,7 +11,7 @@ from scheduler.gang import effects
 from scheduler.gang.preemption import eviction_offers
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views.binding import scheduler_signs
-from scheduler.messages import deciding_causes, refusal_messages, step_messages, workload_names
+from scheduler.messages import deciding_causes, refusal_messages, step_messages, wording, workload_names
 from scheduler.model import fabrics, names, plugin_resources, reasons, requests
 from scheduler.objects import pods
 from scheduler.placement import placements
@@ -198,10 +198,7 @@ def placed(placement: placements.Placement) -> str:
         place = f"{reasons.counted(nodes, 'node')} in {place}"
     gpus = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
     gpus += sum(count for grant in placement.grants for _, count in grant.accelerators)
-    mb_s, assumed = (
-        placement.bandwidth_mb_s,
-        " (assuming the usual links of this GPU model)" if placement.links_assumed else "",
-    )
+    mb_s, assumed = placement.bandwidth_mb_s, wording.links(placement.links_assumed)
     speed = f", predicted {mb_s / 1000:.0f} GB/s for a collective{assumed}" if mb_s else ""
     if placement.crossing:
         speed += f", expected to run {placement.crossing / 10:g} % longer than within one domain"

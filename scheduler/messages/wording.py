@@ -22,6 +22,11 @@ def gang(name: str) -> str:
     return name if isinstance(name, Named) else f"gang {name}"
 
 
+def links(assumed: bool) -> str:
+    """Return what follows a predicted bandwidth: a caveat if no node has reported its links."""
+    return " (assuming the usual links of this GPU model)" if assumed else ""
+
+
 def define(separator: str = "; ", /, **templates: Template) -> None:
     """Register the message template for each reason code, and the separator before it. Raises `ValueError` on duplicates."""
     if taken := sorted(templates.keys() & TEMPLATES.keys()):

@@ -73,7 +73,7 @@ def test_each_container_has_requests_and_few_rights(everything):
                 assert container["securityContext"]["allowPrivilegeEscalation"] is False, name
             if kind in ("Deployment", "DaemonSet"):
                 assert container["livenessProbe"] and container["readinessProbe"], name
-                assert ("priorityClassName" in spec) == (name != "muster-observer"), (
+                assert bool(spec.get("priorityClassName")) == (name != "muster-observer"), (
                     "only the observer preempts nothing"
                 )
     assert seen == {

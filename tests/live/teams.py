@@ -134,6 +134,16 @@ class Team:
 
         return await self.until(ask, within_s)
 
+    async def verdict(self, path: str) -> Any:
+        """Wait for Muster's condition about the present spec of the object at `path`."""
+
+        async def ask() -> Any:
+            item = await self.api.get(path)
+            status = item.get("status") or {}
+            return status.get("observedGeneration") == item["metadata"]["generation"] and status["conditions"][0]
+
+        return await self.until(ask, within_s=60)
+
     async def bound(self, count: int, within_s: float = WAIT_S) -> dict[str, JsonDict]:
         """Wait until the namespace has so many pods that live, all bound, and return them by name."""
 

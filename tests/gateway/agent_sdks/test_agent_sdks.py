@@ -3,7 +3,6 @@
 import json
 import os
 import shutil
-import socket
 import subprocess
 import time
 from dataclasses import dataclass
@@ -58,11 +57,6 @@ class Peers:
     python: list
 
 
-def listens(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 @pytest.fixture(scope="module")
 def peers(tmp_path_factory):
     folder = tmp_path_factory.mktemp("peers")
@@ -76,7 +70,8 @@ def peers(tmp_path_factory):
             "provider", [shutil.which("node"), folder / "provider.mjs", str(made.provider), pair.cert, pair.key]
         )
         argv = [*made.python, "serve", str(made.tools), folder / "ledger"]
-        parts.start("tools", argv, ready=lambda: listens(made.provider) and listens(made.tools), deadline_s=patient(30))
+        both = (made.provider, made.tools)
+        parts.start("tools", argv, ready=lambda: all(map(ports.listens, both)), deadline_s=patient(30))
         yield made
     finally:
         parts.close()

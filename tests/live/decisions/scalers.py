@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 import sys
 from pathlib import Path
 
@@ -54,12 +53,8 @@ async def start(site: sites.Site, api: client.Client, tls: bool = True) -> tuple
         argv += [f"--tls-certificate={pair.cert}", f"--tls-key={pair.key}", f"--client-ca={home.authority.ca}"]
     argv += [f"--scheduler=https://127.0.0.1:{site.webhook_port}", f"--scheduler-ca={home.authority.ca}"]
 
-    def listens() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
     # If KEDA gets no answer to its first call, it may leave the trigger out of its formula for good.
-    home.parts.start(SCALER, argv, ready=listens, deadline_s=patient(30), cwd=sites.ROOT)
+    home.parts.start(SCALER, argv, ready=lambda: ports.listens(port), deadline_s=patient(30), cwd=sites.ROOT)
     return f"127.0.0.1:{port}", f"{'https' if tls else 'http'}://127.0.0.1:{metrics}"
 
 

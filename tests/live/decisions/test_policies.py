@@ -13,23 +13,13 @@ from tests.live import sites, teams, work
 from tests.testbed.machine import process
 
 NAME = "tuned"
+PATH = scoring.KIND.resource.path(NAME)
 
 
 async def apply(team: teams.Team, pods: dict) -> None:
     spec = {"appliesTo": {"tenants": [team.name]}, "pods": pods}
     item = {"apiVersion": names.API_VERSION, "kind": "ScoringPolicy", "metadata": {"name": NAME}, "spec": spec}
     await asyncio.to_thread(team.site.home.kubectl, "apply", "-f", "-", stdin=json.dumps(item))
-
-
-async def verdict(team: teams.Team) -> dict:
-    """Wait for the condition about the present spec."""
-
-    async def ask() -> dict | None:
-        item = await team.api.get(scoring.KIND.resource.path(NAME))
-        status = item.get("status") or {}
-        return status["conditions"][0] if status.get("observedGeneration") == item["metadata"]["generation"] else None
-
-    return await team.until(ask, within_s=60)
 
 
 async def nodes_of_three(team: teams.Team) -> int:
@@ -44,7 +34,7 @@ async def test_a_policy_is_changed_mistyped_and_mended(site: sites.Site, team: t
     typo = {"weights": {"bandwith": 800}}
     try:
         await apply(team, {"rule": "least-allocated"})
-        assert (await verdict(team))["status"] == "True"
+        assert (await team.verdict(PATH))["status"] == "True"
         assert await nodes_of_three(team) == 3
         with pytest.raises(process.Failed, match=r"ScoringPolicy tuned, field spec\.pods: .* no weight bandwith; it"):
             await apply(team, typo)
@@ -54,14 +44,14 @@ async def test_a_policy_is_changed_mistyped_and_mended(site: sites.Site, team: t
             await apply(team, typo)
         finally:
             site.start_muster()
-        refused = await verdict(team)
+        refused = await team.verdict(PATH)
         assert refused["status"] == "False" and refused["message"].endswith("Generation 1 stays in force.")
         assert await nodes_of_three(team) == 3
 
         await team.create(work.gang("train", 2))
         await apply(team, {"rule": "most-allocated"})
         assert (await team.phase("gang-train", "Running"))["status"]["policy"] == NAME
-        assert (await verdict(team))["status"] == "True"
+        assert (await team.verdict(PATH))["status"] == "True"
         await team.empty()
         assert await nodes_of_three(team) == 1
     finally:

@@ -251,14 +251,9 @@ async def expecting_whole_nodes(team: teams.Team) -> AsyncIterator[None]:
     spec = {"appliesTo": {"cluster": True}, "expectedPods": [{"count": 1, "gpus": 8}]}
     item = {"apiVersion": names.API_VERSION, "kind": "ScoringPolicy", "metadata": {"name": team.name}, "spec": spec}
     path = scoring.KIND.resource.path(team.name)
-
-    async def is_accepted() -> bool:
-        conditions = (await team.api.get(path)).get("status", {}).get("conditions", [])
-        return [each["status"] for each in conditions[:1]] == ["True"]
-
     await team.api.create(scoring.KIND.resource.path(), item)
     try:
-        await team.until(is_accepted)
+        assert (await team.verdict(path))["status"] == "True"
         yield
     finally:
         await team.api.delete(path)

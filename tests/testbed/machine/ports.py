@@ -1,4 +1,4 @@
-"""Ports that no program listens on."""
+"""Find free ports on this machine, and see whether a program has taken one."""
 
 from __future__ import annotations
 
@@ -40,6 +40,11 @@ def free(count: int = 1) -> tuple[int, ...]:
 
 def one() -> int:
     return free()[0]
+
+
+def listens(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 @contextlib.contextmanager
