@@ -270,7 +270,7 @@ def _forced(mark: Condition, against: str, refusal: str) -> str:
     text = f"the pod is deleted despite {against} ({refusal})"
     if mark["reason"] not in FOR_OTHERS or mark["reason"] in CAPPED:
         return text
-    return f'{text}; a gang with the annotation {names.PREEMPTIBLE}: "false" is never preempted'
+    return f'{text}; the annotation {names.PREEMPTIBLE}: "false" protects a gang within its quota and time limits'
 
 
 def _condition(reason: str, why: str, as_failure: bool) -> Condition:
