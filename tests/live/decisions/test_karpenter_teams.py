@@ -10,6 +10,7 @@ import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.model import names, plugin_resources
+from scheduler.service.replica import run_time_records
 from tests.live import sites, teams, work
 from tests.support import live
 from tests.testbed import fixtures
@@ -117,7 +118,7 @@ async def test_teams_get_nodes_beside_a_lending_limit_and_evict_nobody(team: tea
 async def test_unlent_gpus_of_fixed_nodes_stop_no_purchase(team: teams.Team) -> None:
     """The limit applies only until Karpenter has added a node, so Muster must forget the earlier tests."""
     team.site.stop_muster()
-    team.site.home.kubectl("patch", "configmap", "muster-run-times", "-n", "muster-system", "-p", '{"data": null}')
+    team.site.home.kubectl("patch", "configmap", run_time_records.NAME, "-n", sites.SPACE, "-p", '{"data": null}')
     team.site.start_muster(*OPTIONS)
     await set_up(team, vision={"nominal": 32}, notebooks={"nominal": 8, "lendingLimit": 0})
     await add_fixed_nodes(team, 2)
