@@ -16,7 +16,16 @@ from tests.installation_on_nodes import images
 from tests.testbed import build
 
 FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH = "119687d", "f5088670", "c3e72acf", "458c109b", "9960d510", "63ab2f87"
-VERSIONS = {FIRST: "0.1.0", SECOND: "0.1.0", THIRD: "0.2.0", FOURTH: "0.3.0", FIFTH: "0.4.0", SIXTH: "0.5.0"}
+SEVENTH = "8547f7f9"
+VERSIONS = {
+    FIRST: "0.1.0",
+    SECOND: "0.1.0",
+    THIRD: "0.2.0",
+    FOURTH: "0.3.0",
+    FIFTH: "0.4.0",
+    SIXTH: "0.5.0",
+    SEVENTH: "0.6.0",
+}
 """The tags of the images that their manifests and charts name."""
 IMAGE = "localhost/muster-released:former"
 RECIPE = f"""FROM {images.BASE}
@@ -37,7 +46,7 @@ INSTALL = {
     FIRST: f"{PIP} -r requirements/driver.txt -r requirements/scheduler.txt",
     # Their two lock files have different versions of protobuf.
     **dict.fromkeys(
-        (SECOND, THIRD, FOURTH, FIFTH, SIXTH),
+        (SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH),
         f"{PIP} -r requirements/driver.txt && {PIP} -r requirements/scheduler.txt",
     ),
 }

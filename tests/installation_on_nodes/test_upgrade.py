@@ -50,6 +50,7 @@ INSTALLATIONS = {
     former_release.FOURTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
     former_release.FIFTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
     former_release.SIXTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
+    former_release.SEVENTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
 }
 """The page and the section in which each release with a chart shows how to install it."""
 NEW = TAGS[1]
@@ -196,7 +197,8 @@ def restart_container(home: clusters.Cluster, prefix: str) -> Path:
         former_release.THIRD,
         former_release.FOURTH,
         former_release.FIFTH,
-        pytest.param(former_release.SIXTH, marks=pytest.mark.proof),
+        former_release.SIXTH,
+        pytest.param(former_release.SEVENTH, marks=pytest.mark.proof),
     ],
 )
 async def test_gangs_outlive_helm_upgrade_and_rollback(

@@ -8,7 +8,9 @@ from typing import Any
 
 import pytest
 
-RELEASES = tuple(Path(__file__).parent / name for name in ("0.1.0", "f5088670", "0.2.0", "0.3.0", "0.4.0", "0.5.0"))
+RELEASES = tuple(
+    Path(__file__).parent / name for name in ("0.1.0", "f5088670", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0")
+)
 """The folders of the releases, oldest first. The first two call themselves 0.1.0, so the second goes by its commit."""
 RELEASE = RELEASES[0]
 

@@ -18,9 +18,9 @@ from scheduler.placement.packing import several_roles
 from scheduler.record import gang_records, journals, ledger, lines, logs, replays
 from tests.released import former_rules, stored
 
-FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH = (release / "decisions" for release in stored.RELEASES)
+FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH = (release / "decisions" for release in stored.RELEASES)
 WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE}
-WRITERS |= {folder: folder.parent.name for folder in (THIRD, FOURTH, FIFTH, SIXTH)}
+WRITERS |= {folder: folder.parent.name for folder in (THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)}
 LOGS = [
     pytest.param(folder, term, id=f"{folder.parent.name}-{term}")
     for folder in WRITERS
@@ -30,7 +30,15 @@ LOGS = [
 
 @pytest.mark.parametrize(
     ("folder", "kinds"),
-    [(FIRST, (18, 7)), (SECOND, (29, 7)), (THIRD, (34, 8)), (FOURTH, (42, 10)), (FIFTH, (45, 10)), (SIXTH, (54, 10))],
+    [
+        (FIRST, (18, 7)),
+        (SECOND, (29, 7)),
+        (THIRD, (34, 8)),
+        (FOURTH, (42, 10)),
+        (FIFTH, (45, 10)),
+        (SIXTH, (54, 10)),
+        (SEVENTH, (56, 10)),
+    ],
 )
 def test_the_logs_have_every_event_and_every_effect_of_their_release(folder: Path, kinds: tuple[int, int]) -> None:
     entries = [entry for term in journals.terms(folder) for entry in logs.open_log(folder, term).entries()]
@@ -117,9 +125,14 @@ CHANGED_SINCE_SIXTH: dict[str, tuple[int, str, int]] = {
 }
 """The same for the logs of 0.5.0."""
 
+CHANGED_SINCE_SEVENTH: dict[str, tuple[int, str, int]] = {}
+"""The same for the logs of 0.6.0."""
+
 
 def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     """Undo intended changes, since the first difference in a log hides later ones."""
+    if folder == SEVENTH:
+        return
     # A raised gang waited for its deadlines like any other (events-resumable).
     monkeypatch.setattr("scheduler.model.gangs.Gang.is_raised", False)
     # A gang whose workload had overrun kept its equals from preempting (g51 in events-idle).
@@ -152,6 +165,7 @@ def check_decisions(folder: Path, term: str) -> None:
         FOURTH: CHANGED_SINCE_FOURTH,
         FIFTH: CHANGED_SINCE_FIFTH,
         SIXTH: CHANGED_SINCE_SIXTH,
+        SEVENTH: CHANGED_SINCE_SEVENTH,
     }.get(folder, CHANGED)
     number, decided, count = changed.get(term, (0, "", 0))
     assert replayed.starts > 0 and len(replayed.differences) == count, replayed.difference
@@ -182,10 +196,16 @@ def test_the_events_of_the_fifth_release_give_the_same_decisions(term: str) -> N
     check_decisions(FIFTH, term)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("term", journals.terms(SIXTH))
 def test_the_events_of_the_sixth_release_give_the_same_decisions(term: str) -> None:
     check_decisions(SIXTH, term)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("term", journals.terms(SEVENTH))
+def test_the_events_of_the_seventh_release_give_the_same_decisions(term: str) -> None:
+    check_decisions(SEVENTH, term)
 
 
 def test_the_first_release_decided_otherwise_where_rules_were_corrected_since() -> None:

@@ -47,7 +47,7 @@ def test_policies_are_what_they_were_as_files_and_by_name(release: Path) -> None
             if source.startswith("kueue-tas-"):
                 read[f"policy-{name}"]["spec"]["pods"]["rule"] = "best-fit"
             assert list(stored.differences(policy, read[f"policy-{name}"], source)) == []
-    assert len(files) == (12 if release in stored.RELEASES[:5] else 13)
+    assert len(files) == (12 if release in stored.RELEASES[:5] else 13 if release == stored.RELEASES[5] else 14)
 
 
 def test_a_fleet_document_has_the_same_nodes_and_links(release: Path) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from dra_driver.claims import checkpoints, prepared_claims
+from dra_driver.commands.diagnosis import recordings
 from dra_driver.devices import known_devices
 from dra_driver.health import clearing, kept, taints
 from tests.driver import conftest, host
@@ -99,3 +100,10 @@ def test_faults_last_over_the_update_with_their_times(folder: Path, tmp_path: Pa
     assert added <= set(json.loads((folder / taints.FILE).read_text()).values())
     (request,) = clearing.RequestFolder(tmp_path / clearing.FOLDER).all()
     assert list(stored.differences(request, json.loads(next(folder.glob("clear/*")).read_text()))) == []
+
+
+@stored.having("driver/recording.json")
+def test_a_recording_of_verify_replays(release: Path) -> None:
+    recording = recordings.read(release / "driver/recording.json")
+    found, summary = recordings.replay(recording)
+    assert len(found.topology.gpus) == 4 and list(stored.differences(summary, recording.summary)) == []

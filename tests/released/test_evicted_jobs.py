@@ -1,0 +1,73 @@
+"""A leader of today takes over the suspended and moved jobs of a released one, and what it knew of the autoscaler."""
+
+import copy
+import json
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+import pytest
+
+from scheduler.common.apiserver import timestamps
+from scheduler.model import names
+from tests.released import stored
+from tests.scenarios.differential import sites
+from tests.support import clocks, scenarios
+
+PLURALS = ("nodes", "tenants", "configmaps", "jobs", "pods", "gangplacements")
+"""Owners come first, so that the garbage collector finds them."""
+
+
+def take_over(was: dict, story: Callable[[sites.Site], Awaitable[None]]) -> None:
+    async def play(site: sites.Site) -> None:
+        cluster = site.cluster
+        await cluster.home.stop()
+        storages = {kind.plural: kind.storage for kind in cluster.server.objects.served.values()}
+        for plural in PLURALS:
+            for item in copy.deepcopy(was[plural]):
+                cluster.store.put(storages[plural], item)
+        await cluster.restart()
+        await story(site)
+
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(clocks, "START", timestamps.seconds(was["stopped"]))
+        sites.run(play, "", **was["settings"])
+
+
+@stored.having("cluster/suspended.json")
+def test_a_suspended_job_is_resumed_and_its_preemptor_starts(release: Path) -> None:
+    was = stored.load("cluster/suspended.json", release)
+    [train] = (job for job in was["jobs"] if job["spec"].get("suspend"))
+    assert names.SUSPENDED_FOR in train["metadata"]["annotations"]
+
+    async def story(site: sites.Site) -> None:
+        await site.wait(30)
+        job = site.cluster.get("jobs.batch", "train")
+        assert not job["spec"]["suspend"] and names.SUSPENDED_FOR not in job["metadata"]["annotations"]
+        assert scenarios.count_running(site.cluster, "smoke") == 2
+
+    take_over(was, story)
+
+
+@stored.having("cluster/moved.json")
+def test_a_moved_job_keeps_its_first_start(release: Path) -> None:
+    """The job `small` had started before `fixed`, and was moved afterwards."""
+
+    async def story(site: sites.Site) -> None:
+        await site.wait(30)
+        held = {each.gang.name: each for each in site.cluster.home.scheduler.loop.machine.held}
+        small, fixed = held["default/job-small"], held["default/job-fixed"]
+        assert small.covered_from < fixed.covered_from < small.started_at
+
+    take_over(stored.load("cluster/moved.json", release), story)
+
+
+@stored.having("cluster/node_limits.json")
+def test_the_limits_of_node_groups_are_still_known(release: Path) -> None:
+    was = stored.load("cluster/node_limits.json", release)
+    [written] = (item["data"] for item in was["configmaps"] if item["metadata"]["name"] == "muster-run-times")
+
+    async def story(site: sites.Site) -> None:
+        record = site.cluster.home.scheduler.loop.supply.record
+        assert record.limits and list(stored.differences(record, json.loads(written["node-limits.json"]))) == []
+
+    take_over(was, story)
