@@ -24,7 +24,7 @@ from scheduler.gang.parts import handovers, outboxes
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.passes import scheduling_pass
 from scheduler.gang.preemption import eviction_offers
-from scheduler.gang.queries import competing_pods, demands, exclusions, share_claims
+from scheduler.gang.queries import competing_pods, demands, exclusions, longer_jobs, share_claims
 from scheduler.gang.reservations import calendars, idle_budget, nominal_quotas
 from scheduler.gang.ways import moves, preemptions, victims
 from scheduler.model import reasons
@@ -85,7 +85,8 @@ class Machine(machine_state.MachineState):
             changed = freed or self.snapshot.version != self._served_version or nominal_quotas.depend_on_queued(self)
             current_pass = scheduling_pass.SchedulingPass(self, now, owners_changed=changed)
             current_pass.run()
-            self._served_version, self._move_at = self.snapshot.version, current_pass.mover.again_at
+            self._served_version = self.snapshot.version
+            self._move_at = min(current_pass.mover.again_at, longer_jobs.next_review(self))
             self._search_at = min(self._search_at, current_pass.search_again_at)
             if self._search_at > now + self.config.fair_share_after_s / share_claims.REVIEWS:
                 self._search_at = min(self._search_at, share_claims.next_review(self))

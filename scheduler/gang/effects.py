@@ -170,6 +170,22 @@ class Eviction(Enum):
     Remedy: None is needed. With `muster.dev/resumable: "false"`, a gang waits for other nodes instead.
     """
 
+    YIELDED = (
+        "YieldedToShorterJob",
+        EvictionRule(
+            "it is resumable, and yields to a job that is expected to be much shorter",
+            because="it is resumable and is expected to run on for much longer than that workload",
+            chosen=True,
+            preempts=True,
+            for_capacity=True,
+        ),
+    )
+    """The gang is resumable, had run for at least an hour since its last start, and was expected to run on for at least
+    three times as long as a waiting job that had no other way to start. It is queued again at its former position.
+
+    Remedy: None is needed. To prevent it, set `muster.dev/resumable: "false"`, or give the gang a higher priority.
+    """
+
     MEMBER_LOST = (
         "MemberNotReplaceable",
         EvictionRule("a pod was lost and its domain has no capacity for a replacement"),

@@ -29,6 +29,8 @@ class GangSubmitted:
         placed first. During a handover, it names a replica that this gang replaces.
     absent : bool
         Whether its pods have yet to be recreated. Like an evicted gang, it may not preempt until a `GangChanged`.
+    was_evicted : bool
+        Whether Muster has evicted it since it got its queue position, perhaps under an earlier leader.
     """
 
     gang: gangs.Gang
@@ -37,6 +39,7 @@ class GangSubmitted:
     lasts_s: float | None = None
     instead_of: str = ""
     absent: bool = False
+    was_evicted: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -88,7 +88,7 @@ def has_yielded(ctx: Context, identity: Identity) -> bool:
 
     Its old pods show that, also if they have been replaced already and so are no members any more.
     """
-    reasons = effects.Eviction.MOVED.value, effects.Eviction.BACKFILL.value
+    reasons = effects.Eviction.MOVED.value, effects.Eviction.BACKFILL.value, effects.Eviction.YIELDED.value
     return any(pod.evicted in reasons and not pod.finished for pod in ctx.members(identity.key))
 
 

@@ -270,6 +270,9 @@ class Ledger:
                 owner = self.known[by.gang]
                 assert is_resumable(gang) and gang.priority <= owner.priority
                 assert self.started_at[gang.name] >= self.submitted_at[owner.name]
+            case effects.Eviction.YIELDED:
+                owner = self.known[by.gang]
+                assert is_resumable(gang) and gang.priority <= owner.priority
             case effects.Eviction.MOVED:
                 assert gang.preemptible
                 self.moving[gang.name] = milli(gang, len(self.pods[gang.name]))

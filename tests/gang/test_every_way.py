@@ -167,6 +167,13 @@ def reclaim(site, own):
     preemption(site, replace(own, tenant="owner", priority=0))
 
 
+def longer_job(site, own):
+    site.set(mode="quick")
+    site.run(gang("victim", 4, 4, priority=HIGH, resumable=True, expected_s=1e6), A + B)
+    site.now += 3600
+    start(site, own)
+
+
 def offer(site, own):
     site.set(preempt=False, offers=("preempt",))
     preemption(site, own)
@@ -208,7 +215,7 @@ SCENES = {
     Way.TERMINATING: [terminating_pods],
     Way.UNPLANNED: [unplanned_pods],
     Way.PREEMPTION: [
-        *(preemption, reclaim, preempting_replacement, preempting_growth, offer),
+        *(preemption, reclaim, preempting_replacement, preempting_growth, longer_job, offer),
         *(equal_victims, equal_victims_of_growth, equal_pods_of_a_victim),
     ],
     Way.MOVE: [moved_gang, defragmented_gang, gang_that_moves_others],

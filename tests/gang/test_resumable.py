@@ -38,8 +38,10 @@ def submit(core, job, now):
     return evicted(core.handle(events.GangSubmitted(job), now))
 
 
-def under_new_leader(core, now):
+def under_new_leader(core, now, failed=()):
     other = decision_machine.Machine(core.scoring, core.config)
+    for node in failed:
+        other.handle(events.NodeFailed(node), now)
     other.handle(events.DrainsRestored(tuple(core.drains)), now)
     for each in core.held:
         hosts = core.records.of(each.gang.name).hosts
@@ -47,7 +49,8 @@ def under_new_leader(core, now):
         times["before_moves_s"] = each.started_at - each.covered_from
         other.handle(events.Adopted(each.gang, each.placement.grants, queued_us=each.number, hosts=hosts, **times), now)
     for each in core.queue.in_order():
-        other.handle(events.GangSubmitted(each.gang, now - each.since, each.number), now)
+        was_evicted = core.records.of(each.gang.name).was_evicted
+        other.handle(events.GangSubmitted(each.gang, now - each.since, each.number, was_evicted=was_evicted), now)
     other.handle(events.QueueAged(), now)
     return other
 

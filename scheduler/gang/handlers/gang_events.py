@@ -34,6 +34,8 @@ def submit(state: machine_state.MachineState, event: events.GangSubmitted, now: 
     freed = event.instead_of in state.held and forget(state, event.instead_of)
     if event.lasts_s is not None:
         state.records.set_estimate(event.gang.name, event.lasts_s)
+    if event.was_evicted:
+        state.records.set_evicted(event.gang.name)
     state.admit(event.gang, state.records.take_number(event.queued_us), now - event.waited_s)
     entry = state.queue.waiting.get(event.gang.name)
     if entry is not None:
@@ -118,6 +120,7 @@ def evict_on_request(state: machine_state.MachineState, event: events.EvictionRe
             effects.Evict(gang, placement, reason, state.outbox.because, requested=True, detail=detail, by=event.by)
         )
         state.records.set_first_start(name, math.inf)
+        state.records.set_evicted(name)
     return back_off(state, name, now)
 
 

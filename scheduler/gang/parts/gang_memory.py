@@ -59,6 +59,8 @@ class Record(NamedTuple):
         The starving gangs on whose reserved nodes a resumable gang has last started.
     first_start : float
         When a gang that was moved had started before its moves, or infinity. Any other eviction resets it.
+    was_evicted : bool
+        Whether Muster has ever evicted it. No longer job yields to it then.
     """
 
     submitted: float | None = None
@@ -73,6 +75,7 @@ class Record(NamedTuple):
     resumed_s: float = 0.0
     hosts: tuple[str, ...] = ()
     first_start: float = math.inf
+    was_evicted: bool = False
 
 
 EMPTY = Record()
@@ -227,6 +230,9 @@ class GangMemory:
 
     def set_first_start(self, name: str, at: float) -> None:
         self._set(name, "first_start", at)
+
+    def set_evicted(self, name: str) -> None:
+        self._set(name, "was_evicted", True)
 
     def add_run(self, name: str, ran_s: float) -> None:
         self._set(name, "resumed_s", self.of(name).resumed_s + ran_s)

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from scheduler.gang import state_views
 from scheduler.gang.parts import queues, run_limits
 from scheduler.gang.passes import pass_reservations
-from scheduler.gang.queries import added_nodes, queue_order
+from scheduler.gang.queries import added_nodes, longer_jobs, queue_order
 from scheduler.model import reasons
 
 
@@ -152,7 +152,9 @@ def bars(state: state_views.StateView, entry: queues.Waiting) -> int:
     has_overrun = bool(limits.overran) and run_limits.workload(gang) in limits.overran
     is_paused = bool(run_limits.paused_for(gang, limits.paused))
     has_claimed = gang.name in state.records.claimed_share
-    return has_overrun + 2 * is_paused + 4 * has_claimed + 8 * added_nodes.is_exempt(state, gang.name)
+    is_exempt = added_nodes.is_exempt(state, gang.name)
+    displaces_none = bool(state.held.resumable and entry.shape.lasts_s) and not longer_jobs.may_displace(state, entry)
+    return has_overrun + 2 * is_paused + 4 * has_claimed + 8 * is_exempt + 16 * displaces_none
 
 
 def _is_unreported(entry: queues.Waiting) -> bool:

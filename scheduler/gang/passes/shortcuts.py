@@ -13,7 +13,15 @@ from scheduler.gang.parts import queues
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.passes import pass_reservations, queue_walks
 from scheduler.gang.preemption import prospects, rights
-from scheduler.gang.queries import competing_pods, exclusions, lending, placing, queue_order, resumable_gangs
+from scheduler.gang.queries import (
+    competing_pods,
+    exclusions,
+    lending,
+    longer_jobs,
+    placing,
+    queue_order,
+    resumable_gangs,
+)
 from scheduler.gang.queries.demands import Demand
 from scheduler.gang.state_views import StateView
 from scheduler.gang.ways import moves, preemptions, replica_moves, victims
@@ -35,6 +43,7 @@ class Shortcuts:
     _failed_turns: set[object] = field(default_factory=set)
     _in_vain: set[object] = field(default_factory=set)
     _prospects: tuple[tuple[int, int], prospects.Prospects] | None = None
+    _longer: tuple[tuple[int, int], longer_jobs.LongerJobs] | None = None
 
     # Gangs that need no turn.
 
@@ -134,7 +143,10 @@ class Shortcuts:
         return not (may_move or self._current_prospects().may_have_victims(gang))
 
     def preempt(self, entry: queues.Waiting, search: victims.VictimSearch) -> Proposal | None:
-        """Call `preemptions.of_gangs`, unless that has just failed for a gang that differs only in its run time."""
+        """Call `preemptions.of_gangs`, unless that has just failed for a gang that differs only in its run time.
+
+        If jobs may yield to the gang for their length, its run time matters too.
+        """
         state, gang, holders = self.state, search.request, search.holders
         by_workload = gang.name if state.held.past_soft_or_idle_limit or holders.paused else ""
         for_share = gang.name in holders.claimed_share, holders.has_waited, competing_pods.has_waited(state, entry)
@@ -145,7 +157,8 @@ class Shortcuts:
             max(state.now, one_model.waits_until(state, entry)),
         )
         version = state.decisions, state.held.removed, tuple(state.notices.victims())
-        question = entry.shape.key[:-1], gang.roles, gang.policy, standing, limits, version
+        as_shorter = self._has_longer_jobs(entry) and (entry.shape.lasts_s, queue_walks.bars(state, entry))
+        question = entry.shape.key[:-1], gang.roles, gang.policy, standing, limits, version, as_shorter
         proposal = None if question in self._in_vain else preemptions.of_gangs(search)
         if proposal is None and self.are_on:
             self._in_vain.add(question)
@@ -159,7 +172,7 @@ class Shortcuts:
         return state.config.preempt or state.config.defragment or bool(state.held.past_soft_or_idle_limit)
 
     def _may_evict_resumable(self, entry: queues.Waiting) -> bool:
-        """Return False if counts of GPUs prove that a gang cannot start by moving resumable gangs, or evicting backfillers."""
+        """Return False if counts of GPUs prove that a gang cannot start by moving or evicting resumable gangs."""
         state = self.state
         if entry.gone or not state.held.resumable:
             return False
@@ -167,7 +180,17 @@ class Shortcuts:
             gpus = sum(state.held[name].gang.gpus for name in resumable_gangs.backfillers(state, entry.gang.name))
             if gpus and (self._evicts_any() or entry.shape.whole_gpus <= state.snapshot.free_gpus + gpus):
                 return True
-        return bool(self.mover.candidates(entry))
+        return self._has_longer_jobs(entry) or bool(self.mover.candidates(entry))
+
+    def _has_longer_jobs(self, entry: queues.Waiting) -> bool:
+        """Return False if no resumable job yields to a gang, or to its equals, for its length."""
+        state = self.state
+        if not (state.config.preempt and state.held.resumable):
+            return False
+        version = state.decisions, state.held.removed
+        if self._longer is None or self._longer[0] != version:
+            self._longer = version, longer_jobs.LongerJobs(state)
+        return self._longer[1].may_yield_to(entry)
 
     def _may_any_evict_resumable(self, shapes: Iterable[queues.Shape], tenant: str = "") -> bool:
         """Apply `_may_evict_resumable` to the first gangs of some shapes, and to the starving gangs of one or any tenant."""

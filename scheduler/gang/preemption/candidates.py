@@ -19,7 +19,11 @@ from scheduler.placement.feasibility import refusals
 from scheduler.snapshot import node_masks, snapshots
 
 Eviction = Literal[
-    effects.Eviction.PREEMPTED, effects.Eviction.RECLAIMED, effects.Eviction.FAIR_SHARE, effects.Eviction.SHORTAGE
+    effects.Eviction.PREEMPTED,
+    effects.Eviction.RECLAIMED,
+    effects.Eviction.FAIR_SHARE,
+    effects.Eviction.SHORTAGE,
+    effects.Eviction.YIELDED,
 ]
 
 
@@ -33,7 +37,7 @@ def victim_sets(
 
     Gangs past a time limit and backfillers come first, then placeholders. A gang that needs the quota of lower
     priorities in its own tenant takes it from them. Borrowers follow, one priority at a time, and then the tenant's
-    other lower priorities. The victims from a set must pass `is_fair`.
+    other lower priorities. Much longer resumable jobs come last. The victims from a set must pass `is_fair`.
 
     With `shrink`, a candidate may have only some of the grants of a gang that must keep running. `only_first` is for a
     cluster without preemption.
@@ -66,6 +70,8 @@ def victim_sets(
     if covered := able.in_shortage():
         every = {each.gang.name: each for each in first + lower + reclaimed + covered}
         yield effects.Eviction.SHORTAGE, list(every.values())
+    if longer := able.longer():
+        yield effects.Eviction.YIELDED, list({each.gang.name: each for each in first + lower + longer}.values())
 
 
 class _Candidates:
@@ -138,6 +144,10 @@ class _Candidates:
         further = (self._describe(each, right.keeps) for each in partly if (right := self._rights.in_shortage(each)))
         return [*self.of(Ground.SHORTAGE), *filter(None, further)]
 
+    def longer(self) -> Candidates:
+        """Return the much longer resumable jobs, including those that the gang may also preempt on another ground."""
+        return self._named(name for name in self._keeps if self._holders.is_longer(self._holders.held[name]))
+
     def _named(self, names: Iterable[str]) -> Candidates:
         found = []
         for name in names:
@@ -185,6 +195,8 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders:
         return _are_borrowed(ledger, others, None, (ANY,))
     if all(own.may_reclaim(other) for other, _ in others):
         return _are_borrowed(ledger, others, gang.tenant, own.standing.claims)
+    if all(holders.is_longer(each := held[other.name]) or each.past_soft_or_idle_limit for other, _ in others):
+        return _are_borrowed(ledger, others, gang.tenant, (ANY,))
     claim = borrowers.Claim(ledger, gang, holders.now, holders.has_waited)
     return all(each.gang.tenant != gang.tenant for each in victims) and all(claim.take(*other) for other in others)
 

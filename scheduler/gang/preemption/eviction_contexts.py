@@ -48,6 +48,8 @@ class EvictionContext:
         Whether the preemptor has waited long enough to preempt for its fair share.
     backfillers : frozenset of str
         The resumable gangs that use the nodes which are reserved for the preemptor.
+    is_longer : callable
+        Returns whether a resumable job yields to the preemptor because it has much longer to run; see `longer_jobs`.
     """
 
     held: holdings.Holdings
@@ -67,6 +69,7 @@ class EvictionContext:
     notices: Mapping[str, eviction_notices.Notice] = field(default_factory=dict)
     has_waited: bool = True
     backfillers: frozenset[str] = frozenset()
+    is_longer: Callable[[holdings.Holding], bool] = field(default=lambda _: False)
     scope: accounts.Excess = field(init=False, default=accounts.NONE)
     _pool_lacks: int = field(init=False, default=0)
 
@@ -89,6 +92,8 @@ class EvictionContext:
 
     def reason_for(self, victim: gangs.Gang, gang: gangs.Gang, of_set: effects.Eviction) -> effects.Eviction:
         """Return why `gang` evicts one victim from a set of `candidates.victim_sets`."""
+        if of_set is effects.Eviction.YIELDED and victim.name not in self.backfillers:
+            return of_set if self.is_longer(self.held[victim.name]) else effects.Eviction.PREEMPTED
         return effects.Eviction.BACKFILL if victim.name in self.backfillers else of_set.between(victim, gang)
 
     def is_own_work(self, name: str, gang: gangs.Gang) -> bool:

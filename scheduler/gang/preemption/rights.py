@@ -36,9 +36,11 @@ class Ground(enum.Enum):
     """It borrows more than its fair share; see `borrowers`."""
     SHORTAGE = enum.auto()
     """It is a job of a lower priority than a covered service, and the quotas exceed the usable GPUs."""
+    LONGER = enum.auto()
+    """It is resumable, and has much longer to run than the preemptor; see `longer_jobs`."""
 
 
-BOUNDED = {"TIME_LIMIT", "BACKFILL", "PLACEHOLDER", "PRIORITY", "RECLAIM", "FAIR_SHARE", "SHORTAGE"}
+BOUNDED = {"TIME_LIMIT", "BACKFILL", "PLACEHOLDER", "PRIORITY", "RECLAIM", "FAIR_SHARE", "SHORTAGE", "LONGER"}
 """The grounds that `prospects` and the other shortcuts allow for. Any further ground turns those shortcuts off."""
 
 
@@ -89,6 +91,7 @@ class Rights:
             right = Right(Ground.PLACEHOLDER)
         else:
             right = self._as_borrower(victim) or self.in_shortage(victim)
+        right = right or (Right(Ground.LONGER) if self.context.is_longer(victim) else None)
         return right and self._limited(victim, right)
 
     def over_hidden(self, other: gangs.Gang) -> bool:
@@ -114,6 +117,8 @@ class Rights:
         held = self.context.held
         tenants = set(filter(self._may_lose, held.tenants()) if are_grounds_bounded() else held.tenants())
         tenants.update(held[name].gang.tenant for name in self.context.backfillers if name in held)
+        resumable = (held[name] for name in held.resumable if held[name].gang.tenant not in tenants)
+        tenants.update([each.gang.tenant for each in resumable if self.context.is_longer(each)])
         able = (each for each in held if each.gang.tenant in tenants or each.past_soft_or_idle_limit)
         return ((each, right) for each in able if (right := self.over(each)))
 

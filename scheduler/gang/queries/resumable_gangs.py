@@ -45,7 +45,7 @@ def hosts(state: state_views.StateView, entry: queues.Waiting) -> list[str]:
     if entry.absent or not survives_restart(state, gang.name) or gang_times.limits(state, gang).min_runtime_s:
         return []
     owners = filter(None, map(state.queue.waiting.get, state.reservations.of(Purpose.STARVING)))
-    return [each.gang.name for each in owners if _yields(state, gang, each.gang)]
+    return [each.gang.name for each in owners if gives_way(state, gang, each.gang)]
 
 
 def hosts_at(state: state_views.StateView, entry: queues.Waiting, placement: placements.Placement) -> tuple[str, ...]:
@@ -64,10 +64,11 @@ def backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
         return frozenset()
     there = (state.held[other] for other, own in state.records.hosts.items() if name in own and other in state.held)
     able = (each.gang for each in there if may_restart(state, each))
-    return frozenset(gang.name for gang in able if _yields(state, gang, entry.gang))
+    return frozenset(gang.name for gang in able if gives_way(state, gang, entry.gang))
 
 
-def _yields(state: state_views.StateView, gang: gangs.Gang, owner: gangs.Gang) -> bool:
+def gives_way(state: state_views.StateView, gang: gangs.Gang, owner: gangs.Gang) -> bool:
+    """Return whether priorities, disruption budgets and the queue mode let `owner` evict a resumable gang."""
     if state.config.rules.head_blocks or owner.keeps_order or not owner.preempts:
         return False
     return gang.victim_priority <= owner.priority and gang.name not in state.records.covers

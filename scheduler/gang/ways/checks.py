@@ -7,6 +7,7 @@ from collections.abc import Set
 from dataclasses import replace
 from typing import NamedTuple
 
+from scheduler.gang import effects
 from scheduler.gang.constraints import followed_gangs, mixed_gangs, one_model, separate_roles
 from scheduler.gang.parts import queues
 from scheduler.gang.preemption import candidates
@@ -47,8 +48,10 @@ def _quota(trial: Trial, proposal: Proposal) -> Objection | None:
         return Objection("quota", refusal=refusal)
     if proposal.way is not Way.PREEMPTION:
         return None
-    is_fair = candidates.is_fair(proposal.request, proposal.victims, demands.eviction_context(state, demand))
-    return None if is_fair else Objection("quota")
+    holders = demands.eviction_context(state, demand)
+    if proposal.reason is not effects.Eviction.YIELDED:  # The victims must be fair for the reason that they are given.
+        holders = replace(holders, is_longer=lambda _: False)
+    return None if candidates.is_fair(proposal.request, proposal.victims, holders) else Objection("quota")
 
 
 def _one_model(trial: Trial, proposal: Proposal) -> Objection | None:
