@@ -810,9 +810,10 @@ def release(workload: str, **values: Any) -> None:
 @namespaced
 @common
 def priority(workload: str, value: int | None, reset: bool, **values: Any) -> None:
-    """Change a workload's priority in the queue (administrators).
+    """Change a workload's priority (administrators).
 
-    VALUE is on the scale of PriorityClasses, and higher goes first. It gives no further right to preempt.
+    VALUE is on the scale of PriorityClasses, and higher goes first. A raised workload can preempt lower
+    priorities, as it could with that PriorityClass.
     """
     if reset == (value is not None):
         raise click.UsageError("give either a VALUE or --reset, as in: kubectl muster priority job/train 1000")

@@ -60,7 +60,7 @@ async def set_priority(api: client.Client, namespace: str, workload: str, priori
             await _put(api, OVERRIDES, "PriorityOverride", name, spec)
         for name in sorted(former - written.keys()):
             await errors.ignore_not_found(api.delete(f"{OVERRIDES}/{name}"))
-    state = "its own priority" if priority is None else f"priority {priority} in the queue"
+    state = "its own priority" if priority is None else f"priority {priority}"
     return _answer(f"{top} has {state}.{note}", (f"PriorityOverride {name}" for name in sorted({*former, *written})))
 
 

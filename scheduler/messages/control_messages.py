@@ -49,7 +49,7 @@ def unread_hold(value: str) -> str:
 
 
 def overridden(override: PriorityOverride) -> str:
-    return f"an administrator has given {_called(override.workload)} priority {override.priority} in the queue"
+    return f"an administrator has given {_called(override.workload)} priority {override.priority}"
 
 
 def restored(override: PriorityOverride) -> str:

@@ -29,17 +29,12 @@ RESERVATIONS = frozenset(
 NAMED = 2
 """The maximum number of nodes listed in a message."""
 
-
-def why_reserved(is_raised: bool) -> str:
-    """Return the clause that says why a waiting gang has nodes reserved."""
-    return "whose priority an administrator has raised" if is_raised else "which is past its starvation deadline"
-
-
 wording.define(
     PodsStuck="{pods}",
     AwaitedPodsStuck="{pods}",
-    ReservedForGang=lambda gang, nodes, raised=False: (
-        f"nodes are reserved for {wording.gang(gang)}, {why_reserved(raised)}: {reasons.some(nodes, NAMED)}"
+    ReservedForGang=lambda gang, nodes: (
+        f"nodes are reserved for {wording.gang(gang)}, which is past its starvation deadline: "
+        f"{reasons.some(nodes, NAMED)}"
     ),
     ReservedForPreemptor="capacity is reserved for {gang}, whose victims have notice of eviction",
     ReservedForMissingPods=lambda gangs: (

@@ -35,7 +35,7 @@ class Target:
 
 @dataclass(frozen=True, slots=True)
 class PriorityOverride:
-    """Another priority in the queue for the gangs of one workload."""
+    """Another priority for the gangs of one workload."""
 
     name: str
     workload: Target

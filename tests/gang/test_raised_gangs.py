@@ -1,67 +1,58 @@
-"""A gang whose priority an override has raised goes ahead of lower priorities, although it cannot preempt them."""
+"""A gang whose priority an override has raised is treated as if it had that PriorityClass."""
 
 import random
+from dataclasses import replace
 
 import pytest
 
+from scheduler.gang import events
+from scheduler.model import gangs
 from tests.gang import time_model
 from tests.gang.tenants.teams import quota, tenant
 from tests.support import small_core
 
 HOUR = 3600
 RAISED = {"priority": 1000, "own_priority": 0}
+TENANTS = {
+    "no quotas": (),
+    "borrowing": (tenant("a", quota(8)), tenant("b", quota(16))),
+    "own ceiling": (tenant("a", quota(20, borrow=0)), tenant("b", quota(4))),
+    "lending limit": (tenant("a", quota(12)), tenant("b", quota(12, lend=8))),
+}
 
 
-@pytest.mark.parametrize(
-    "tenants",
-    [(), (tenant("a", quota(8)),), (tenant("a", quota(20, borrow=0)),), (tenant("b", quota(4, lend=0)),)],
-    ids=["no quotas", "borrowing", "own ceiling", "lending limit"],
-)
-@pytest.mark.parametrize("pods", [1, 2, 4])
-@pytest.mark.parametrize("declared", [{}, {"expected_s": 0}, {"expected_s": 9 * HOUR}], ids=["true", "none", "wrong"])
-def test_it_starts_as_soon_as_enough_jobs_have_ended(tenants, pods, declared):
-    rng, days = random.Random(pods), time_model.AgingDays(small_core.core(mode="quick", preempt=True, tenants=tenants))
-    for number in range(16):
-        days.job(f"job-{number}", 1, rng.uniform(1, 4) * HOUR, tenant="a", **declared)
-    ends = sorted(days.lasts_s[name] for name in days.running)
-    days.job("raised", pods, 6 * HOUR, tenant="a", **RAISED)
-    days.until(5 * HOUR)
-    assert days.start("raised") == ends[pods - 1]
-    assert not any(run.eviction for run in days.runs)
+def decisions(seed, tenants, preempt, raise_priority):
+    """Play random jobs, of which `raise_priority` changes some, and return the effects of each event."""
+    dice, now, found = random.Random(seed), 0.0, []
+    machine = small_core.core(mode="quick", preempt=preempt, tenants=tenants)
+    for number in range(40):
+        now += dice.choice((60, 600, 2 * HOUR))
+        shape = dice.choice([(1, 1), (1, 2), (1, 4), (2, 4), (4, 4)])
+        gang = small_core.gang(f"g{number}", *shape, tenant=dice.choice("ab"), expected_s=dice.choice((0, HOUR)))
+        event = events.GangSubmitted(raise_priority(gang) if dice.random() < 0.25 else gang)
+        if machine.held and dice.random() < 0.3:
+            event = events.GangFinished(dice.choice(sorted(each.gang.name for each in machine.held)))
+        found.append([(type(each).__name__, each.gang.name) for each in machine.handle(event, now)])
+    return found
 
 
-def test_it_gets_what_the_victim_of_a_lower_priority_leaves_over():
-    tenants = tenant("a", quota(4)), tenant("b", quota(20))
-    days = time_model.AgingDays(small_core.core(mode="quick", preempt=True, tenants=tenants))
-    days.job("covered", 4, HOUR, gpus=3, tenant="b")
-    days.job("loan", 2, 9 * HOUR, tenant="a", notice_s=60)
-    days.job("later", 1, 5 * HOUR, tenant="a")
-    days.job("raised", 1, 5 * HOUR, tenant="a", **RAISED)
-    days.job("owner", 1, 5 * HOUR, tenant="b")
+@pytest.mark.parametrize("tenants", TENANTS.values(), ids=TENANTS)
+@pytest.mark.parametrize("preempt", [True, False])
+@pytest.mark.parametrize("seed", range(2))
+def test_an_override_leads_to_the_same_decisions_as_a_priority_class(tenants, preempt, seed):
+    by_override = decisions(seed, tenants, preempt, lambda gang: gangs.with_override(gang, 1000))
+    assert by_override == decisions(seed, tenants, preempt, lambda gang: replace(gang, priority=1000, pod_priority=0))
+
+
+@pytest.mark.regression
+def test_a_raised_job_starts_at_once_and_keeps_no_node_idle_for_a_short_job():
+    days = time_model.AgingDays(small_core.core(mode="quick", preempt=True, tenants=(tenant("a", quota(24)),)))
+    for number, hours in enumerate((1, 4, 4, 5, 5)):
+        days.job(f"train-{number}", 1, hours * HOUR, tenant="a")
     days.until(600)
-    assert days.running.keys() == {"covered", "owner", "raised"}
-
-
-def takes_what_is_left_over(**ahead):
-    """Return who gets the node that a victim leaves over. The gangs `ahead` of its preemptor cannot preempt."""
-    days = time_model.AgingDays(small_core.core(mode="skip", preempt=True))
-    days.job("fixed", 3, HOUR, priority=5000)
-    days.job("second victim", 1, 9 * HOUR, priority=5, notice_s=60)
-    days.job("victim", 2, 9 * HOUR, notice_s=60)
-    days.until(300)
-    for name, (pods, fields) in ahead.items():
-        days.job(name, pods, HOUR, **fields)
-    days.job("preemptor", 1, HOUR, priority=10)
-    days.job("behind", 2, HOUR, priority=10)
-    days.until(600)
-    return days.running.keys() - {"fixed", "preemptor", "second victim"}
-
-
-def test_an_override_that_cannot_use_what_is_left_over_does_not_change_who_gets_it():
-    other = 1, {"priority": 20, "preempts": False}
-    assert takes_what_is_left_over(other=other, raised=(6, RAISED)) == takes_what_is_left_over(other=other)
-
-
-def test_it_does_not_take_what_is_left_over_from_a_higher_priority():
-    higher = 1, {"priority": 2000, "preempts": False}
-    assert takes_what_is_left_over(higher=higher, raised=(1, RAISED)) == {"higher"}
+    days.job("raised", 4, HOUR, tenant="a", **RAISED)
+    days.until(1.5 * HOUR)
+    days.job("smoke", 1, 300, tenant="a")
+    days.until(6 * HOUR)
+    assert days.start("raised") == 600
+    assert days.start("smoke") == 1.5 * HOUR

@@ -7,7 +7,9 @@ import pytest
 
 from scheduler.gang.parts import deadlines, run_times
 from scheduler.gang.passes import ending_pods
+from scheduler.gang.preemption import rights, standings
 from scheduler.gang.ways import drafts
+from scheduler.model import gangs
 from scheduler.placement import bandwidths
 from scheduler.placement.pricing import machine_demand
 from scheduler.placement.score import broken_domains
@@ -29,6 +31,23 @@ def use_former_ties(monkeypatch: pytest.MonkeyPatch) -> None:
 def use_former_preemptors(monkeypatch: pytest.MonkeyPatch) -> None:
     """A preemptor took the nodes that the search for victims had found, even one that had just been repaired."""
     monkeypatch.setattr(drafts, "_placed_again", lambda *_: None)
+
+
+def use_former_overrides(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A gang that an override had raised preempted, and got its tenant's quota, only by its own priority."""
+
+    def own_priority(gang):
+        return gang.priority if gang.own_priority is None else gang.own_priority
+
+    def unraised(today):
+        def init(self, gang, *rest, **named):
+            today(self, dataclasses.replace(gang, priority=min(gang.priority, own_priority(gang))), *rest, **named)
+
+        return init
+
+    monkeypatch.setattr(gangs.Gang, "cover_priority", property(own_priority))
+    for kind in (rights.Rights, standings.Standing):
+        monkeypatch.setattr(kind, "__init__", unraised(kind.__init__))
 
 
 def use_former_queue(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -131,10 +131,9 @@ CHANGED_SINCE_SEVENTH: dict[str, tuple[int, str, int]] = {}
 
 def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     """Undo intended changes, since the first difference in a log hides later ones."""
+    former_rules.use_former_overrides(monkeypatch)
     if folder == SEVENTH:
         return
-    # A raised gang waited for its deadlines like any other (events-resumable).
-    monkeypatch.setattr("scheduler.model.gangs.Gang.is_raised", False)
     # A gang whose workload had overrun kept its equals from preempting (g51 in events-idle).
     monkeypatch.setattr(queue_walks, "bars", lambda *_: 0)
     # With `--queue skip`, a reservation did not yield to a starving gang of higher priority (events-preemption3).

@@ -1,4 +1,4 @@
-"""``PriorityOverride``: another priority in the queue for one workload.
+"""``PriorityOverride``: another priority for one workload.
 
 It is cluster-scoped, so that no Role of a namespace can grant it, not even one with wildcards.
 """
@@ -34,7 +34,11 @@ class Spec(pydantic.BaseModel):
 
     workload: Workload
     priority: int = pydantic.Field(
-        ge=-(10**9), le=10**9, strict=True, description="On the scale of PriorityClasses. Higher goes first."
+        ge=-(10**9),
+        le=10**9,
+        strict=True,
+        description="On the scale of PriorityClasses. A raised workload goes first, and can preempt lower priorities "
+        "or make them borrowers. A lowered one only goes later in the queue.",
     )
 
 
@@ -45,7 +49,7 @@ class _Document(envelopes.Envelope[Literal["PriorityOverride"], Name]):
 RESOURCE = interfaces.Resource(
     "priorityoverrides",
     Spec,
-    "Gives a workload another priority in the queue, but no further right to preempt. Of several for one workload, "
+    "Gives a workload another priority. A higher one acts like a PriorityClass, so it can preempt. Of several for one workload, "
     "the newest counts. Muster deletes it when the workload is gone.",
     columns=(
         interfaces.Column("Namespace", "string", ".spec.workload.namespace"),

@@ -14,7 +14,7 @@ owners from which it would borrow, and backfill, pass it. With Tenant objects, a
 the others a second later.
 
 A rejection blocks all gangs with the same requests until capacity is freed. What victims leave over counts as freed in
-step 3, or at once if a raised gang ahead of the preemptor can use it.
+step 3.
 
 `shortcuts.py` leaves out the turns and searches that would fail.
 `tests/gang/tenants/test_shortcuts.py` shows that a pass decides the same without that. One gang's failure stands for

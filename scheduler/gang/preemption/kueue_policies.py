@@ -12,7 +12,7 @@ def allows(preemptor: gangs.Gang, victim: gangs.Gang) -> bool:
     own, other = preemptor.admitted_by, victim.admitted_by
     if own is None or other is None or not other.queue:
         return True
-    priority = max(victim.priority, victim.cover_priority)  # A lower override gives nobody a right to preempt.
+    priority = victim.cover_priority  # Lowering a gang gives nobody a right to preempt it.
     policy, is_lower = own.policy, priority < preemptor.priority
     if own.queue == other.queue:
         return is_lower and policy.within_queue in ("LowerPriority", "LowerOrNewerEqualPriority")

@@ -68,7 +68,7 @@ class Rights:
 
     def __post_init__(self) -> None:
         self.standing = standings.Standing(self.gang, self.context)
-        self.gang, self.cover = self.standing.gang, self.standing.cover
+        self.cover = self.standing.cover
 
     def over(self, victim: holdings.Holding) -> Right | None:
         """Return the gang's right to preempt a running gang, or None."""
@@ -311,4 +311,4 @@ def may_take_unused(gang: gangs.Gang, holder: gangs.Gang) -> bool:
 
     As after an idle time limit, no quota covers such devices. A holder of higher priority would return at once.
     """
-    return gang.preemptor_priority >= holder.victim_priority and gang.name != holder.name
+    return gang.priority >= holder.victim_priority and gang.name != holder.name

@@ -1,7 +1,7 @@
 """A preemptor's standing in its own tenant's quota, from which `rights` derives whom it may preempt."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 
 from scheduler.gang.preemption import borrowers, covered_gangs
@@ -17,10 +17,6 @@ class Standing:
 
     gang: gangs.Gang
     context: EvictionContext
-
-    def __post_init__(self) -> None:
-        if self.gang.own_priority is not None:
-            self.gang = replace(self.gang, priority=self.gang.preemptor_priority)
 
     @cached_property
     def cover(self) -> covered_gangs.CoveredGangs:

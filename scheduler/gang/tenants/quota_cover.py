@@ -40,11 +40,10 @@ def service_of(gang: gangs.Gang) -> Hashable:
 def may_claim_from(gang: gangs.Gang, running: gangs.Gang, firsts: Container[str]) -> bool:
     """Return whether a waiting gang may count on the quota that a gang of its tenant uses.
 
-    An override that spares the running gang ends that claim, or another tenant's borrower would be evicted instead.
+    Lowering the waiting gang ends that claim, or another tenant's borrower would be evicted instead.
     """
-    highest = max(running.priority, running.cover_priority)
-    own, theirs = (rank(each, each.name in firsts)[1:] for each in (gang, running))
-    return (-gang.preemptor_priority, *own) < (-highest, *theirs)
+    own, theirs = (rank(each, each.name in firsts) for each in (gang, running))
+    return (-gang.priority, *own[1:]) < theirs
 
 
 def can_borrow_instead(gang: gangs.Gang) -> bool:

@@ -14,7 +14,7 @@ from scheduler.model import gangs, names, requests
 from scheduler.workloads.operators import jobsets
 from tests.scenarios.differential import cases, node_pools, service_controllers, sites
 from tests.scenarios.preemption import team_sites
-from tests.support import custom_resources, fake_kueue, live, operator_manifests, scenarios
+from tests.support import custom_resources, fake_kueue, live, operator_manifests
 
 pytestmark = pytest.mark.slow
 OVERRIDES, STOPS = "priorityoverrides.muster.dev", "queuestops.muster.dev"
@@ -200,35 +200,31 @@ def test_garbage_withholds_nothing():
 
 
 @LEADERS
-def test_a_raised_job_of_several_nodes_gets_each_node_that_becomes_free(restarts):
+def test_a_raised_job_preempts_lower_priorities(restarts):
     async def play(site):
-        first, second = await site.train("first", 1, 8), await site.train("second", 1, 8)
+        await site.train("first", 1, 8, ignores_disruptions=True)
+        await site.train("second", 1, 8, priority=100, ignores_disruptions=True)
         await site.train("raised", 2, 8, annotations={names.EXPECTED_S: "21600"})
-        await site.train("later", 1, 8, annotations={names.EXPECTED_S: "14400"})
-        await use(site, controls.set_priority, "job/raised", 100)
-        await end(site, first)
-        await use(site, controls.set_priority, "job/raised", 1000, restarts=restarts)
-        assert running(site) == ["second"]
-        await site.wait(60)
-        assert "whose priority an administrator has raised" in scenarios.message(site.cluster, "job-later")
-        await end(site, second)
-        assert running(site) == ["raised"] * 2
+        await use(site, controls.set_priority, "job/raised", 100, restarts=restarts)
         assert not site.events("GangEvicted")
+        await use(site, controls.set_priority, "job/raised", 1000, restarts=restarts)
+        await site.wait(team_sites.SETTLE_S)
+        assert running(site) == ["raised"] * 2
 
     sites.run(play, "aa", preempt="execute")
 
 
 @LEADERS
-def test_a_priority_overtakes_but_neither_preempts_nor_is_preempted(restarts):
+def test_a_lowered_job_is_not_preempted_and_an_override_ends_with_its_job(restarts):
     async def play(site):
         first = await site.train("first", 1, 8, priority=10)
-        await site.train("high", 1, 8, priority=10)
+        await site.train("high", 1, 8, priority=9)
         raised = await site.train("raised", 1, 8)
-        await use(site, controls.set_priority, "job/raised", 100, restarts=restarts)
         await use(site, controls.set_priority, "job/first", -5, restarts=restarts)
+        await use(site, controls.set_priority, "job/raised", 10, restarts=restarts)
         assert running(site) == ["first"]
         await end(site, first)
-        await use(site, controls.set_priority, "job/raised", 100, restarts=restarts)
+        await use(site, controls.set_priority, "job/raised", 10, restarts=restarts)
         assert running(site) == ["raised"]
         assert not site.events("GangEvicted")
         assert len(site.events("PriorityChanged", "raised")) == 1
@@ -246,16 +242,20 @@ def test_a_priority_overtakes_but_neither_preempts_nor_is_preempted(restarts):
 
 
 @pytest.mark.regression
-@pytest.mark.parametrize("override", [("job/loan", 2000), ("job/covered", -100)], ids=["raised", "lowered"])
+@pytest.mark.parametrize(
+    ("override", "victim", "spared"),
+    [(("job/loan", 2000), "covered", "loan"), (("job/covered", -100), "loan", "covered")],
+    ids=["raised", "lowered"],
+)
 @LEADERS
-def test_a_priority_makes_no_covered_job_a_borrower(override, restarts):
+def test_only_a_higher_priority_changes_which_job_the_quota_covers(override, victim, spared, restarts):
     async def play(teams):
         await teams.job("covered", "vision", 1)
         await teams.job("loan", "vision", 1)
         await use(teams.site, controls.set_priority, *override, restarts=restarts)
         await teams.job("owner", "speech", 1)
-        assert await teams.lost() == {"loan"}
-        assert teams.running("covered", "owner") == [1, 1]
+        assert await teams.lost() == {victim}
+        assert teams.running(spared, "owner") == [1, 1]
 
     team_sites.run(play, nodes=2, vision=8, speech=8)
 

@@ -149,8 +149,8 @@ spec:
     schema:
       openAPIV3Schema:
         type: object
-        description: Gives a workload another priority in the queue, but no further right to preempt. Of several
-          for one workload, the newest counts. Muster deletes it when the workload is gone.
+        description: Gives a workload another priority. A higher one acts like a PriorityClass, so it can preempt.
+          Of several for one workload, the newest counts. Muster deletes it when the workload is gone.
         properties:
           spec:
             description: Which workload gets which priority.
@@ -196,7 +196,8 @@ spec:
                     maxLength: 253
                 x-kubernetes-preserve-unknown-fields: true
               priority:
-                description: On the scale of PriorityClasses. Higher goes first.
+                description: On the scale of PriorityClasses. A raised workload goes first, and can preempt lower
+                  priorities or make them borrowers. A lowered one only goes later in the queue.
                 type: integer
                 minimum: -1000000000
                 maximum: 1000000000
