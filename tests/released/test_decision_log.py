@@ -125,7 +125,10 @@ CHANGED_SINCE_SIXTH: dict[str, tuple[int, str, int]] = {
 }
 """The same for the logs of 0.5.0."""
 
-CHANGED_SINCE_SEVENTH: dict[str, tuple[int, str, int]] = {}
+CHANGED_SINCE_SEVENTH: dict[str, tuple[int, str, int]] = {
+    # No nodes are reserved for a raised gang before its deadline.
+    "events-resumable": (73, "Start g24 on n20[6,7]", 1),
+}
 """The same for the logs of 0.6.0."""
 
 
