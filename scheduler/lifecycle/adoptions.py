@@ -84,7 +84,7 @@ def _take_over(
     times = _ran_s(ctx, running, now), ctx.waited_s(gang.key, now)
     if gang.key not in ctx.machine.held:  # The log then has the indices that the machine gives a device plugin's GPUs.
         grants = ctx.machine.capacity.on_free_gpus(grants)
-    lacks = running.gang.division.is_guess and retry_limits.against_move(ctx, gang) is not None
+    lacks = running.gang.movable and retry_limits.against_move(ctx, gang) is not None
     hosts = tuple(sorted({name for pod in gang.pods for name in pod.annotations.get(names.BACKFILLS_FOR, "").split()}))
     adopted = events.Adopted(running.gang, grants, True, holders, crippled, *times, *place, crowded, lacks, hosts)
     yield Decide(replace(adopted, before_moves_s=_before_moves_s(ctx, running, ctx.epoch_s + now - adopted.ran_s)))

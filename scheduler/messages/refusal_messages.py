@@ -298,8 +298,8 @@ wording.define(
         + f" for its minimum of {counted(minimum, 'pod')}" * bool(minimum)
     ),
     Guaranteed=lambda used, nominal, need: (
-        "non-preemptible gangs of KAI and Koordinator borrow nothing; "
-        f"they use {_gpus(used)} of the tenant's own {counted(nominal, 'GPU')}, and this one asks for {_gpus(need)} more"
+        f'it does not borrow, because it has {names.MAY_BORROW}: "false" or is non-preemptible for KAI or Koordinator; '
+        f"such gangs use {_gpus(used)} of the tenant's own {counted(nominal, 'GPU')}, and it requests {_gpus(need)} more"
     ),
 )
 

@@ -48,6 +48,7 @@ READ = (
     names.TIME_LIMIT,
     names.SOFT_TIME_LIMIT,
     names.PREEMPTIBLE,
+    names.MAY_BORROW,
     names.RESUMABLE,
     names.DECISION,
     names.CHECKPOINT,
@@ -114,7 +115,7 @@ PLACING = (
 )
 """The annotations that take effect only if Muster places the pod."""
 
-_OPT_OUTS = (names.PREEMPTIBLE, names.RESUMABLE)
+_OPT_OUTS = (names.PREEMPTIBLE, names.MAY_BORROW, names.RESUMABLE)
 """An invalid value of these counts as "false", so that a typo exposes no gang to eviction."""
 
 _SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*", re.ASCII)
@@ -208,8 +209,19 @@ def is_invalid_duration(annotations: Mapping[str, str], key: str) -> bool:
 
 
 def forbid_preemption(annotations: Mapping[str, str]) -> bool:
-    """Return whether `names.PREEMPTIBLE` protects a running pod. As in `readable`, an invalid value does."""
-    return _Reader(annotations, "").truth(names.PREEMPTIBLE) is False
+    """Return whether a running pod's annotations protect it from preemption. As in `readable`, an invalid value does."""
+    return _preemptible(_Reader(annotations, "")) is False
+
+
+def forbid_borrowing(annotations: Mapping[str, str]) -> bool:
+    """Return whether `names.MAY_BORROW` confines a gang to its tenant's nominal quota."""
+    return names.MAY_BORROW in annotations and _Reader(annotations, "").truth(names.MAY_BORROW) is False
+
+
+def _preemptible(reader: "_Reader") -> bool | None:
+    """A gang declines to borrow in order not to be preempted, and the quotas rely on it that such a gang stays."""
+    stated = reader.truth(names.PREEMPTIBLE)
+    return False if reader.truth(names.MAY_BORROW) is False else stated
 
 
 def resumable(declared: Iterable[bool | None]) -> bool | None:
@@ -232,7 +244,7 @@ def _parse(reader: "_Reader") -> GangAnnotations:
         spread_level=reader.level(names.SPREAD_LEVEL),
         spread_max=reader.count(names.SPREAD_MAX),
         expected_s=reader.seconds(),
-        preemptible=reader.truth(names.PREEMPTIBLE),
+        preemptible=_preemptible(reader),
         decision_id=reader.name(names.DECISION, _ID, DECISION_LENGTH, "an id of letters, digits, -, _, . and :"),
         alike=reader.attributes(),
         separate_gpus=bool(reader.truth(names.SEPARATE_GPUS)),

@@ -307,6 +307,17 @@ Set by: user
 Values: `"true"` (the default) or `"false"`
 """
 
+MAY_BORROW = "muster.dev/may-borrow"
+"""With `"false"`, the gang waits for its tenant's nominal quota instead of borrowing GPUs that another tenant could
+reclaim. This includes `muster.dev/preemptible: "false"`. Use it for a task that cannot restart. A gang that is larger
+than the nominal quota does not start.
+
+Kind: annotation
+Object: workload, pod template or Pod
+Set by: user
+Values: `"true"` (the default) or `"false"`
+"""
+
 RESUMABLE = "muster.dev/resumable"
 """With `"true"`, the job declares that it continues from a checkpoint. It may then start early on nodes that are
 reserved for another gang, until that gang can start, and may be moved so that a gang with larger pods fits.

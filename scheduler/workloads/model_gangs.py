@@ -58,9 +58,7 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         roles=tuple(_role(role, each, lifted) for role, each in zip(gang_roles, asked, strict=True)),
         constraint=constraint,
         min_member=_minimum(outline, everyone, gang_roles, latest is not None),
-        movable=outline.movable
-        if operators.of(outline.identity).has_templates
-        else all(pod.owner.uid and not _has_state(pod) for pod in members),
+        movable=outline.movable if operators.of(outline.identity).has_templates else all(map(is_replaceable, members)),
     )
     return _described(shape, outline, members, everyone, objects, gang_roles)
 
@@ -102,7 +100,7 @@ def _described(
     planned = {pod.uid for pod in members}
     unplanned = [pod for pod in living if pod.uid not in planned]  # they would be evicted with the gang
     protected = _is_protected(outline.item, [*members, *unplanned], objects)
-    guaranteed = protected and _is_guaranteed(outline.item, [*members, *unplanned], objects)
+    guaranteed = _is_guaranteed(outline.item, [*members, *unplanned], objects, protected)
     allowed = all(each.preemptible is not False for each in everyone) and _may_leave(unplanned)
     by_pod = protected and allowed and not guaranteed
     stated = (each.communicates for each in everyone if each.communicates is not None)
@@ -161,7 +159,7 @@ def with_standing(
     most = max((pod.priority for pod in living), default=gang.priority)
     most = max((most, *batch_pod_groups.kept_priorities(with_devices, objects)))
     written = outlines.annotations(owner)
-    above = annotations.readable(written)
+    above, protected = annotations.readable(written), _is_protected(owner, living, objects)
 
     def limit_s(key: str, of_owner: float, of_pods: float) -> float:
         return 0.0 if annotations.is_invalid_duration(written, key) else of_owner or of_pods
@@ -174,8 +172,8 @@ def with_standing(
         preemptible=gang.preemptible
         and above.preemptible is not False
         and _may_leave([pod for pod in living if not pod.has_devices])
-        and not _is_protected(owner, living, objects),
-        guaranteed=_is_guaranteed(owner, living, objects),
+        and not protected,
+        guaranteed=_is_guaranteed(owner, living, objects, protected),
         preempts=_may_preempt(owner, with_devices, objects),
         waits_in_place=batch_pod_groups.grace_s(with_devices, objects, owner) > 0,
         serves=_serve(with_devices, objects),
@@ -213,8 +211,11 @@ def _protected_pods(owner: JsonObject, gang_roles: Sequence[roles.Role], objects
     return ranks if ranks < len(protected) else 0
 
 
-def _is_guaranteed(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
-    return any(batch_pod_groups.guarantees(pod, objects, owner) for pod in members)
+def _is_guaranteed(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects, protected: bool) -> bool:
+    """Return whether a gang may not borrow: by Muster's annotation, or as part of another scheduler's protection."""
+    if any(map(annotations.forbid_borrowing, (outlines.annotations(owner), *(pod.annotations for pod in members)))):
+        return True
+    return protected and any(batch_pod_groups.guarantees(pod, objects, owner) for pod in members)
 
 
 def _serve(members: Sequence[pods.Pod], objects: outlines.Objects, by_kind: bool = False) -> bool:
@@ -246,8 +247,11 @@ def _priority(outline: outlines.GangOutline, members: Sequence[pods.Pod], least:
     return least - 1 if members and all(well_known.SANDBOX_POOL in pod.labels for pod in members) else least
 
 
-def _has_state(pod: pods.Pod) -> bool:
-    return any(operator.is_irreplaceable(pod) for operator in operators.registry().all)
+def is_replaceable(pod: pods.Pod) -> bool:
+    """Return whether a pod has a controller that is expected to continue its work with another pod."""
+    if not pod.owner.uid or pod.owner.kind in well_known.ONE_ATTEMPT:
+        return False
+    return not any(operator.is_irreplaceable(pod) for operator in operators.registry().all)
 
 
 def _balances(members: Sequence[pods.Pod]) -> tuple[gangs.Balance, ...]:

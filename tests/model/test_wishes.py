@@ -31,6 +31,7 @@ def test_everything_is_read() -> None:
         names.SPREAD_MAX: "3",
         names.EXPECTED_S: "90.5",
         names.PREEMPTIBLE: "false",
+        names.MAY_BORROW: "false",
         names.HOLD: "true",
         names.DECISION: "gw:7f3a",
         names.CHECKPOINT: "2026-12-01T08:30:00Z",

@@ -103,9 +103,14 @@ class Holding:
         return self.reclaimable and not self.user_protected
 
     @property
+    def restarts(self) -> bool:
+        """Whether an eviction only delays the gang's work: its pods are recreated, and its job does not fail."""
+        return self.gang.movable and not self.lacks_retries
+
+    @property
     def may_move(self) -> bool:
         """Whether the gang can currently be restarted elsewhere for the sake of another gang."""
-        return self.may_leave and self.gang.movable and not self.lacks_retries
+        return self.may_leave and self.restarts
 
     @property
     def spares_retries(self) -> bool:

@@ -164,8 +164,8 @@ def sync_unevictable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     exempt = stuck or left_s > 0, left_s > 0 and not stuck
     if exempt != (holding.hangs, holding.cooldown):
         yield Decide(events.GangHangs(gang.key, *exempt))
-    # Only defragmentation moves a gang that needs just one pod.
-    if gang.plan is not None and (gang.workload.needed > 1 or ctx.machine.config.defragment):
+    # Without a controller, a single pod has no retries that could matter.
+    if gang.plan is not None and (holding.gang.movable or gang.workload.needed > 1 or ctx.machine.config.defragment):
         lacks = retry_limits.against_move(ctx, gang) is not None
         if lacks != holding.lacks_retries:
             yield Decide(events.GangLacksRetries(gang.key, lacks))

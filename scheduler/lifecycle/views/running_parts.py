@@ -140,7 +140,7 @@ def _of_pods(
         tuple(roles),
         priority=min(member.pod.priority for member in left),
         preemptible=all(wish.preemptible is not False for wish in wishes),
-        movable=all(member.pod.owner.uid for member in left),
+        movable=all(model_gangs.is_replaceable(member.pod) for member in left),
         time_limit_s=next(filter(None, (each.time_limit_s for each in wishes)), 0.0),
         soft_limit_s=next(filter(None, (each.soft_limit_s for each in wishes)), 0.0),
         notice_s=next(filter(None, (each.notice_s for each in wishes)), 0.0),

@@ -626,7 +626,7 @@ def test_what_is_non_preemptible_in_the_words_of_kai_borrows_nothing(
         cluster.settings["quotas"] = str(quotas)
         await serve(cluster, KAI)
         await submit(cluster, "huge", 3, preemptibility="non-preemptible")
-        assert not started(cluster, "huge") and "borrow nothing" in said(cluster)
+        assert not started(cluster, "huge") and "does not borrow" in said(cluster)
         await submit(cluster, "first", 1, preemptibility="non-preemptible")
         await submit(cluster, "low", 1)
         await submit(cluster, "second", 2, preemptibility="non-preemptible")
