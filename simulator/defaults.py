@@ -64,4 +64,6 @@ def recorded(queues: Mapping[str, queue_config.QueueConfig]) -> dict[str, object
         for setting in ("reservation_idle_percent", "fair_share_after_s"):
             if getattr(own, setting) != getattr(INSTALLED, setting):
                 options[setting] = getattr(own, setting)
+        if own.charge_blocked_gpus:
+            options["charge"] = "blocked"
     return options

@@ -17,3 +17,6 @@ scheduler:
     # kube-scheduler does not preempt for gated pods. Without this, PriorityClasses would only order the queue, and a
     # team would get lent GPUs back only when the borrower finishes.
     preempt: execute
+    # Quotas count the GPUs that a pod blocks with its CPU and memory. Otherwise a team could fill the nodes' memory
+    # within its own quota, and keep other teams out of theirs.
+    charge: blocked

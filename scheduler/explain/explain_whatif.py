@@ -95,7 +95,7 @@ class Trial:
         core, self.compiled = self.explainer.loop.machine, self.explainer.loop.compiled
         self.holders = replace(core.eviction_context(self.explainer.loop.clock()), held=core.held.copy())
         self.running = [self.holders.running(each.gang) for each in self.running]
-        self._allowed = [core.ledger.startable(gang_of(asked)) for asked in self.wanted]
+        self._allowed = [core.ledger.startable(core.charged(gang_of(asked))) for asked in self.wanted]
         if self.machine is None:
             alone = self.machine = core.copy(self.explainer.loop.clock())
             alone.capacity, alone.scoring = replace(alone.capacity, snapshot=self.snapshot), self.score
@@ -119,6 +119,7 @@ class Trial:
         self.refusals, running = [], {*(each.gang.name for each in self.running), *machine.records.hidden}
         for asked in self.wanted:
             gang, without_leader = self._beside_leader(asked)
+            gang = machine.charged(gang)
             if again:
                 name, *parents = (each.replace("/", AGAIN, 1) for each in (gang.name, *gang.parents))
                 gang = replace(gang, name=name, parents=tuple(parents))

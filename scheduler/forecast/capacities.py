@@ -93,7 +93,7 @@ def most_at_once(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang]
         return engine.permanent_rejection(_beside(wanted, number), machine.scoring) is not None
 
     idle = machine.ledger.idle()
-    allowed = min((idle.allowed(gang, most) for gang in wanted), default=most)
+    allowed = min((idle.allowed(machine.charged(gang), most) for gang in wanted), default=most)
     return bisect.bisect_left(range(1, allowed + 1), True, key=exceeds)
 
 
@@ -208,7 +208,7 @@ def after_jobs(machine: decision_machine.Machine, gang: gangs.Gang, most: int, n
     trial.handle(events.QueueAged(), trial.now)
     whole = followed_gangs.with_followers(gang, trial.scoring.topology)
     whole = replace(whole, roles=tuple(replace(role, followers=None) for role in whole.roles))
-    return trial.ledger.allowed(whole, most) if nodes_come else startable(trial, whole, most)
+    return trial.ledger.allowed(trial.charged(whole), most) if nodes_come else startable(trial, whole, most)
 
 
 def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], number: int) -> bool:

@@ -40,9 +40,10 @@ def allowed(machine: decision_machine.MachineView, certain: "Copies", most: int)
     number = min(most, certain.number)
     if not machine.ledger.quotas:
         return number
-    number = machine.ledger.allowed(certain.asked, number)
+    asked = machine.charged(certain.asked)
+    number = machine.ledger.allowed(asked, number)
     differ = machine.reservations.starving and number > 1
-    return None if differ and not machine.ledger.entitled(joined(certain.asked, number)) else number
+    return None if differ and not machine.ledger.entitled(joined(asked, number)) else number
 
 
 def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> "Copies | None":

@@ -72,6 +72,8 @@ class Machine(machine_state.MachineState):
         """
         self.outbox = outboxes.Outbox(events.describe(event))
         self.now = now
+        if self.config.charge_blocked_gpus and isinstance(event, events.WithGang):
+            event = replace(event, gang=self.charged(event.gang))
         idle_budget.charge(self, now)
         free_gpus = calendars.before_event(self)
         freed = gang_events.expire(self, now) | replica_handovers.end_if_due(self, event, now)
@@ -277,11 +279,13 @@ class Machine(machine_state.MachineState):
                 return changes and (cooldown or not hangs)
             case events.QuotasChanged(quotas):
                 self.config = replace(self.config, quotas=quotas)
+                self.recharge()
                 self.count_tenants()
                 return True
             case events.TenantsChanged(tenants):
                 self.config = replace(self.config, tenants=tenants)
                 self.notices.check_all()
+                self.recharge()
                 self.count_tenants()
                 if self.scoring.assignment.tenants:
                     self.assign(self.scoring.assignment)

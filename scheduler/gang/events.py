@@ -686,6 +686,10 @@ Event = (
 )
 
 
+WithGang = GangSubmitted | GangChanged | GangHidden | Adopted | PodsAwaited | LostPodsRestored
+"""The events that carry a gang's requests."""
+
+
 def describe(event: Event) -> str:
     """Describe an event in a few words, to be quoted as the trigger of the resulting scheduling decisions."""
     match event:

@@ -123,6 +123,8 @@ class QueueConfig:
         imbalance suffices at once.
     evicts_resumable : bool
         Resumable gangs are moved, and backfill on reserved nodes, even without `preempt` and `defragment`.
+    charge_blocked_gpus : bool
+        Quotas also charge a pod for the GPUs that it blocks with its CPU and memory; see `blocked_gpus`.
     """
 
     mode: Mode = "skip"
@@ -144,6 +146,7 @@ class QueueConfig:
     reservation_idle_percent: float = time_limits.IDLE_PERCENT
     fair_share_after_s: float = time_limits.FAIR_SHARE_AFTER_S
     evicts_resumable: bool = True
+    charge_blocked_gpus: bool = False
 
     def __post_init__(self) -> None:
         if self.mode not in MODES:

@@ -2,7 +2,7 @@
 
 import math
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Set
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Protocol
 
 from scheduler.cluster import caches, fleet, foreign_usage
@@ -117,6 +117,11 @@ class Context:
         self.refused.expire(now)
         self.places.expire(now, lambda key: key in self.registry.gangs or key in self.declines)
         self.registry.drop_ended_subscribers()
+
+    def charged(self, workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
+        """Return a workload whose gang costs as much quota as it does in the decision machine."""
+        gang = workload.gang and self.machine.charged(workload.gang)
+        return workload if gang is workload.gang else replace(workload, gang=gang)
 
     def holding(self, gang: TrackedGang) -> holdings.Holding | None:
         """Return the gang's current allocation in the decision machine, or None."""

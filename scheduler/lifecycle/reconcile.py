@@ -210,7 +210,7 @@ def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner:
     withheld_gangs.observe(ctx, gang, workload, now)
     workload = yield from holds.apply(ctx, gang, workload, now)
     new_owner = new_owner or _outlives_owner(gang, workload)
-    gang.see(workload)
+    gang.see(ctx.charged(workload))
     yield from withheld_gangs.withdraw(ctx, [gang], now)
     yield from adoptions.adopt_returned(ctx, gang, now)
     yield from adoptions.withdraw_if_bound(ctx, gang, now)

@@ -68,7 +68,7 @@ def of_service(ctx: Context, service: services.Service, now: float) -> Iterable[
             return
         # While a resize waits for the last old pods, what the others have left has their size.
         gang = replace(workload.gang, roles=(old or workload.gang).roles, preempts=False, notice_s=0.0)
-        if number * (quotas.gpu_milli(gang) or 1) >= lacking * (quotas.gpu_milli(workload.gang) or 1):
+        if number * (quotas.requested_milli(gang) or 1) >= lacking * (quotas.requested_milli(workload.gang) or 1):
             return
         position = spec.created + number / 1e6, frozenset[str](), None
         ctx.places.restore({gang.name: position}, now + patience.OWNER_S)

@@ -87,7 +87,7 @@ def when(among: Collection[reasons.Reason] = frozenset(reasons.Reason)) -> Calla
         @functools.wraps(find)
         def finder(wait: Wait) -> Iterable[Cause]:
             gang = wait.workload.gang
-            return find(wait, gang) if gang is not None and wait.refusal.reason in among else ()
+            return find(wait, wait.machine.charged(gang)) if gang is not None and wait.refusal.reason in among else ()
 
         return finder
 

@@ -1,7 +1,7 @@
 """A pod's resource and device requests, and synthetic resources that model ports, volumes and other node limits."""
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import lru_cache
 
@@ -241,6 +241,9 @@ class PodRequest:
         The sharing mode of its shares, or "" for default time slices. Only shares of one mode can be on a GPU.
     no_mig_mode : bool
         Whether even a single whole GPU must not stay in MIG mode; see `mig_modes`.
+    blocked_milli : int
+        The milli-GPUs that a quota charges because of its CPU and memory, or 0 if it charges only the pod's devices.
+        The decision machine derives it from the nodes, so it is not compared.
 
     Raises
     ------
@@ -266,11 +269,12 @@ class PodRequest:
     gpu_parts: tuple[GpuPart, ...] = ()
     sharing: str = ""
     no_mig_mode: bool = False
+    blocked_milli: int = field(default=0, compare=False, repr=False)
 
     def __post_init__(self) -> None:
-        for field in ("cpu_milli", "memory_mib", "gpus", "nics"):
-            if getattr(self, field) < 0:
-                raise ValueError(f"{field} must not be negative, got {getattr(self, field)}")
+        for name in ("cpu_milli", "memory_mib", "gpus", "nics"):
+            if getattr(self, name) < 0:
+                raise ValueError(f"{name} must not be negative, got {getattr(self, name)}")
         if not 0 < self.gpu_milli <= devices.WHOLE_GPU_MILLI:
             raise ValueError(f"gpu_milli must be 1..{devices.WHOLE_GPU_MILLI}, got {self.gpu_milli}")
         if self.gpu_milli < devices.WHOLE_GPU_MILLI and ((self.gpus != 1 and not self.gpu_parts) or self.mig):
@@ -282,13 +286,13 @@ class PodRequest:
             raise ValueError("mig needs gpus >= 1 (the number of partitions)")
         if tuple(sorted(self.gpu_models)) != self.gpu_models:
             raise ValueError("gpu_models must be sorted")
-        for field in ("accelerators", "resources", "caps"):
-            amounts = getattr(self, field)
+        for listed in ("accelerators", "resources", "caps"):
+            amounts = getattr(self, listed)
             if any(count < 1 for _, count in amounts):
-                raise ValueError(f"{field} must have counts of at least 1")
+                raise ValueError(f"{listed} must have counts of at least 1")
             names = tuple(name for name, _ in amounts)
             if tuple(sorted(set(names))) != names:
-                raise ValueError(f"{field} must be sorted and without duplicates")
+                raise ValueError(f"{listed} must be sorted and without duplicates")
         if any(other.alternatives for other in self.alternatives):
             raise ValueError("alternatives must have no alternatives of their own")
         for problem in _constraint_problems(self):

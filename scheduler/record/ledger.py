@@ -64,7 +64,7 @@ class _Account:
         The gang's versions as last submitted, and as last placed. An effect may refer to either, because a gang whose
         change was rejected is queued again in its old version.
     milli : int
-        The milli-GPUs charged to its quota when it was last placed.
+        The milli-GPUs that it requested when it was last placed. Its quota may have been charged more.
     nodes : tuple of str
         The nodes on which it currently holds devices.
     """
@@ -198,7 +198,7 @@ class _Ledger:
                 yield "S1", f"gang {name} gets a node or a device that the fleet does not have"
         account = self.accounts[name]
         account.placed, account.nodes = versions, tuple(held)
-        account.milli = min(quotas.gpu_milli(gangs.first(gang, max(1, len(grants)))) for gang in versions)
+        account.milli = min(quotas.requested_milli(gangs.first(gang, max(1, len(grants)))) for gang in versions)
         if held:
             self.used[versions[0].tenant] += account.milli
         for host, uses in held.items():

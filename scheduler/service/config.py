@@ -195,6 +195,14 @@ class Config(pydantic.BaseModel):
             "share. With 0, any imbalance preempts at once. Priorities and nominal quotas never wait for this."
         ),
     )
+    charge: Literal["requested", "blocked"] = pydantic.Field(
+        "requested",
+        description=(
+            "Which GPUs of a pod count against its tenant's quota: those that it has requested, or also those that it "
+            "has blocked with its CPU and memory requests. With blocked, a pod that requests one GPU and a quarter of "
+            "the memory of a node with eight GPUs counts as two."
+        ),
+    )
     least_bandwidth: Annotated[int, pydantic.Field(ge=0, le=100)] = pydantic.Field(
         60,
         description=(

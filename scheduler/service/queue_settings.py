@@ -19,6 +19,7 @@ def of(settings: config.Config, quotas: tuple[queue_config.Quota, ...] = ()) -> 
         patience_s=settings.patience,
         reservation_idle_percent=settings.reservation_idle_percent,
         fair_share_after_s=settings.fair_share_after_s,
+        charge_blocked_gpus=settings.charge == "blocked",
         least_bandwidth=settings.least_bandwidth,
         reservation_s=settings.reservation_s,
         limits=settings.limits,

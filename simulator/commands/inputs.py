@@ -78,6 +78,7 @@ class Arguments:
     reservation_idle_percent: float = time_limits.IDLE_PERCENT
     fair_share_after_s: float = time_limits.FAIR_SHARE_AFTER_S
     resumable: int = 0
+    charge: str = "requested"
 
 
 def options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -139,6 +140,13 @@ FAIR_SHARE_AFTER = click.option(
     show_default=True,
     help=LIVE["fair_share_after_s"].description,
 )
+CHARGE = click.option(
+    "--charge",
+    type=click.Choice(["requested", "blocked"]),
+    default=LIVE["charge"].default,
+    show_default=True,
+    help=LIVE["charge"].description,
+)
 RECORDED_ON = click.option(
     "--recorded-on",
     type=click.Choice(list(catalog.KINDS)),
@@ -196,6 +204,7 @@ OPTIONS = [
     click.option("--patience-s", "--patience", "patience", type=SECONDS, help=PATIENCE_HELP),
     RESERVATION_IDLE,
     FAIR_SHARE_AFTER,
+    CHARGE,
     click.option(
         "--preempt",
         is_flag=True,
@@ -411,6 +420,7 @@ def read(given: Arguments) -> Inputs:
             limits=time_limits.TimeLimits(given.min_runtime, given.soft_time_limit, given.time_limit),
             max_notice_s=given.max_notice_s,
             fair_share_after_s=given.fair_share_after_s,
+            charge_blocked_gpus=given.charge == "blocked",
             reservation_idle_percent=given.reservation_idle_percent,
         ),
         broken=broken,

@@ -34,7 +34,7 @@ RESUMING = replace(
 )
 """A job was only on its nodes by the replay's choice, so it keeps all work. A resumable one pays when it restarts."""
 
-QUEUE = replace(defaults.INSTALLED, preempt=True, shrink=False)
+QUEUE = replace(defaults.INSTALLED, preempt=True, shrink=False, charge_blocked_gpus=True)
 """The recommended queue. Gangs are preempted whole, because a record does not show how fast they run with fewer pods."""
 
 Progress = Callable[[int, int], None]

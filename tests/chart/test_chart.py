@@ -256,7 +256,7 @@ def test_only_the_recommended_installation_preempts_and_it_has_no_driver(helm):
         return {each["name"]: each.get("value") for each in container["env"]}
 
     made = objects(helm, **yaml.safe_load((manifests.CHART / "values-recommended.yaml").read_text()))
-    assert settings(made)["MUSTER_PREEMPT"] == "execute"
+    assert settings(made)["MUSTER_PREEMPT"] == "execute" and settings(made)["MUSTER_CHARGE"] == "blocked"
     assert not {kind for kind, _ in made} & {"DaemonSet", "DeviceClass", "DeviceTaintRule"}
     assert '"privileged": true' not in json.dumps(list(made.values()))
-    assert "MUSTER_PREEMPT" not in settings(objects(helm))
+    assert not {"MUSTER_PREEMPT", "MUSTER_CHARGE"} & settings(objects(helm)).keys()

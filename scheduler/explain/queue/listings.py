@@ -196,7 +196,7 @@ class Listing:
             tenant=gang.tenant if gang else self.explainer.loop.cache.tenant(identity.namespace),
             priority=gang.priority if gang else 0,
             own_priority=gang.own_priority if gang else None,
-            gpus=quotas.gpu_milli(gang) / quotas.WHOLE if gang else None,
+            gpus=quotas.requested_milli(gang) / quotas.WHOLE if gang else None,
             state=state,
             reason=state,
             why=why,
@@ -218,7 +218,7 @@ class Listing:
         holding, ends = loop.machine.held[gang.key], ""
         if row.run_time and row.run_time.seconds is not None:
             ends = timestamp(self.explainer.clock().timestamp() + row.run_time.seconds - holding.ran_s(loop.clock()))
-        return msgspec.structs.replace(row, ends=ends, gpus=quotas.gpu_milli(holding.counted()) / quotas.WHOLE)
+        return msgspec.structs.replace(row, ends=ends, gpus=quotas.requested_milli(holding.counted()) / quotas.WHOLE)
 
     def _podless_row(self, podless: podless_gangs.Podless) -> Row:
         row, gang = self._basic_row(podless.workload, podless.state, podless.why, podless.since), podless.workload.gang

@@ -76,7 +76,7 @@ def topology_changed(
     displaced = fleet_changes.carry_over(state.capacity, state.held, compiled.topology)
     state.set_topology(compiled)
     broken = []
-    for holding in displaced.gangs:
+    for holding in [state.held[each.gang.name] for each in displaced.gangs]:  # Their charges may have changed.
         left = holdings.left(holding, before, compiled.topology)
         kept = {} if state.capacity.hold_first(tuple(left.values()), ()) else left
         if kept:  # Repairs read all running gangs, so none may keep the node indexes of the former topology.

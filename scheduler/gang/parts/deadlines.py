@@ -76,7 +76,7 @@ def equivalent_s(gang: gangs.Gang) -> float:
     """Return the expected run time, in whole seconds, that yields the same starvation deadline as having no estimate."""
     if gang.serves:  # A replica has no run time to declare, and must not fall behind all jobs because of that.
         return UNKNOWN_S
-    return float(round(UNKNOWN_S * max(1.0, quotas.gpu_milli(gang) / quotas.WHOLE)))
+    return float(round(UNKNOWN_S * max(1.0, quotas.requested_milli(gang) / quotas.WHOLE)))
 
 
 def priority_deadline(

@@ -296,7 +296,7 @@ class Holdings:
         self._preemptible.pop(gang.tenant, None)
         self._covers.pop(gang.tenant, None)
         if holding.resumable:
-            self.resumable[gang.name] = quotas.largest_pod_milli(gang)
+            self.resumable[gang.name] = quotas.largest_requested_milli(gang)
         else:
             self.resumable.pop(gang.name, None)
 

@@ -9,7 +9,7 @@ import math
 import sys
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
@@ -419,6 +419,16 @@ class Queue:
         if by_tenant != self.by_tenant:
             self.by_tenant = by_tenant
             self._reshape()
+
+    def update_gangs(self, updated: Callable[[gangs.Gang], gangs.Gang]) -> bool:
+        """Replace the gangs with equal ones that may have another quota cost; return whether any was replaced."""
+        changed = False
+        for entry in self.waiting.values():
+            before, entry.gang = entry.gang, updated(entry.gang)
+            changed |= entry.gang is not before
+        if changed:
+            self._reshape()
+        return changed
 
     def follow_calendar(self, by_run_time: bool) -> None:
         """Let all waiting gangs be tried again after the advance reservations changed.

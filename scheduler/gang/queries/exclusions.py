@@ -10,6 +10,7 @@ from scheduler.gang import state_views
 from scheduler.gang.parts import queues
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation, Withheld
 from scheduler.gang.queries import gang_times, lending, queue_order
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 
@@ -173,6 +174,10 @@ def quota_against_growth(state: state_views.StateView, gang: gangs.Gang) -> list
 def beyond_quota(state: state_views.StateView, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return the rejection if quota, or quota reserved for others, forbids a running gang to grow to `gang`; else None."""
     had = state.held[gang.name].counted()
+    if gang.size == had.size and quotas.requested_milli(gang) == quotas.requested_milli(had) < quotas.gpu_milli(gang):
+        return (
+            None  # Only the charge for CPU and memory can have grown, and a resize of running pods cannot be refused.
+        )
     refused = state.ledger.refusal(gang, had)
     for reserved in quota_against_growth(state, gang) if refused is None else ():
         both = state.ledger.need(gang) - state.ledger.need(had) + (reserved.quota or 0)

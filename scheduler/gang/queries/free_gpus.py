@@ -152,7 +152,7 @@ def _fits_a_pod(state: state_views.StateView, gang: gangs.Gang) -> Mask:
 
 
 def _gpus(gang: gangs.Gang) -> float:
-    return quotas.gpu_milli(gang) / quotas.WHOLE
+    return quotas.requested_milli(gang) / quotas.WHOLE
 
 
 def _least(gang: gangs.Gang) -> float:

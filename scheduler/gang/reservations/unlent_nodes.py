@@ -70,7 +70,7 @@ def least_useful(state: state_views.StateView, request: gangs.Gang) -> list[snap
     """Choose free GPUs to stand for the unlent ones: first those that hold no pod of a request, then the scattered ones."""
     free, grants = state.snapshot, list[snapshots.Grant]()
     masks, usable = free.free_mask * free.up, node_masks.of_any_pod(free.topology, request).both
-    pod_gpus = max(1, quotas.largest_pod_milli(request) // quotas.WHOLE)
+    pod_gpus = max(1, quotas.largest_requested_milli(request) // quotas.WHOLE)
     for model in sorted(state.ledger.tree.withheld_models, reverse=True):  # Those of a model count for `ANY` too.
         count = free_but_unlent(state, request, model) // quotas.WHOLE - len(grants) * (model == ANY)
         ranked = []

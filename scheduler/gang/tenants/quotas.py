@@ -1,8 +1,9 @@
 """Quota accounting: each tenant's GPU usage, what it may borrow, and which gangs can be reclaimed.
 
-A gang is charged for its pods that hold devices, in milli-GPUs. It may start if its minimum size is within quota, with
-as many pods as the quota allows. With per-model quotas, a role may use a GPU model only if that model's quota could
-hold all roles that accept it. No mix of models that the engine chooses can then exceed a limit.
+A gang is charged for its pods that hold devices, in milli-GPUs. A pod costs what it requests, or what it blocks by
+`blocked_gpus` if that is more. A gang may start if its minimum size is within quota, with as many pods as the quota
+allows. With per-model quotas, a role may use a GPU model only if that model's quota could hold all roles that accept it.
+No mix of models that the engine chooses can then exceed a limit.
 
 The limit at the root of the tree is no quota. It is the cluster without the idle GPUs that their owners do not lend, and
 a gang that exceeds only that limit lacks capacity.
@@ -56,10 +57,31 @@ def pods_milli(count: int, pod: requests.PodRequest) -> int:
 
 
 def _of(count: int, pod: requests.PodRequest) -> int:
+    return count * pod.blocked_milli or devices_milli(count, pod)
+
+
+def requested_milli(gang: gangs.Gang) -> int:
+    """Return a gang's size in milli-GPUs. Unlike `gpu_milli`, it leaves out the GPUs that the gang only blocks."""
+    return sum(requested_pods_milli(role.count, role.request) for role in gang.roles)
+
+
+def requested_pods_milli(count: int, pod: requests.PodRequest) -> int:
+    """Return the size of some equal pods in milli-GPUs, without the GPUs that they only block."""
+    if pod.alternatives:
+        return max(devices_milli(count, each) for each in (pod, *pod.alternatives))
+    return devices_milli(count, pod)
+
+
+def largest_requested_milli(gang: gangs.Gang) -> int:
+    return max(requested_pods_milli(1, role.request) for role in gang.roles)
+
+
+def devices_milli(count: int, pod: requests.PodRequest) -> int:
+    """Return the milli-GPUs of the devices that some equal pods request, without their alternatives."""
     if pod.accelerators:
         slices = (each for each in pod.accelerators if plugin_resources.is_resource_name(each[0]))
         gpus = sum(number * plugin_resources.part_of_gpu(resource) for resource, number in slices)
-        return int(count * WHOLE * gpus) + _of(count, replace(pod, accelerators=()))
+        return int(count * WHOLE * gpus) + devices_milli(count, replace(pod, accelerators=()))
     if not pod.mig:
         return count * pod.total_gpu_milli
     return int(count * pod.gpus * WHOLE * gpu_models.part_of_gpu(pod.mig))

@@ -107,7 +107,7 @@ class Mover:
         holes[[fleet.row[node] for node in no_target if node in fleet.row]] = 0
         if free[usable].sum() < entry.shape.whole_gpus * quotas.WHOLE:
             return []
-        sizes = (quotas.pods_milli(1, role.request) for role in gang.roles)
+        sizes = (quotas.requested_pods_milli(1, role.request) for role in gang.roles)
         pod, pods = max(each for each in zip(sizes, refusals.smallest(gang), strict=True) if each[1])
 
         def in_the_way(some: list[holdings.Holding]) -> list[holdings.Holding]:
@@ -147,7 +147,7 @@ def describe(
     if ties is not None:
         closed |= {fleet.nodes[row].name for row in np.flatnonzero(~node_masks.admitted(fleet, ties).both)}
     gang = gangs.closed_to(state.ledger.on_same_models(holding.counted()), closed)
-    cost = 1 if name in state.notices.given else quotas.gpu_milli(gang)
+    cost = 1 if name in state.notices.given else quotas.requested_milli(gang)
     return victim_search.Running(gang, holding.placement.grants, cost)
 
 

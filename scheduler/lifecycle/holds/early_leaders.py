@@ -46,7 +46,7 @@ def _early_request(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: floa
     counts_on_growth = refusal.permanent or gang.scale_up.has_grown
     wait_s = scale_ups.SETTLE_S if counts_on_growth else ctx.patience.first_node_s
     on_one_node = any(_level(asked, role) == fabrics.NODE_LEVEL for role in asked.roles)
-    if now < since + wait_s or on_one_node or not machine.ledger.allows(asked):
+    if now < since + wait_s or on_one_node or not machine.ledger.allows(machine.charged(asked)):
         return None
     alone = replace(asked, roles=tuple(replace(role, followers=None) for role in asked.roles), preempts=False)
     alone = gangs.closed_to(alone, () if counts_on_growth else _small_domains(ctx, asked))

@@ -66,7 +66,7 @@ def _is_hopeless(ctx: Context, gang: gangs.Gang) -> bool:
 
     Such a gang is not held, so its status reports the rejection whichever gang is reconciled first.
     """
-    refusal = ctx.machine.ledger.refusal(gang)
+    refusal = ctx.machine.ledger.refusal(ctx.machine.charged(gang))
     return (refusal is not None and refusal.permanent) or ctx.machine.permanent_rejection(gang) is not None
 
 
@@ -81,7 +81,7 @@ def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: in
         return None
     least = sorted(asked, key=lambda each: each[0].gpus)[:needed]
     mine = [role.request for _, role, _ in own.ranks()]
-    whole = _sum(own, [*mine, *(request for request, _ in least)])
+    whole = ctx.machine.charged(_sum(own, [*mine, *(request for request, _ in least)]))
     refusal = ctx.machine.ledger.refusal(whole)
     if refusal is not None and refusal.permanent and all(tenant == own.tenant for _, tenant in asked):
         return (
@@ -119,7 +119,10 @@ def _takes_in_vain(ctx: Context, workload: ObservedGang, others: list[pods.Pod],
     own, machine = workload.gang, ctx.machine
     if own is None or own.name in machine.held or not _is_behind(ctx, workload, others):
         return False
-    if not (machine.ledger.allows(own) and placing.has_capacity(machine, machine.capacity.open_to(own), own)):
+    if not (
+        machine.ledger.allows(machine.charged(own))
+        and placing.has_capacity(machine, machine.capacity.open_to(own), own)
+    ):
         return False  # let it queue, so that its status reports what it lacks
     waiting = [pod for pod in others if not _has_capacity(ctx, pod)]
     return _lacks_capacity(ctx, own, waiting, lacks, _victims(ctx, own, waiting, now))

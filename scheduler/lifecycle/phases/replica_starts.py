@@ -105,9 +105,11 @@ def _exchange(ctx: Context, gang: TrackedGang, now: float) -> Exchange | None:
         return None
     if not (ended := vacancies.open_to(ctx, request)):
         return None
-    service, size = ctx.cache.services[ctx.services.vacancies[ended[0]].service], quotas.gpu_milli(request)
+    service, size = ctx.cache.services[ctx.services.vacancies[ended[0]].service], quotas.requested_milli(request)
     is_current = replica_sizes.of_template(ctx, service) in (0, size)
-    if not replica_sizes.is_whole(request) or (is_current and vacant_devices.milli_of(ctx.machine, ended[0]) == size):
+    old = vacant_devices.gang_of(ctx.machine, ended[0])
+    is_alike = old and (quotas.requested_milli(old), quotas.gpu_milli(old)) == (size, quotas.gpu_milli(request))
+    if not replica_sizes.is_whole(request) or (is_current and is_alike):
         return Exchange(ended[:1], [gang])
 
     new = [gang, *(each for each in _waiting(ctx, service) if each is not gang)]

@@ -49,7 +49,7 @@ def count(ctx: Context, name: str, changed: Sequence[pods.Pod], now: float) -> S
     if gang is None:
         yield from forget(ctx, name)
         return None
-    exceeds = not before and not ctx.machine.ledger.allows(gang)
+    exceeds = not before and not ctx.machine.ledger.allows(ctx.machine.charged(gang))
     claims = (claim for pod in members for claim in held_devices.claims_of(ctx.cache, pod).values())
     holders, hidden = foreign_usage.holders(members, claims), ctx.machine.records.hidden.get(name)
     if hidden is None or (hidden.gang, hidden.holders) != (gang, holders):

@@ -39,7 +39,7 @@ def of_replica(ctx: Context, key: str) -> int:
 
 
 def with_workers(gang: gangs.Gang) -> int:
-    return max(quotas.gpu_milli(gang), quotas.least_milli(gang))
+    return max(quotas.requested_milli(gang), quotas.requested_milli(quotas.minimum(gang)))
 
 
 def awaited(ctx: Context, service: services.Service, key: str) -> int:

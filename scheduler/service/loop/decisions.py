@@ -33,6 +33,9 @@ FREES_CAPACITY = effects.Evict | effects.Expire | effects.Refill
 TAKES_CAPACITY = events.Occupied | events.NodeCordoned
 """Events that reduce capacity, and so may change why the unplaced pods of running gangs wait."""
 
+CHANGES_CHARGES = events.TopologyChanged | events.TenantsChanged | events.QuotasChanged
+"""Events that may change for how many GPUs a quota charges a pod."""
+
 
 @dataclass(eq=False, kw_only=True, repr=False)
 class Decisions(context.Context):
@@ -121,6 +124,9 @@ class Decisions(context.Context):
             self.registry.capacity_changed(now + patience.RENEW_S)
         if isinstance(event, events.TopologyChanged):
             self._renumber()
+        if self.machine.config.charge_blocked_gpus and isinstance(event, CHANGES_CHARGES):
+            for gang in self.registry.gangs.values():
+                gang.workload = self.charged(gang.workload)
         if follows:
             self.run(outcomes.apply_effects(self, follows, now), now)
         if self.leads and (update := self.mixes.after(event, self.machine.scoring.topology)):

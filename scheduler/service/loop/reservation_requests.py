@@ -162,7 +162,9 @@ class ReservationRequests:
             return Shortage(is_queued=True, has_given_notice=True)
         entry = machine.queue.waiting.get(key)
         asked = entry.gang if entry else gang.workload.gang
-        if not isinstance(answer, reservation_answer.Wait) or not (asked and machine.ledger.is_within_limits(asked)):
+        if not isinstance(answer, reservation_answer.Wait) or not (
+            asked and machine.ledger.is_within_limits(machine.charged(asked))
+        ):
             return None
         if entry is None and gang.lacks_nodes_since is None:
             return None

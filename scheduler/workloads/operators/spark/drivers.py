@@ -75,7 +75,7 @@ def _application(cluster: holds.ClusterView, workload: observed_gangs.ObservedGa
         return None
     name = workload.gang.name
     counted = machine.held[name].counted() if name in machine.held else workload.gang
-    has = machine.ledger.need(counted)
+    has = quotas.requested_milli(counted)
     nodes = next(member.pod.nodes for member in workload.members if applications.is_driver(member.pod))
     elsewhere = any(member.pod.nodes != nodes for member in workload.members)
     return _Application(workload.gang, turns.Share(has, whole - has), nodes, elsewhere) if whole > has else None
