@@ -2,6 +2,7 @@
 
 import copy
 import functools
+import importlib.util
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -12,7 +13,7 @@ import yaml
 ROOT = Path(__file__).parents[2]
 GUIDE = ROOT / "deploy/scheduler/small-cluster/teams.yaml"
 GUIDE_GPUS = 128
-RECOMMENDED = ROOT / "deploy/chart/values-recommended.yaml"
+RECOMMENDED = "deploy/chart/values-recommended.yaml"
 
 TEAMS, SERVING, NOTEBOOKS = ("vision", "speech"), "serving", "notebooks"
 
@@ -29,6 +30,10 @@ class Cluster:
         How much longer a job really runs across racks. Muster is not told.
     limits_lending : bool
         Whether the notebooks' Tenant gets ``lendingLimit: 0``.
+    has_stream : bool
+        Whether the second team submits a stream of small jobs, and the first all jobs of the trace.
+    gpu_memory_gib : int
+        The memory that an ordinary pod requests for each GPU. With 0, pods request so little that memory decides nothing.
     """
 
     name: str
@@ -40,6 +45,8 @@ class Cluster:
     largest: int
     split_percent: int = 0
     limits_lending: bool = False
+    has_stream: bool = False
+    gpu_memory_gib: int = 0
 
     @property
     def gpus(self) -> int:
@@ -68,7 +75,10 @@ class Cluster:
 SIXTEEN = Cluster("16-nodes", "hgx-h100", "NVIDIA-H100-80GB-HBM3", 1, 16, 8, largest=48)
 LIMITED = replace(SIXTEEN, name="16-nodes-lending-limit", limits_lending=True)
 NVL72 = Cluster("nvl72", "gb200-nvl72", "NVIDIA-GB200", 4, 18, 4, largest=64, split_percent=50)
-ALL = {cluster.name: cluster for cluster in (SIXTEEN, LIMITED, NVL72)}
+STREAM = replace(SIXTEEN, name="16-nodes-stream", has_stream=True, gpu_memory_gib=250)
+"""Its nodes have 256 GiB for each GPU."""
+
+ALL = {cluster.name: cluster for cluster in (SIXTEEN, LIMITED, NVL72, STREAM)}
 
 
 def guide_objects(kind: str) -> list[dict[str, Any]]:
@@ -76,7 +86,10 @@ def guide_objects(kind: str) -> list[dict[str, Any]]:
 
 
 def recommended_settings() -> dict[str, Any]:
-    return dict(_documents(RECOMMENDED)[0]["scheduler"]["settings"])
+    """Return the settings that the commit of the loaded scheduler recommends, by their names in `Config`."""
+    sources = Path(importlib.util.find_spec("scheduler").origin).parents[1]
+    flags = _documents(sources / RECOMMENDED)[0]["scheduler"]["settings"]
+    return {flag.replace("-", "_"): value for flag, value in flags.items()}
 
 
 @functools.cache

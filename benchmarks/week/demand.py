@@ -23,6 +23,13 @@ SOURCES = ("venus-1", "itp-1", "venus-2", "venus-3", "itp-2", "venus-4", "venus-
 LOAD = 0.68
 """The share of all GPU time that jobs request. Services and notebooks add about 0.14."""
 
+STREAM_LOAD, LOAD_BESIDE_STREAM = 0.6, 0.2
+"""The stream needs more than its team's quota of 0.375, and the other team less. GPUs that memory blocks count too."""
+
+STREAM_HOURS, STREAM_BURST_JOBS = (4, 12), 8
+STREAM_MEMORY = {1: 80, 2: 15, 4: 5}
+"""A multiple of the ordinary memory request, and the percentage of the stream's jobs that have it."""
+
 LONGEST_S = 2 * DAY_S
 BURST_GAP_S, BURST_JOBS = 120, 20
 """Jobs of one size that follow each other closely count as one person's."""
@@ -55,6 +62,8 @@ class Job:
         How long its user holds it after the submission.
     raised_after_s : float
         If it still waits after so long, an administrator gives it the highest priority. 0 for never.
+    memory_factor : int
+        Its pods request so many times the cluster's ordinary memory for their GPUs.
     """
 
     name: str
@@ -69,6 +78,12 @@ class Job:
     retries: Literal["by index", "by job", "plain"] = "by index"
     held_s: float = 0
     raised_after_s: float = 0
+    memory_factor: int = 1
+
+    @property
+    def pod_blocks(self) -> int:
+        """The GPUs that one pod keeps from others, because it has them or their part of the node's memory."""
+        return self.pod_gpus * self.memory_factor
 
     @property
     def gpus(self) -> int:
@@ -141,8 +156,11 @@ def draw(cluster: clusters.Cluster, offered: Sequence[Arrival], seed: str, days:
     dice, scale = random.Random(seed), cluster.gpus // clusters.GUIDE_GPUS
     bursts = _bursts(cluster, [each for each in offered if each.submit_s < days * DAY_S])
     dice.shuffle(bursts)
-    chosen = _up_to(bursts, LOAD * cluster.gpus * days * DAY_S)
-    jobs = sorted((job for burst in chosen for job in _jobs(cluster, burst, dice)), key=lambda job: job.submit_s)
+    chosen = _up_to(bursts, (LOAD_BESIDE_STREAM if cluster.has_stream else LOAD) * cluster.gpus * days * DAY_S)
+    jobs = [job for burst in chosen for job in _jobs(cluster, burst, dice)]
+    if cluster.has_stream:
+        jobs = [*(replace(job, tenant=clusters.TEAMS[0]) for job in jobs), *_stream(cluster, days, dice)]
+    jobs.sort(key=lambda job: job.submit_s)
 
     def daily(first_hour: int, last_hour: int) -> tuple[float, ...]:
         return tuple(day * DAY_S + dice.uniform(first_hour, last_hour) * HOUR_S for day in range(days))
@@ -206,6 +224,17 @@ def _up_to(bursts: list[list[Arrival]], gpu_s: float) -> Iterator[list[Arrival]]
                 return
             gpu_s -= each.run_s * each.gpus
         yield burst
+
+
+def _stream(cluster: clusters.Cluster, days: int, dice: random.Random) -> Iterator[Job]:
+    """Yield the second team's jobs of one GPU, in small bursts at random times, until they reach `STREAM_LOAD`."""
+    left_gpu_s = STREAM_LOAD * cluster.gpus * days * DAY_S
+    while left_gpu_s > 0:
+        submit_s, count = dice.uniform(0, days * DAY_S), dice.randint(1, STREAM_BURST_JOBS)
+        burst = [Arrival(submit_s, round(dice.uniform(*STREAM_HOURS) * HOUR_S), 1) for _ in range(count)]
+        [factor] = dice.choices(list(STREAM_MEMORY), list(STREAM_MEMORY.values()))
+        left_gpu_s -= factor * sum(each.run_s for each in burst)
+        yield from (replace(job, tenant=clusters.TEAMS[1], memory_factor=factor) for job in _jobs(cluster, burst, dice))
 
 
 def _jobs(cluster: clusters.Cluster, burst: list[Arrival], dice: random.Random) -> Iterator[Job]:

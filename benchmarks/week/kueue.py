@@ -3,6 +3,9 @@
 Each Tenant is a ClusterQueue of one cohort, with ``BestEffortFIFO``, ``reclaimWithinCohort: Any`` and
 ``withinClusterQueue: LowerPriority``. The plain model prefers one rack. The configured one requires it, and orders the
 jobs of one priority in three classes by their declared run time. These classes do not preempt each other.
+
+Nodes and quotas have memory in proportion to their GPUs, and pods request whole multiples of one GPU's memory. So one
+number stands for both resources: a pod's `pod_gpus` are the GPUs that it has, or whose memory it has.
 """
 
 import math

@@ -95,7 +95,7 @@ def _fleet(cluster: clusters.Cluster) -> fabrics.Fabric:
 def _trace(week: demand.Week) -> jobs.Trace:
     every, shapes = _submissions(week), {}
     tenants = sorted({job.tenant for job in every})
-    numbers = [shapes.setdefault(_shape(job), len(shapes)) for job in every]
+    numbers = [shapes.setdefault(_shape(job, week.cluster), len(shapes)) for job in every]
     return jobs.build(
         "week",
         list(shapes),
@@ -111,8 +111,9 @@ def _trace(week: demand.Week) -> jobs.Trace:
     )
 
 
-def _shape(job: demand.Job) -> jobs.JobShape:
-    shape = pods.equal(job.pods, job.pod_gpus)
+def _shape(job: demand.Job, cluster: clusters.Cluster) -> jobs.JobShape:
+    memory_mib = 1024 * cluster.gpu_memory_gib * job.memory_factor or pods.DEFAULT.memory_mib
+    shape = pods.equal(job.pods, job.pod_gpus, pods.PodSize(memory_mib=memory_mib))
     if job.tenant == clusters.SERVING:
         service = gangs.ServiceName(job.tenant, "Deployment", job.name.rpartition("-")[0])
         gang = replace(shape.gang, serves=True, replica=gangs.Replica("", service=service))
@@ -171,8 +172,9 @@ class _KueueReplay:
         heapq.heappush(self._agenda, (self._now + seconds, next(self._order), action, arguments))
 
     def _submit(self, job: demand.Job) -> None:
-        workload = kueue.Workload(job.key, job.tenant, job.pods, job.pod_gpus, self._now, job.priority, job.expected_s)
-        self._kueue.workloads[job.key] = workload
+        self._kueue.workloads[job.key] = kueue.Workload(
+            job.key, job.tenant, job.pods, job.pod_blocks, self._now, job.priority, job.expected_s
+        )
 
     def _lose(self, node: str) -> None:
         self._kueue.unusable.add(node)

@@ -2,9 +2,10 @@
 
 import functools
 import itertools
+import math
 import statistics
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from benchmarks import figure
 from benchmarks.week import measures, ratios, runs
@@ -13,9 +14,16 @@ from benchmarks.week.runs import LIVED, MACHINE
 from benchmarks.week.schedulers import CONFIGURED, MUSTER
 from simulator.report import sheet
 
-BOUNDED = (Rule.FAILS, Rule.WITHIN_QUOTA, Rule.IN_VAIN, runs.ANY)
+BOUNDED = (Rule.FAILS, Rule.WITHIN_QUOTA, Rule.FITS, Rule.UNSAVED, Rule.IN_VAIN, runs.ANY)
+QUANTILES = {"median": 0.5, "p99": 0.99, "longest": 1.0}
 LEAST_PERCENT = 0.05
 """Causes below this share under every scheduler are shown together."""
+
+
+def minutes_at(share: float, times_s: Iterable[float]) -> float:
+    """Return the least of some times that a share of them does not exceed, or NaN if there are none."""
+    ordered = sorted(times_s)
+    return ordered[math.ceil(share * len(ordered)) - 1] / 60 if ordered else math.nan
 
 
 class Report:
@@ -41,6 +49,10 @@ class Report:
             1000 * sum(each.complainers()[rule] for each in lived) / sum(each.measures[measures.JOBS] for each in lived)
         )
 
+    def within_quota_s(self, scheduler: str) -> list[int]:
+        """Return the waits of the jobs within their quota, in all lived draws together."""
+        return [seconds for each in self._draws[LIVED][scheduler].values() for seconds in each.within_quota_s]
+
     def sheets(self) -> Iterator[sheet.Sheet]:
         yield self._means()
         if self._peers(LIVED) or self._peers(MACHINE):
@@ -50,6 +62,7 @@ class Report:
             yield sheet.sheet(
                 f"{self._cluster}: complaints for each 1,000 jobs", "|".join(("<complaint", *lived)), rows
             )
+            yield self._times("wait of jobs within their quota", self.within_quota_s)
             yield self._causes("GPU-hours", lambda result: result.gpu_hours)
             yield self._causes("hours of waiting", lambda result: result.wait_hours)
 
@@ -61,11 +74,34 @@ class Report:
         for way, measure in itertools.product(runs.WAYS, measures.UNITS):
             if CONFIGURED in self._peers(way):
                 yield f"{measure}: {self._cluster}, {way}", functools.partial(beside_configured, way, measure)
-        for rule in BOUNDED if MUSTER in self._draws[LIVED] else ():
-            yield f"{rule}: {self._cluster}", functools.partial(self.rate, MUSTER, rule)
+        if MUSTER in self._draws[LIVED]:
+            yield from self._lived_measurements()
         every = [each for way in self._draws.values() for each in way.get(MUSTER, {}).values()]
         yield f"unfinished jobs: {self._cluster}", lambda: sum(each.measures[measures.UNFINISHED] for each in every)
         yield f"internal errors: {self._cluster}", lambda: sum(len(each.errors) for each in every)
+
+    def _lived_measurements(self) -> Iterator[tuple[str, figure.Measurement]]:
+        for rule in BOUNDED:
+            yield f"{rule}: {self._cluster}", self._beside_peers(functools.partial(self.rate, rule=rule))
+        for name, share in QUANTILES.items():
+            take = self._beside_peers(lambda each, share=share: minutes_at(share, self.within_quota_s(each)))
+            yield f"wait within the quota: {self._cluster}, {name}", take
+
+    def _beside_peers(self, take: Callable[[str], float]) -> figure.Measurement:
+        """Measure Muster's lived weeks, and give the peers' values in the note."""
+        return lambda: (take(MUSTER), ", ".join(f"{peer} {take(peer):.1f}" for peer in self._peers(LIVED)))
+
+    def _times(self, what: str, times_of: Callable[[str], list[int]]) -> sheet.Sheet:
+        rows = []
+        for scheduler, draws in self._draws[LIVED].items():
+            times_s, lost = (
+                times_of(scheduler),
+                statistics.fmean(each.measures[measures.LOST] for each in draws.values()),
+            )
+            values = (*(minutes_at(share, times_s) for share in QUANTILES.values()), lost)
+            rows.append((scheduler, f"{len(times_s):,}", *map("{:.1f}".format, values)))
+        head = "|".join(("<scheduler", "jobs", *QUANTILES, "lost work of all jobs, %"))
+        return sheet.sheet(f"{self._cluster}: {what}, min", head, rows)
 
     def _peers(self, way: str) -> list[str]:
         return [each for each in self._draws[way] if each != MUSTER and MUSTER in self._draws[way]]

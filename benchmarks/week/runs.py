@@ -57,6 +57,7 @@ class Result(NamedTuple):
     wait_hours: Mapping[str, float] = {}
     errors: Sequence[str] = ()
     processor_s: float = 0
+    within_quota_s: Sequence[int] = ()
 
     def complainers(self) -> Counter[str]:
         """Count the workloads with each complaint, and with `ANY`."""
@@ -77,8 +78,8 @@ class Extent(NamedTuple):
                     yield from (Run(way, cluster, each, draw, self.days) for each in schedulers)
 
 
-FULL = Extent(7, {LIVED: (8, 8, 3), MACHINE: (96, 24, 48)})
-QUICK = Extent(3, {LIVED: (2, 2, 1), MACHINE: (16, 8, 8)})
+FULL = Extent(7, {LIVED: (8, 8, 3, 4), MACHINE: (96, 24, 48, 24)})
+QUICK = Extent(3, {LIVED: (2, 2, 1, 1), MACHINE: (16, 8, 8, 8)})
 
 
 def play(run: Run, traces: Path) -> Result:
@@ -91,7 +92,14 @@ def play(run: Run, traces: Path) -> Result:
     else:
         lived = weeks.run(week, peer)
         seen = lived.observer
-        result = Result(measures.of(lived.fates), lived.complaints, seen.gpu_hours, seen.wait_hours, lived.errors)
+        result = Result(
+            measures.of(lived.fates),
+            lived.complaints,
+            seen.gpu_hours,
+            seen.wait_hours,
+            lived.errors,
+            within_quota_s=seen.waits_within_quota_s(),
+        )
     return result._replace(processor_s=time.process_time() - began)
 
 
@@ -133,13 +141,13 @@ def read(saved: Path) -> dict[Run, Result]:
 
 @contextlib.contextmanager
 def workers(commit: str, processes: int) -> Iterator[futures.Executor]:
-    """Start processes with the scheduler and simulator of a commit, or with "" of this checkout."""
+    """Start processes with the scheduler, simulator and settings of a commit, or with "" of this checkout."""
     from tests.installation_on_nodes import former_release
 
     with tempfile.TemporaryDirectory() as folder, mock.patch.dict(os.environ, PYTHONHASHSEED="0"):
         if commit:
             try:
-                former_release.unpack(commit, Path(folder), "scheduler", "simulator")
+                former_release.unpack(commit, Path(folder), "scheduler", "simulator", clusters.RECOMMENDED)
             except subprocess.CalledProcessError as error:
                 raise figure.Missing(f"this clone has no commit {commit!r}: check the name, or fetch it") from error
         pool = futures.ProcessPoolExecutor(processes, multiprocessing.get_context("spawn"), _begin, (folder,))

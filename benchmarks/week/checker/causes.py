@@ -5,7 +5,7 @@ from collections import Counter
 from benchmarks.week.checker.states import State
 
 WORKING, HELD, HALF = "working", "held or stopped", "a gang lacks some pods"
-UNLENT, SCATTERED = "a lending limit", "free GPUs are scattered"
+UNLENT, SCATTERED, BLOCKED = "a lending limit", "free GPUs are scattered", "a pod has their CPUs or memory"
 
 
 def of_wait(state: State, key: str) -> str:
@@ -32,7 +32,8 @@ def of_gpus(state: State) -> Counter[str]:
     for pod in state.pods.values():
         if pod.node in state.free and not pod.ended:
             running = HALF if pod.workload in state.incomplete else WORKING
-            gpus[running if pod.ready and pod.is_active else "pods start or terminate"] += pod.gpus
+            gpus[running if pod.ready and pod.is_active else "pods start or terminate"] += int(pod.requests.gpus)
+            gpus[BLOCKED] += pod.gpus - int(pod.requests.gpus)
     free, left_out = dict(state.free), []
     for key, job in state.waiting.items():
         if key in state.fitting and state.fits(job, free):

@@ -72,7 +72,7 @@ def lasting(state: State) -> Iterator[tuple[Rule, str]]:
             yield Rule.FITS, key
         if state.is_within_quota(key, job.gpus):
             yield Rule.WITHIN_QUOTA, key
-        if (alike := (tenant_of(key), job)) not in behind_lower:
+        if (alike := (tenant_of(key), job, state.priority(key))) not in behind_lower:
             behind_lower[alike] = _is_behind_lower(state, key)
         if behind_lower[alike]:
             yield Rule.BEHIND_LOWER, key
@@ -84,7 +84,7 @@ def lasting(state: State) -> Iterator[tuple[Rule, str]]:
 def _is_behind_lower(state: State, key: str) -> bool:
     job = state.jobs[key]
     team = (other for other in state.bound if other in state.jobs and tenant_of(other) == tenant_of(key))
-    lower = [pod for other in team if state.priority(other) < job.priority for pod in state.bound[other]]
+    lower = [pod for other in team if state.priority(other) < state.priority(key) for pod in state.bound[other]]
     return bool(lower) and state.fits(job, state.free_without(lower))
 
 

@@ -17,14 +17,22 @@ NOT_BY_SCHEDULER = ("EvictionByEvictionAPI", "DeletionByTaintManager")
 
 @dataclass
 class History:
-    """Of one Job, and of those that its user creates again under that name after a failure."""
+    """Of one Job, and of those that its user creates again under that name after a failure.
+
+    `within_quota_s` is its longest unbroken wait while its team's quota had capacity for it. It is None for a Job that
+    neither waited nor started within the quota.
+    """
 
     submitted_s: float
     started_s: float | None = None
     completed_s: float | None = None
     wait_s: float = 0
     held_s: float = 0
+    within_quota_s: float | None = None
     eviction: complaints.Eviction | None = None
+
+    def note_within_quota(self, waited_s: float) -> None:
+        self.within_quota_s = max(waited_s, self.within_quota_s or 0)
 
 
 class Observer:
@@ -46,7 +54,8 @@ class Observer:
         if kind not in states.READERS:
             return False
         key = states.key_of(item)
-        old, new = self.objects[kind].get(key), None if deleted else states.READERS[kind](item)
+        old = self.objects[kind].get(key)
+        new = None if deleted else states.read(kind, item, self.objects["nodes"].values())
         if new == old:
             return False
         if now >= self._now + RESOLUTION_S:
@@ -65,6 +74,9 @@ class Observer:
 
     def state(self) -> states.State:
         return states.State(self.objects)
+
+    def waits_within_quota_s(self) -> list[int]:
+        return [round(each.within_quota_s) for each in self.histories.values() if each.within_quota_s is not None]
 
     def finish(self, now: float) -> list[Complaint]:
         """Return all complaints in the order of time."""
@@ -94,6 +106,8 @@ class Observer:
 
     def _close(self, ended: Iterable[tuple[Rule, str]]) -> None:
         for each in map(self._lasting.pop, ended):
+            if each.rule is Rule.WITHIN_QUOTA:
+                self.histories[each.workload].note_within_quota(each.lasted_s)
             if each.lasted_s > complaints.TOLERATED_S.get(each.rule, complaints.LONG_S):
                 self._complaints.append(each)
 
@@ -113,6 +127,8 @@ class Observer:
         if (history := self.histories.get(key)) and key not in (state := self.state()).incomplete:
             if history.started_s is None:
                 self._complain(now, complaints.of_first_start(state, key), key)
+            if state.is_within_quota(key):
+                history.note_within_quota(0)
             if complaints.is_split_early(state, key):
                 self._complain(now, [(Rule.SPLIT, key)])
             history.started_s, history.eviction = now, None

@@ -1,12 +1,30 @@
-"""The fields of API objects that users look at, and what follows from them at one moment."""
+"""The fields of API objects that users look at, and what follows from them at one moment.
+
+A pod counts for the GPUs that it blocks: its own, or those whose share of a node's CPUs or memory it requests.
+"""
 
 import functools
+import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
 Item = dict[str, Any]
 GPU, RACK, PREFIX = "nvidia.com/gpu", "nvidia.com/gpu.clique", "muster.dev/"
+SUFFIXES = {"": 1, "m": 1e-3, "Ki": 2**10, "Mi": 2**20, "Gi": 2**30, "Ti": 2**40}
+
+
+class Amounts(NamedTuple):
+    gpus: float
+    cpus: float
+    memory: float
+
+    def blocks(self, nodes: Iterable["Node"]) -> int:
+        """Return the GPUs that this request blocks on the node where those are fewest."""
+        sizes = {node.allocatable for node in nodes if node.gpus}
+        blocked = (max(own * size.gpus / whole for own, whole in zip(self, size, strict=True)) for size in sizes)
+        return math.ceil(min(blocked, default=self.gpus))
 
 
 class Pod(NamedTuple):
@@ -20,6 +38,7 @@ class Pod(NamedTuple):
     grace_s: int | None
     noticed: bool
     disruption: str
+    requests: Amounts
 
     @property
     def is_active(self) -> bool:
@@ -33,6 +52,7 @@ class Job(NamedTuple):
     held: bool
     notice_s: float
     end: str
+    requests: Amounts
 
     @property
     def gpus(self) -> int:
@@ -43,6 +63,7 @@ class Node(NamedTuple):
     gpus: int
     rack: str
     usable: bool
+    allocatable: Amounts
 
 
 def tenant_of(key: str) -> str:
@@ -57,42 +78,56 @@ def _conditions(item: Item) -> dict[str, Item]:
     return {each["type"]: each for each in item.get("status", {}).get("conditions") or () if each["status"] == "True"}
 
 
-def _gpus(spec: Item) -> int:
-    return sum(int(each["resources"]["limits"].get(GPU, 0)) for each in spec["containers"])
+@functools.cache
+def _quantity(text: str) -> float:
+    number, suffix = re.findall(r"([\d.]+)(\w*)", text)[0]
+    return float(number) * SUFFIXES[suffix]
+
+
+def _amounts(*resources: Item) -> Amounts:
+    return Amounts(*(sum(_quantity(str(each.get(name, 0))) for each in resources) for name in (GPU, "cpu", "memory")))
+
+
+def _requests(spec: Item) -> Amounts:
+    return _amounts(*(each["resources"]["limits"] for each in spec["containers"]))
 
 
 def _pod(item: Item) -> Pod:
     meta, true = item["metadata"], _conditions(item)
     [owner] = meta.get("ownerReferences") or [{"kind": "Pod", "name": meta["name"]}]
     name = owner["name"].rpartition("-")[0] if owner["kind"] == "ReplicaSet" else owner["name"]
+    requests = _requests(item["spec"])
     return Pod(
         f"{meta['namespace']}/{name}",
-        _gpus(item["spec"]),
+        int(requests.gpus),
         item["spec"].get("nodeName", ""),
         ready="Ready" in true,
         ended=item["status"]["phase"] in ("Succeeded", "Failed"),
         grace_s=meta.get("deletionGracePeriodSeconds"),
         noticed=PREFIX + "eviction-time" in meta.get("annotations", ()),
         disruption=(true.get(PREFIX + "Evicted") or true.get("DisruptionTarget") or {}).get("reason", ""),
+        requests=requests,
     )
 
 
 def _job(item: Item) -> Job:
     pod, notes = item["spec"]["template"]["spec"], item["metadata"].get("annotations") or {}
+    requests = _requests(pod)
     return Job(
         item["spec"]["parallelism"],
-        _gpus(pod),
+        int(requests.gpus),
         pod.get("priority", 0),
         held=PREFIX + "hold" in notes,
         notice_s=float(notes.get(PREFIX + "notice-period", "0").removesuffix("s")),
         end=next((each for each in ("Complete", "Failed") if each in _conditions(item)), ""),
+        requests=requests,
     )
 
 
 def _node(item: Item) -> Node:
-    gpus = int(item.get("status", {}).get("allocatable", {}).get(GPU, 0))
+    allocatable = _amounts(item.get("status", {}).get("allocatable", {}))
     usable = "Ready" in _conditions(item) and not item["spec"].get("taints")
-    return Node(gpus, item["metadata"]["labels"].get(RACK, ""), usable)
+    return Node(int(allocatable.gpus), item["metadata"]["labels"].get(RACK, ""), usable, allocatable)
 
 
 READERS: dict[str, Callable[[Item], Any]] = {
@@ -108,8 +143,16 @@ READERS: dict[str, Callable[[Item], Any]] = {
 """What is kept of each kind of object."""
 
 
+def read(kind: str, item: Item, nodes: Iterable[Node]) -> Any:
+    """Return what is kept of an object. Pods and Jobs get the GPUs that they block on these nodes."""
+    kept = READERS[kind](item)
+    if isinstance(kept, Pod):
+        return kept._replace(gpus=kept.requests.blocks(nodes))
+    return kept._replace(pod_gpus=kept.requests.blocks(nodes)) if isinstance(kept, Job) else kept
+
+
 class State:
-    """The cluster at one moment. It is valid until `objects`, which are the results of `READERS`, change."""
+    """The cluster at one moment. It is valid until `objects`, which are the results of `read`, change."""
 
     def __init__(self, objects: Mapping[str, Mapping[str, Any]]) -> None:
         self._objects = objects

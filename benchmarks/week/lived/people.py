@@ -68,6 +68,7 @@ async def _open(site: sites.Site, notebook: demand.Notebook) -> None:
     cluster, name = site.cluster.within(clusters.NOTEBOOKS), notebook.name
     metadata = {"name": name, "labels": {"gang": name}, "annotations": {names.PREFIX + "preemptible": "false"}}
     spec = {"restartPolicy": "Always", "terminationGracePeriodSeconds": workloads.GRACE_S} | workloads.gates()
+    spec |= workloads.containers(notebook.gpus, site.week.cluster.gpu_memory_gib)
     await _until(site, notebook.open.start_s)
     cluster.create("pods", {"metadata": metadata} | operator_manifests.template(notebook.gpus, **spec))
     await asyncio.sleep(notebook.open.duration_s)

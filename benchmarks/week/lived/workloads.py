@@ -23,7 +23,15 @@ def gates() -> Item:
     return {"schedulingGates": [{"name": names.GATE}]}
 
 
-def job_manifest(job: demand.Job, notices: bool = True) -> tuple[Item, Item]:
+def containers(gpus: int, gpu_memory_gib: int) -> Item:
+    """Return the part of a pod's spec that has its requests."""
+    [container] = operator_manifests.template(gpus)["spec"]["containers"]
+    for amounts in container["resources"].values() if gpu_memory_gib else ():
+        amounts["memory"] = f"{gpus * gpu_memory_gib}Gi"
+    return {"containers": [container]}
+
+
+def job_manifest(job: demand.Job, notices: bool = True, gpu_memory_gib: int = 0) -> tuple[Item, Item]:
     """Return metadata and spec. Under a scheduler without `notices`, the time to save is the grace period."""
     notes = {"expected-seconds": str(job.expected_s)} if job.expected_s else {}
     if job.resumable:
@@ -34,6 +42,7 @@ def job_manifest(job: demand.Job, notices: bool = True) -> tuple[Item, Item]:
         priority=job.priority,
         subdomain=job.name,
         terminationGracePeriodSeconds=demand.NOTICE_S if job.resumable and not notices else GRACE_S,
+        **containers(job.pod_gpus, gpu_memory_gib * job.memory_factor),
     )
     ignores = {
         "podFailurePolicy": {"rules": [{"action": "Ignore", "onPodConditions": [job_controllers.DISRUPTED]}]},
@@ -98,7 +107,7 @@ class Training(sites.Workload):
         return demand.SAVE_S
 
     def _submit(self, held: bool = False) -> None:
-        metadata, spec = job_manifest(self.job, notices=self._site.admission is None)
+        metadata, spec = job_manifest(self.job, self._site.admission is None, self._site.week.cluster.gpu_memory_gib)
         if held:
             metadata["annotations"][names.PREFIX + "hold"] = "true"
         self._site.workloads[self.job.key] = self
@@ -149,7 +158,8 @@ class Serving(sites.Workload):
     def __init__(self, site: sites.Site, service: demand.Service) -> None:
         self._cluster, self._name = site.cluster.within(clusters.SERVING), service.name
         site.workloads[f"{clusters.SERVING}/{service.name}"] = self
-        wanted = service_controllers.Service(service.name, service.base, service.gpus)
+        requests = containers(service.gpus, site.week.cluster.gpu_memory_gib)
+        wanted = service_controllers.Service(service.name, service.base, service.gpus, spec=requests)
         self._controller = service_controllers.Controller(self._cluster, wanted, gates)
         spec = {"maxUnavailable": 1, "selector": {"matchLabels": {"gang": service.name}}}
         self._cluster.create(disruption_budgets.BUDGETS, {"metadata": {"name": service.name}, "spec": spec})

@@ -34,15 +34,16 @@ class Script:
     def tenant(self, name, **limits):
         self.put("tenants", {"metadata": {"name": name}, "spec": {"quotas": [{"nominal": 16, **limits}]}})
 
-    def job(self, key, on="", pods=1, gpus=8, priority=0, **notes):
+    def job(self, key, on="", pods=1, gpus=8, priority=0, requests=None, **notes):
         notes = {"muster.dev/" + name.replace("_", "-"): value for name, value in notes.items()}
         spec = {
             "parallelism": len(on.split()) or pods,
             "template": operator_manifests.template(gpus, priority=priority),
         }
+        spec["template"]["spec"]["containers"][0]["resources"]["limits"].update(requests or {})
         self.jobs[key] = named(key, annotations=notes) | {"spec": spec}
         self.put("jobs", self.jobs[key])
-        self.create(key, spec["parallelism"], gpus, {"kind": "Job", "name": key[2:]})
+        self.create(key, spec["parallelism"], gpus, {"kind": "Job", "name": key[2:]}, requests=requests)
         self.bind(key, on)
 
     def service(self, key, on=""):
@@ -50,7 +51,7 @@ class Script:
         self.create(key, 2, 8, {"kind": "ReplicaSet", "name": f"{key[2:]}-r1"})
         self.bind(key, on)
 
-    def create(self, key, count, gpus, *owners):
+    def create(self, key, count, gpus, *owners, requests=None):
         self.pods[key] = [
             named(f"{key}-{n}", ownerReferences=owners)
             | operator_manifests.template(gpus)
@@ -58,6 +59,7 @@ class Script:
             for n in range(count)
         ]
         for pod in self.pods[key]:
+            pod["spec"]["containers"][0]["resources"]["limits"].update(requests or {})
             self.put("pods", pod)
 
     def bind(self, key, nodes):
@@ -117,6 +119,45 @@ def an_owner_waits_for_a_borrower(s, wrong):
     s.job("x/own", "a0")
     s.job("y/loan", "a1 b0 b1")
     s.job("x/it", pods=1 if wrong else 2)
+    s.wait(16)
+
+
+@plants(Rule.WITHIN_QUOTA)
+def memory_within_a_gpus_share_costs_no_quota(s, wrong):
+    s.job("x/own", "a0", requests={"memory": "2048Gi"})
+    s.job("y/loan", "a1 b0 b1")
+    s.job("x/it", pods=8, gpus=1, requests={"memory": "256Gi" if wrong else "500Gi"})
+    s.wait(16)
+
+
+@plants(Rule.FITS)
+def the_free_gpus_have_cpus(s, wrong):
+    s.job("x/own", "a0 a1")
+    s.job("y/own", "b0 b1", gpus=1, requests={"cpu": "96" if wrong else "192"})
+    s.job("x/it", gpus=4)
+    s.wait(16)
+
+
+@plants(Rule.COVERED)
+def a_team_loses_more_small_jobs_than_it_borrowed(s, wrong):
+    s.job("x/it", "a0", gpus=4)
+    s.job("x/old", "a0", gpus=4)
+    s.job("x/large", "a1")
+    s.job("x/loan", "b0", gpus=4 if wrong else 8)
+    s.wait(10)
+    s.evict("x/old")
+    s.evict("x/it")
+    s.job("y/owner", "a0")
+
+
+@plants(Rule.BEHIND_LOWER)
+def a_raised_job_does_not_preempt(s, wrong):
+    s.job("x/own", "a0 a1")
+    s.job("y/own", "b0 b1")
+    s.job("x/alike")
+    s.job("x/it")
+    spec = {"workload": {"namespace": "x", "name": "it"}, "priority": int(wrong)}
+    s.put("priorityoverrides", {"metadata": {"name": "raised"}, "spec": spec})
     s.wait(16)
 
 
@@ -257,6 +298,22 @@ def test_a_planted_violation_is_the_only_complaint(rule, workload, play, wrong):
 
 def test_every_rule_has_a_planted_violation():
     assert {each.values[0] for each in PLANTED} == set(Rule)
+
+
+def test_only_the_time_within_the_quota_counts_as_a_wait_within_it():
+    s = Script()
+    s.job("y/own", "b0 b1")
+    s.job("x/first", "a0")
+    s.job("y/loan", "a1")
+    s.job("x/second", pods=2)
+    s.wait(60)
+    s.end("x/first")
+    s.wait(7)
+    s.end("y/loan")
+    s.bind("x/second", "a0 a1")
+    s.observer.finish(s.now + 60)
+    found = {key: each.within_quota_s for key, each in s.observer.histories.items()}
+    assert found == {"y/own": 0, "x/first": 0, "y/loan": None, "x/second": 7 * 60}
 
 
 def test_each_gpu_and_each_wait_has_one_cause():

@@ -29,7 +29,10 @@ def result_of(run):
     found = dict.fromkeys((*measures.UNITS, measures.SHORT), 20 + run.draw * ours)
     found[measures.WAIT] *= 1 + (ours and run.way == runs.LIVED)
     complaints = [Complaint(rule, "vision/train", 0) for rule in (Rule.FITS, Rule.FAILS, Rule.FAILS)] * ours
-    return runs.Result(found | {measures.JOBS: 500, measures.UNFINISHED: 0}, complaints, {"working": 1}, {}, [])
+    waits_s = [60 * (1 + ours) * minutes for minutes in range(50 * run.draw + 1, 50 * run.draw + 51)]
+    return runs.Result(
+        found | {measures.JOBS: 500, measures.UNFINISHED: 0}, complaints, {"working": 1}, {}, [], 0, waits_s
+    )
 
 
 EVERY = [runs.Run(way, "nvl72", name, n) for way in runs.WAYS for name in (MUSTER, CONFIGURED) for n in range(4)]
@@ -42,6 +45,12 @@ def test_a_report_names_disagreements_and_missed_bounds():
     assert (report.rate(MUSTER, runs.ANY), report.rate(CONFIGURED, runs.ANY)) == (2, 0)
     missed = [(each.figure, each.value) for each in figure.take("week", report.measurements()) if each.ok is False]
     assert missed == [("fails after evictions: nvl72", 2)]
+
+
+def test_waits_within_the_quota_are_pooled_over_the_draws_and_shown_beside_the_peers():
+    report = reports.Report("nvl72", {run: result_of(run) for run in EVERY})
+    found = [(each.value, each.note) for each in figure.take("week", report.measurements()) if each.bound.unit == "min"]
+    assert found[:3] == [(2 * minutes, f"configured Kueue {minutes}.0") for minutes in (100, 198, 200)]
 
 
 def test_a_resumed_benchmark_plays_only_the_missing_runs(tmp_path, monkeypatch):

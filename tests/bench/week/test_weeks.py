@@ -57,9 +57,28 @@ def test_a_job_that_loses_a_node_continues_from_its_checkpoint(way, peer, draine
     assert (fate.lost_s, fate.completion_s) == pytest.approx((400 + 120, 7000 + 120 + 1400), abs=POD_TIMES_S)
 
 
+@every_way
+@pytest.mark.parametrize(("memory_factor", "waits_s"), [(1, 0), (4, 1000)])
+def test_large_memory_requests_keep_a_job_from_free_gpus(way, peer, memory_factor, waits_s):
+    small = (Job(f"small-{n}", "speech", 0, 1000, 1, 1, memory_factor=memory_factor) for n in range(3))
+    jobs = Job("wide", "speech", 0, 5000, 14), *small, Job("node", "speech", 60, 500)
+    *_, last = fates(way, peer, demand.Week(clusters.STREAM, HOUR_S, jobs))
+    assert last.wait_s == pytest.approx(waits_s, abs=POD_TIMES_S)
+
+
+OFFERED = [demand.Arrival(300 * n, 600 + n * 977 % 40_000, (1, 8, 12, 32, 128)[n % 5]) for n in range(2000)]
+
+
+def test_the_stream_is_one_teams_and_exceeds_its_quota():
+    jobs = demand.draw(clusters.STREAM, OFFERED, "a").jobs
+    stream, others = ([job for job in jobs if job.tenant == team] for team in ("speech", "vision"))
+    assert {(job.gpus, job.memory_factor) for job in stream} == {(1, 1), (1, 2), (1, 4)}
+    used = [sum(job.run_s * job.pods * job.pod_blocks for job in own) / demand.WEEK_S for own in (others, stream)]
+    assert used == pytest.approx([0.2 * 128, 0.6 * 128], rel=0.02)
+
+
 def test_each_draw_has_other_jobs_and_the_same_load():
-    offered = [demand.Arrival(300 * n, 600 + n * 977 % 40_000, (1, 8, 12, 32, 128)[n % 5]) for n in range(2000)]
-    first, again, second = (demand.draw(clusters.SIXTEEN, offered, seed) for seed in "aab")
+    first, again, second = (demand.draw(clusters.SIXTEEN, OFFERED, seed) for seed in "aab")
     assert first == again != second
     for week in (first, second):
         assert sum(job.run_s * job.gpus for job in week.jobs) / 128 / demand.WEEK_S == pytest.approx(demand.LOAD)
