@@ -5,7 +5,7 @@ its position but gets new pods.
 """
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.apiserver import timestamps
@@ -64,11 +64,14 @@ class QueuePlaces:
     ----------
     began : str
         When this replica became the leader. Gangs with older pods were already waiting then.
+    _evicted : set of int
+        The positions whose gangs Muster has evicted. A new workload of the same name has another position.
     """
 
     began: str = field(default_factory=timestamps.timestamp)
     _taken: dict[str, int] = field(default_factory=dict)
     _kept: dict[str, _Kept] = field(default_factory=dict)
+    _evicted: set[int] = field(default_factory=set, kw_only=True)
     _last_us: int = 0
     _last_lone_us: int = 0
     _unrecorded: int = 0
@@ -84,6 +87,17 @@ class QueuePlaces:
         """Add to the restored positions since when their gangs are held."""
         for key in held_at.keys() & self._kept.keys():
             self._kept[key] = replace(self._kept[key], held_at=held_at[key], until=math.inf)
+
+    def note_evicted(self, keys: Iterable[str]) -> None:
+        """Remember for as long as some gangs keep their positions that Muster has evicted them."""
+        self._evicted.update(filter(None, map(self._position_us, keys)))
+
+    def was_evicted(self, key: str) -> bool:
+        """Return whether Muster has evicted a gang since it got its queue position."""
+        return self._position_us(key) in self._evicted
+
+    def _position_us(self, key: str) -> int | None:
+        return self._taken.get(key) or (self._kept[key].queued_us if key in self._kept else None)
 
     def meet(self, workload: observed_gangs.ObservedGang, now: float) -> None:
         """Discard the workload's saved queue position if it has expired or belongs to another workload of the same name."""
@@ -140,7 +154,10 @@ class QueuePlaces:
 
     def _after_hold(self, kept: _Kept) -> _Kept:
         lost_s = max(0.0, self.wall_clock() - kept.held_at - HOLD_COUNTS_S)
-        return replace(kept, queued_us=kept.queued_us + round(lost_s * MICROS), held_at=math.inf)
+        queued_us = kept.queued_us + round(lost_s * MICROS)
+        if kept.queued_us in self._evicted:
+            self._evicted.add(queued_us)
+        return replace(kept, queued_us=queued_us, held_at=math.inf)
 
     def held_at(self, key: str) -> float:
         """Return the Unix time at which a gang's hold began, or infinity."""
@@ -160,6 +177,8 @@ class QueuePlaces:
     def expire(self, now: float, exists: Callable[[str], bool]) -> None:
         """Drop the expired saved queue positions of gangs that no longer exist."""
         self._kept = {key: kept for key, kept in self._kept.items() if now < kept.until < math.inf or exists(key)}
+        if self._evicted:
+            self._evicted &= {*self._taken.values(), *(kept.queued_us for kept in self._kept.values())}
 
     def leave(self, key: str) -> None:
         """Forget the queue position of a gang that was removed from the decision machine."""
@@ -173,9 +192,8 @@ class QueuePlaces:
 
     def since_s(self, key: str) -> float:
         """Return the Unix time at which a gang was queued, or infinity if it has no queue position."""
-        if key in self._taken:
-            return self._taken[key] / MICROS
-        return self._kept[key].queued_us / MICROS if key in self._kept else math.inf
+        queued_us = self._position_us(key)
+        return math.inf if queued_us is None else queued_us / MICROS
 
     def lasts_s(self, key: str) -> float | None:
         """Return the expected run time that was saved with a gang's queue position, or None once it is queued again."""

@@ -49,7 +49,8 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
         waited_s = ctx.waited_s(key, now) if resumes or predates_leader else 0.0
     else:
         waited_s = max(0.0, -ctx.seconds_until(created)) if predates_leader else 0.0
-    yield Decide(events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of, absent))
+    was_evicted = ctx.places.was_evicted(key)
+    yield Decide(events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of, absent, was_evicted))
     if waited_s and _lacks_its_nodes(ctx, key):
         yield Decide(events.QueueAged())
 

@@ -42,6 +42,8 @@ class PlacementWriter:
         Returns the expected run time that determines a gang's deadline.
     held_at : callable
         Returns when a gang was held, or infinity.
+    was_evicted : callable
+        Returns whether Muster has evicted a gang.
     counts : callable
         Returns a gang's pod counts, or None to count the pods of its plan.
     shown : dict of gang key to Shown
@@ -67,6 +69,8 @@ class PlacementWriter:
     counts: Callable[[str], gang_placement.PodCounts | None] = field(default=lambda _: None, kw_only=True)
     held_at: Callable[[str], float] = field(default=lambda _: math.inf, init=False)
     _holds: dict[str, float] = field(default_factory=dict, init=False)
+    was_evicted: Callable[[str], bool] = field(default=lambda _: False, init=False)
+    _evicted: list[str] = field(default_factory=list, init=False)
     shown: dict[str, Shown] = field(default_factory=dict, init=False)
     inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
     _owned: list[gang_histories.Recorded] = field(default_factory=list, init=False)
@@ -85,6 +89,7 @@ class PlacementWriter:
         """Load queue positions, stopped jobs, start estimates and pod counts from the listed GangPlacements."""
         self.inherited = gang_placement.read_queued(listed)
         self._holds = gang_placement.read_holds(listed)
+        self._evicted = [_identity(item).key for item in listed if item["spec"].get("wasEvicted")]
         self._owned = list(gang_placement.read_owned(listed))
         self.stopped.restore(gang_placement.read_stops(listed))
         self.forecast = {_identity(item).key for item in listed if (item.get("status") or {}).get("starts")}
@@ -99,6 +104,11 @@ class PlacementWriter:
         """Store `held_at` of each gang from now on, and return what was stored when this leader began."""
         holds, self._holds, self.held_at = self._holds, {}, held_at
         return holds
+
+    def follow_evictions(self, was_evicted: Callable[[str], bool]) -> list[str]:
+        """Store `was_evicted` of each gang from now on, and return the gangs that had it when this leader began."""
+        evicted, self._evicted, self.was_evicted = self._evicted, [], was_evicted
+        return evicted
 
     def mark_behind(self, key: str) -> None:
         """Remember that a gang's pods were ungated, but that its status could not be set to Running."""
@@ -331,6 +341,8 @@ class PlacementWriter:
         )
         if (held_at := self.held_at(key)) < math.inf:
             body["spec"]["heldAt"] = timestamps.timestamp(held_at)
+        if self.was_evicted(key):
+            body["spec"]["wasEvicted"] = True
         if stop := self.stopped.get(key, gang.owner.uid):
             body["spec"][gang_placement.STOPPED] = stop.reason
             if stop.limit_s < math.inf:

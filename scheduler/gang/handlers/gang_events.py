@@ -200,6 +200,7 @@ def check_limits(state: machine_state.MachineState, now: float) -> bool:
             continue
         state.release(gang.name)
         state.records.back_off_until(holding, now + gang_memory.RETRY_MAX_S)
+        state.records.set_evicted(gang.name)
         why, limit = effects.Eviction.TIME_LIMIT, time_limits.duration(limits.limit_s)
         state.outbox.emit(effects.Evict(gang, holding.placement, why, state.outbox.because, detail=limit))
     evicted = calendars.on_tick(state, limits_reached=bool(reached))

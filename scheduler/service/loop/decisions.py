@@ -114,6 +114,7 @@ class Decisions(context.Context):
         took_s = time.perf_counter() - began
         if isinstance(event, events.GangCancelled | events.GangFinished):
             self.places.leave(event.name)
+        self.places.note_evicted(each.gang.name for each in follows if isinstance(each, effects.Evict))
         follows = [diagnoses.of_effect(self.machine, effect, event) for effect in follows]
         self.executor.observer.decided(event, self.reporter.as_reported(follows), took_s)
         self.capacity_appeared |= isinstance(event, ADDS_CAPACITY) or self.machine.reservations.has_opened(reserved)

@@ -62,6 +62,9 @@ spec:
                   type: string
                   format: date-time
                   description: Since when the gang is on hold. Only the first day of a hold counts as waiting.
+                wasEvicted:
+                  type: boolean
+                  description: True once Muster has evicted the gang. Longer resumable jobs then no longer yield to it.
                 expectedSeconds:
                   type: number
                   minimum: 0

@@ -1,0 +1,48 @@
+"""A resumable Job yields to a much shorter one. No Job fails by that, and a new leader changes nothing."""
+
+import pytest
+
+from scheduler.gang.queries import longer_jobs
+from scheduler.model import names
+from tests.scenarios.differential import cases, sites
+from tests.scenarios.differential.test_resumable import WITH_NOTICE, wait
+
+LONG = WITH_NOTICE | {names.EXPECTED_S: "86400"}
+SHORT = {names.EXPECTED_S: "60"}
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def short_hour(monkeypatch):
+    monkeypatch.setattr(longer_jobs, "UNDISTURBED_S", 60.0)
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("restart_s", [None, 0, 45, 55, 65, 70])
+def test_the_long_job_yields_once_and_returns(restart_s):
+    async def play(site):
+        long = await site.train("long", 1, 8, retries=0, annotations=LONG)
+        short = site.add_job(cases.Workload("short", (1,), run_s=60, annotations=SHORT))
+        await wait(site, 100, restart_s)
+        assert short.running() and not long.running()
+        await site.wait(90)
+        assert short.end == "Completed" and long.running() and not long.jobs[0].failures
+        [message] = set(site.events("GangEvicted"))
+        assert "for Job default/short, because it is resumable and is expected to run on for much longer" in message
+
+    sites.run(play, "a", preempt="execute")
+
+
+@pytest.mark.parametrize("restart_s", [None, 10])
+def test_no_job_yields_to_one_that_was_evicted(restart_s):
+    async def play(site):
+        long = await site.train("long", 1, 8, annotations=LONG)
+        again = await site.train("again", 1, 8, annotations=SHORT)
+        urgent = await site.train("urgent", 1, 8, priority=100)
+        await site.wait(30)
+        assert urgent.running() and long.running() and not again.running()
+        await wait(site, 150, restart_s)
+        assert long.running() and not again.running() and len(set(site.events("GangEvicted"))) == 1
+
+    sites.run(play, "aa", preempt="execute")
