@@ -20,3 +20,6 @@ scheduler:
     # Quotas count the GPUs that a pod blocks with its CPU and memory. Otherwise a team could fill the nodes' memory
     # within its own quota, and keep other teams out of theirs.
     charge: blocked
+    # Without this, a job whose node dies hangs until an administrator acts. If the node is only cut off, its pod may
+    # still be writing while the replacement runs (docs/guides/gpu-failures.md).
+    dead-node-after: 30s

@@ -86,10 +86,27 @@ class Eviction(Enum):
     """
 
     NODE_FAILED = "NodeFailed", EvictionRule("one of its nodes failed", in_metric=False)
-    """A node of the gang failed. You see this reason in the simulator; in a cluster, Kubernetes itself evicts the pods
-    of a failed node.
+    """A node of the gang failed. You see this reason only in the simulator. In a cluster, the reason is
+    `NodeUnreachable`.
 
     Remedy: None is needed. The gang is queued again.
+    """
+
+    NODE_UNREACHABLE = (
+        "NodeUnreachable",
+        EvictionRule(
+            "one of its nodes is unreachable",
+            pod_condition="the node of this pod is unreachable, so Muster removes the pod without its kubelet's confirmation",
+            pods_message="{workload} loses {pods}, because node {nodes} is unreachable. {recreation}.",
+            in_metric=False,
+            uses_budget=False,
+            by_force=True,
+        ),
+    )
+    """The pod's node was unreachable for `--dead-node-after`, so Muster deleted the pod by force. A Job does not count
+    it as a failure.
+
+    Remedy: Repair the node. If it is only cut off, stop it: the pod's containers may still be running there.
     """
 
     DEVICE_FAILED = (

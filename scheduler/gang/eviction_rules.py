@@ -47,6 +47,8 @@ class EvictionRule:
     untracked : bool
         Whether the pods are pending and belong to no tracked gang. Their controllers get the Event, whose message may
         contain only `{names}` and `{why}`.
+    by_force : bool
+        Whether the pods are deleted without waiting for their kubelet. Their gang may have ended.
     """
 
     why: str
@@ -68,3 +70,4 @@ class EvictionRule:
     for_capacity: bool = False
     with_companions: bool = True
     untracked: bool = False
+    by_force: bool = False

@@ -38,5 +38,7 @@ The owners of state in this package:
   Lifetime: until the pod is gone, or the next sweep.
 - `Context.replacement_nodes`: nodes that replacements of unhealthy pods count on. Changed by
   `detectors/unhealthy_pods.py`. Lifetime: the grace period and a minute.
+- `LostPods`: when the pods on unreachable nodes are removed. Changed by its own step and by watch events. Lifetime:
+  until the pod is gone or the node returns.
 - `StoppedJobs`: jobs that may not start again. Changed by the life cycle and recovery. Lifetime: the latest 10,000.
 """

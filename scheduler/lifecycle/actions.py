@@ -155,6 +155,15 @@ class EvictUntracked:
 
 
 @dataclass(slots=True)
+class RemoveLost:
+    """Delete pods on unreachable nodes by force. `gang` is None if their gang is no longer tracked."""
+
+    gang: TrackedGang | None
+    pods: Sequence[Pod]
+    reason: effects.Eviction
+
+
+@dataclass(slots=True)
 class GiveUp:
     """Request an eviction because kube-scheduler does not bind pods: of the pods in `only`, or else of the whole gang."""
 
@@ -262,6 +271,7 @@ Action = (
     | EvictGang
     | EvictPods
     | EvictUntracked
+    | RemoveLost
     | Notify
     | GiveUp
     | Ungate

@@ -9,7 +9,7 @@ from scheduler.cluster import caches, fleet, foreign_usage
 from scheduler.common.apiserver import timestamps
 from scheduler.gang import decision_machine
 from scheduler.gang.parts import holdings
-from scheduler.lifecycle import gang_histories, gang_registry, overdue_pods, queue_places, service_records
+from scheduler.lifecycle import gang_histories, gang_registry, lost_pods, overdue_pods, queue_places, service_records
 from scheduler.lifecycle.patience import BEHIND_S, Patience
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views import gang_views, workload_priorities
@@ -94,6 +94,7 @@ class Context:
 
     def __post_init__(self) -> None:
         self.overdue = overdue_pods.OverduePods(self.cache, wall_clock=self.wall_clock)
+        self.lost = lost_pods.LostPods(self.cache, self.patience.dead_node_s, self.wall_clock)
         self.places = queue_places.QueuePlaces(timestamps.timestamp(self.wall_clock()), wall_clock=self.wall_clock)
         self.refused = refused_nodes.RefusedNodes(self.cache, wall_clock=self.wall_clock)
         self.reported_gates: set[str] = set()  # UIDs of pods on which a `holds.PodHold` was already reported

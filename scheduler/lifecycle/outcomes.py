@@ -14,6 +14,7 @@ from scheduler.lifecycle.actions import (
     EvictUntracked,
     IndexPlan,
     Notify,
+    RemoveLost,
     Requeue,
     Step,
     UnindexPlan,
@@ -40,6 +41,9 @@ def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -
             )
             continue
         gang = ctx.registry.gangs.get(effect.gang.name)
+        if isinstance(effect, effects.EvictPods) and effect.reason.rule.by_force:
+            yield RemoveLost(gang, list(filter(None, map(ctx.cache.pod_of, effect.pods))), effect.reason)
+            continue
         if gang is None:
             continue
         if isinstance(effect, effects.Evict | effects.Expire):

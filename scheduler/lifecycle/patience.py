@@ -68,6 +68,8 @@ class Patience:
         For the replacement of a deleted pod that no owner recreates. 0 reserves its devices until the gang ends.
     scale_up_s : float
         For the next of the nodes that a gang has requested.
+    dead_node_s : float
+        For an unreachable node to return, before its pods are deleted by force. 0 waits for ever.
     """
 
     bind_s: float
@@ -75,6 +77,7 @@ class Patience:
     respawn_s: float
     missing_s: float = 120.0
     scale_up_s: float = NODE_S
+    dead_node_s: float = 0.0
 
     @property
     def first_node_s(self) -> float:

@@ -75,6 +75,11 @@ def of_untracked(reason: effects.Eviction, pods: Sequence[Pod]) -> str:
     return reason.rule.pods_message.format(names=_names(pods), why=reason.rule.why)
 
 
+def of_lost_pod(pod: Pod) -> str:
+    """Format the message for the removal of a pod on an unreachable node, if its gang is no longer tracked."""
+    return f"Muster deletes pod {pod.name} by force, because node {pod.node} is unreachable."
+
+
 def _fill(template: str, facts: EvictionFacts) -> str:
     used = (name for _, name, _, _ in string.Formatter().parse(template) if name)
     values = {name: PLACEHOLDERS[name](facts) for name in used}
@@ -124,6 +129,12 @@ def _new_place(facts: EvictionFacts) -> str:
     return gang_messages.ONE_NOT_REMADE if len(facts.pods) == 1 else gang_messages.NOT_REMADE
 
 
+def _recreation(facts: EvictionFacts) -> str:
+    them = "the pod" if len(facts.pods) == 1 else "the pods"
+    purpose = ", so that a controller can create a replacement" * any(pod.owner.uid for pod in facts.pods)
+    return f"Muster deletes {them} by force{purpose}"
+
+
 PLACEHOLDERS: dict[str, Callable[[EvictionFacts], str]] = {
     "workload": lambda facts: workload_names.of(facts.gang.workload),
     "for_whom": _for_whom,
@@ -137,6 +148,7 @@ PLACEHOLDERS: dict[str, Callable[[EvictionFacts], str]] = {
     "outlook": _outlook,
     "restart": _restart,
     "new_place": _new_place,
+    "recreation": _recreation,
     "left_or_closed": lambda facts: "left the cluster" if facts.nodes_gone else "cannot start new pods",
     "claim_replaced": lambda facts: report_messages.claim_replaced(list(facts.pods)),
 }

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterable
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.reports import Report
 from scheduler.lifecycle.views import faulty_pods
-from scheduler.messages import wording
+from scheduler.messages import lost_pod_messages, wording
 from scheduler.model import health_signals, names, reasons
 
 NAMED = 3
@@ -58,6 +58,8 @@ def _outlook(ctx: Context, report: Report) -> str:
     """Return whether the fault is only a hint, and what a replacement depends on if the workload requests one."""
     if not (faults := faulty_pods.of(ctx, report.gang)):
         return ""
+    if lost_pod_messages.is_unreachable(ctx, faults[0].pod):
+        return lost_pod_messages.outlook(ctx, faults[0].pod)
     if faults[0].of_node and not faults[0].fatal:
         remedy = f"if it is false, overrule it with the node's annotation {names.IGNORE_SIGNALS}"
         return f"; this is only a hint, so Muster does not replace the pod; {remedy}"

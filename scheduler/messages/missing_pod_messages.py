@@ -7,7 +7,7 @@ from scheduler.lifecycle.phases import missing_pods
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.lifecycle.views.binding import unbound_pods
 from scheduler.lifecycle.views.capacity import used_quotas
-from scheduler.messages import gang_messages, group_minimums, overdue_messages, resource_quotas
+from scheduler.messages import gang_messages, group_minimums, lost_pod_messages, resource_quotas
 from scheduler.model import reasons
 from scheduler.model.levels import HOSTNAME
 from scheduler.workloads import kueue_domains, operators
@@ -18,7 +18,7 @@ NAMED = 3
 
 def incomplete(ctx: Context, gang: TrackedGang) -> str:
     """Return a message suffix on why the missing pods or claims of a gang that has not started are not created, or ""."""
-    why = _clause(_lacks_quota(ctx, gang)) or overdue_messages.text(ctx.overdue, gang.pods)
+    why = _clause(_lacks_quota(ctx, gang)) or lost_pod_messages.stuck(ctx, gang.pods)
     if gang.workload.missing and not why:
         why = blocked_names(ctx, gang) or remedy(ctx, gang)
         why = why or _clause(
@@ -40,7 +40,7 @@ def missing(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> 
     text = gang_messages.short(gang, lost, kept_s, _nodeless(ctx, gang), hint)
     full = used_quotas.Shortage() if gang.status.growth else used_quotas.shortage(ctx.view, gang.workload)
     cause = f"; {resource_quotas.advice(ctx.view, gang.workload, full)}" if full.cause else ""
-    cause += overdue_messages.text(ctx.overdue, gang.pods) + blocked_names(ctx, gang)
+    cause += lost_pod_messages.stuck(ctx, gang.pods) + blocked_names(ctx, gang)
     waiting = unbound_pods.ungated(gang)
     if lacks := unbound_pods.missing_quorum(ctx, gang, waiting):
         cause += f"; {gang_messages.unbound_count(waiting)}: they wait for {lacks}"
@@ -113,7 +113,7 @@ def former_pods(ctx: Context, gang: TrackedGang) -> str:
     """Describe the pods of an earlier JobSet attempt that block the missing pods, and any stuck terminating, or ""."""
     identity = gang.workload.identity
     former = operators.of(identity).former_pods(identity, ctx.objects) if gang.workload.missing else []
-    return gang_messages.former_pods(former) + overdue_messages.text(ctx.overdue, former)
+    return gang_messages.former_pods(former) + lost_pod_messages.stuck(ctx, former)
 
 
 def blocked_names(ctx: Context, gang: TrackedGang) -> str:

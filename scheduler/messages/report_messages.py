@@ -16,8 +16,8 @@ from scheduler.messages import (
     binding_messages,
     gang_messages,
     kueue_messages,
+    lost_pod_messages,
     missing_pod_messages,
-    overdue_messages,
     plugin_messages,
     retry_advice,
     step_messages,
@@ -142,7 +142,7 @@ def followers_reserved(ctx: Context, report: Report) -> str:
 
 
 def ending(ctx: Context, report: Report) -> str:
-    return missing_pod_messages.ending(ctx, report.gang) + overdue_messages.text(ctx.overdue, report.gang.pods)
+    return missing_pod_messages.ending(ctx, report.gang) + lost_pod_messages.stuck(ctx, report.gang.pods)
 
 
 def invalid(ctx: Context, report: Report) -> str:
@@ -262,7 +262,7 @@ def below_minimum(ctx: Context, report: Report) -> str:
 
 
 def job_ended(ctx: Context, report: Report) -> str:
-    return gang_messages.JOB_ENDED + overdue_messages.text(ctx.overdue, report.gang.pods)
+    return gang_messages.JOB_ENDED + lost_pod_messages.stuck(ctx, report.gang.pods)
 
 
 def vanished(ctx: Context, report: Report) -> str:

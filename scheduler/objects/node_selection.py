@@ -1,6 +1,7 @@
 """Parses node selectors, node affinity and tolerations into the types of `scheduler.model.node_constraints`."""
 
-from collections.abc import Iterator, Mapping
+import math
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
@@ -14,6 +15,12 @@ LIFECYCLE = node_constraints.LIFECYCLE
 
 The API server gives all pods a temporary NoExecute toleration for some of them, to delay eviction. Muster ignores it.
 """
+
+UNREACHABLE, NOT_READY = ((f"{LIFECYCLE}{key}", "", "NoExecute") for key in ("unreachable", "not-ready"))
+"""The taints with which Kubernetes evicts the pods of a node that has stopped reporting, or reports a fault."""
+
+DEFAULT_TOLERATION_S = 300
+"""How long the API server by default lets a pod tolerate those two taints."""
 
 BARRING = ("NoSchedule", "NoExecute")
 
@@ -105,6 +112,25 @@ def tolerations(items: Any) -> tuple[node_constraints.Toleration, ...]:
         else:
             kept += [toleration, *_cut_short(toleration, fleeting)]
     return tuple(sorted(set(kept)))
+
+
+def tolerates_unreachable_s(items: Sequence[JsonObject]) -> float:
+    """Return for how many seconds a pod's own tolerations keep it on an unreachable node, which may be infinity.
+
+    The first toleration that matches counts. The API server's default gives 0. It is recognised by its fields, and by
+    its position: the API server never adds it before the toleration for `NOT_READY`.
+    """
+    unreachable, not_ready = (
+        next((index for index, item in enumerate(items) if _toleration(item).tolerates(taint)), -1)
+        for taint in (UNREACHABLE, NOT_READY)
+    )
+    if unreachable < 0:
+        return 0.0
+    item, default = items[unreachable], node_constraints.Toleration(UNREACHABLE[0], "Exists", "", "NoExecute")
+    if not _is_timed(item):
+        return math.inf
+    is_default = _toleration(item) == default and item["tolerationSeconds"] == DEFAULT_TOLERATION_S
+    return 0.0 if is_default and not_ready < unreachable else float(max(0, item["tolerationSeconds"]))
 
 
 def _cut_short(

@@ -62,6 +62,12 @@ class Node:
         The large images that the node has.
     ignored_signals : tuple of str
         The entries of the annotation `names.IGNORE_SIGNALS`.
+    silent : bool
+        Whether the kubelet has stopped reporting, so that the Ready condition is Unknown.
+    unreachable_since : str
+        When Kubernetes gave a silent node the taint `node_selection.UNREACHABLE`, or "".
+    ready_since : str
+        When a ready node last became ready, or "".
     """
 
     name: str
@@ -86,6 +92,9 @@ class Node:
     image_names: frozenset[str] = frozenset()
     ignored_signals: tuple[str, ...] = ()
     created: str = field(default="", compare=False)
+    silent: bool = False
+    unreachable_since: str = ""
+    ready_since: str = field(default="", compare=False)
 
     @property
     def away(self) -> bool:
@@ -101,7 +110,8 @@ def read(item: JsonObject) -> Node:
         each["type"]: (each["type"], each.get("status") or "", each.get("reason") or "")
         for each in status.get("conditions") or ()
     }
-    ready, notes = conditions.pop("Ready", ("", "", ""))[1] == "True", metadata.get("annotations") or {}
+    readiness, notes = conditions.pop("Ready", ("", "", ""))[1], metadata.get("annotations") or {}
+    ready, silent = readiness == "True", readiness == "Unknown"
     try:
         return Node(
             name=name,
@@ -131,6 +141,9 @@ def read(item: JsonObject) -> Node:
             created=metadata.get("creationTimestamp") or "",
             image_names=images.of_node(status),
             features=tuple(status.get("declaredFeatures") or ()),
+            silent=silent,
+            unreachable_since=_tainted_at(spec, node_selection.UNREACHABLE) if silent else "",
+            ready_since=_transition(status, "Ready") if ready else "",
         )
     except (TypeError, ValueError) as error:
         raise ValueError(f"node {name}: status.allocatable: {error}") from error
@@ -197,6 +210,16 @@ def _taints(spec: JsonObject, effects: Collection[str]) -> tuple[Taint, ...]:
     """Return the sorted taints of a node spec whose effect is in `effects`."""
     items = (item for item in spec.get("taints") or () if item.get("effect") in effects)
     return tuple(sorted(Taint(item["key"], item.get("value") or "", item["effect"]) for item in items))
+
+
+def _tainted_at(spec: JsonObject, taint: node_constraints.Taint) -> str:
+    own = (item for item in spec.get("taints") or () if (item["key"], "", item.get("effect")) == taint)
+    return next((item.get("timeAdded") or "" for item in own), "")
+
+
+def _transition(status: JsonObject, kind: str) -> str:
+    own = (each for each in status["conditions"] if each["type"] == kind)
+    return next((each.get("lastTransitionTime") or "" for each in own), "")
 
 
 def _capped(amount: int) -> int:

@@ -206,6 +206,8 @@ class Pod:
         Whether ``restartPolicy`` is Always, so that the pod never completes.
     gate_message : str
         The PodScheduled message of a gated pod, unless that is in `unbound`.
+    tolerates_unreachable_s : float
+        See `node_selection.tolerates_unreachable_s`.
     """
 
     namespace: str
@@ -271,6 +273,7 @@ class Pod:
     template_digest: str = field(default="", compare=False)
     restarts: bool = False
     gate_message: str = ""
+    tolerates_unreachable_s: float = 0.0
 
     @property
     def key(self) -> str:
@@ -533,6 +536,7 @@ def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
         "soft_spreads": pod_spreading.soft_spreads(metadata, spec),
         "spreads_of_others": pod_spreading.spreads_of_others(metadata, spec),
         "nodes": _nodes(metadata, spec, planned),
+        "tolerates_unreachable_s": node_selection.tolerates_unreachable_s(spec.get("tolerations") or ()),
     }
 
 

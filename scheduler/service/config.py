@@ -152,6 +152,14 @@ class Config(pydantic.BaseModel):
     idle_startup: Duration = pydantic.Field(
         "1h", description="Time after a pod's start in which unused GPUs are not idle, so that it can download a model."
     )
+    dead_node_after: Duration = pydantic.Field(
+        "0",
+        description=(
+            "Time after which Muster deletes the pods of gangs by force from a node that Kubernetes has tainted as "
+            "unreachable, such as 30s, so that they are replaced. If the node is only cut off, the old pods may still be "
+            "running and writing. 0 disables it."
+        ),
+    )
     service_placement: Literal["spread", "pack"] = pydantic.Field(
         "spread",
         description=(

@@ -22,7 +22,7 @@ from scheduler.common.apiserver import backoffs, client, errors, paths, timestam
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.gang import effects
 from scheduler.model import names
-from scheduler.objects import pods
+from scheduler.objects import nodes, pods
 from scheduler.writer import fenced_client, kubernetes_events
 
 PAUSES = backoffs.Backoff(0.2, 30.0)
@@ -118,6 +118,38 @@ class Evictor:
             self._going -= uids
             for uid in uids:
                 self._refusals.pop(uid, None)
+
+    async def remove_lost(self, pod: pods.Pod, reason: effects.Eviction) -> None:
+        """Delete a pod on an unreachable node by force, so that its Job does not count it. Retry until that is done.
+
+        Each attempt reads the node again, because the watch may be behind. If the node has returned, the pod is spared,
+        unless its removal has begun. It then gets its grace period.
+        """
+        mark, has_begun = _condition(reason.value, reason.rule.pod_condition, False), pod.disrupted == reason.value
+        for failures in itertools.count(1):
+            try:
+                listed = await self.api.listed(paths.of("v1", "nodes"), fieldSelector=f"metadata.name={pod.node}")
+                is_lost = all(nodes.read(item).silent for item in listed)
+                if is_lost or has_begun:
+                    await self._mark(pod, mark)
+                    has_begun = True
+                    await self._remove_marked(pod, is_lost)
+                return
+            except (*errors.FAILED, fenced_client.Contended) as error:
+                log.error("lost pod not removed yet", pod=pod.key, problem=f"{type(error).__name__}: {error}")
+            await asyncio.sleep(PAUSES.pause_s(failures))
+
+    async def _remove_marked(self, pod: pods.Pod, by_force: bool) -> None:
+        """Delete a pod without its Job's finalizer, which a Job with a failure policy keeps until the kubelet reports."""
+        if await self.api.amend(_path(pod), pod.uid, _without_tracking):
+            faultpoint.reach("pod-untracked")
+        if not (await self._delete(pod, 0 if by_force else None) and by_force):
+            return
+        # Another finalizer may retain the pod. Its owner then waits for a final phase, which no kubelet will write.
+        left = await errors.ignore_not_found(self.api.get(_path(pod)))
+        if left and left["metadata"]["uid"] == pod.uid and left["status"].get("phase") not in pods.FINISHED:
+            change = {"metadata": {"uid": pod.uid}, "status": {"phase": "Failed"}}
+            await self._reaches(pod, self.api.patch(f"{_path(pod)}/status", change, client.STRATEGIC))
 
     def refusal(self, some: Iterable[pods.Pod]) -> str:
         """Return the error message for the first of the pods that can't be deleted, or ""."""
@@ -263,6 +295,14 @@ class Evictor:
     async def _is_gone(self, pod: pods.Pod) -> bool:
         current = await errors.ignore_not_found(self.api.get(_path(pod)))
         return current is None or current["metadata"]["uid"] != pod.uid
+
+
+def _without_tracking(item: JsonDict) -> JsonDict | None:
+    """Return the patch that removes the Job's finalizer from a pod, unless the pod has a result that the Job must count."""
+    finalizers = item["metadata"].get("finalizers") or []
+    if pods.JOB_TRACKING not in finalizers or item["status"].get("phase") in pods.FINISHED:
+        return None
+    return {"metadata": {"finalizers": [each for each in finalizers if each != pods.JOB_TRACKING]}}
 
 
 def _forced(mark: Condition, against: str, refusal: str) -> str:

@@ -119,6 +119,20 @@ class GangEvictions:
             self.reports.recorder.record(subject, EVENTS[reason.rule.pods_event], text)
             self._evict_alone(f"{owner.kind} {owner.name}", own, reason)
 
+    def remove_lost(
+        self, gang: tracked_gangs.TrackedGang | None, some: Sequence[pods.Pod], reason: effects.Eviction
+    ) -> None:
+        """Delete pods on unreachable nodes by force. If their gang has ended, their controllers get the Event."""
+        event = EVENTS[reason.rule.pods_event]
+        if gang is not None:
+            self.reports.record(gang, event, eviction_messages.of_pods(EvictionFacts(gang, reason, some)))
+        for pod in some:
+            if gang is None:
+                subject = kubernetes_events.Subject
+                about = subject.owner(pod.namespace, pod.owner) if pod.owner.uid else subject.pod(pod)
+                self.reports.recorder.record(about, event, eviction_messages.of_lost_pod(pod))
+            self.tasks.later(f"remove {pod.key}", self.evictor.remove_lost(pod, reason))
+
     def shrink(
         self,
         gang: tracked_gangs.TrackedGang,

@@ -204,8 +204,8 @@ class Reason(enum.Enum):
     """
 
     PODS_REPLACED = ("PodsReplaced", "Warning", "Following")
-    """Muster deleted pods that could not run, so that their controller recreates them. Their node or driver is gone,
-    their claim was replaced, or they missed the webhook.
+    """Muster deleted pods that could not run, so that their controller recreates them. Their node is gone or
+    unreachable, their driver is gone, their claim was replaced, or they missed the webhook.
 
     Object: workload and pods
     Remedy: Check the node that the message names. Pods without a controller must be applied again.

@@ -113,7 +113,8 @@ Remedy: Run `kubectl describe` on the pod that the message names. Correct the ca
 UNHEALTHY = "Unhealthy"
 """A pod of the gang is on a faulty GPU or node, or the node cannot start its container. The gang keeps its devices.
 
-Remedy: Delete the pod that the message names, or set `muster.dev/replace-unhealthy-pods: "true"`.
+Remedy: Delete the pod that the message names, or set `muster.dev/replace-unhealthy-pods: "true"`. For an unreachable
+    node, follow the message.
 """
 
 DEVICE_CONFLICT = "DeviceConflict"

@@ -300,13 +300,10 @@ class MockCluster:
         self.patch("nodes", name, {"spec": change})
 
     def ready(self, name: str, ready: bool) -> None:
-        self.patch(
-            "nodes",
-            name,
-            {"status": {"conditions": [{"type": "Ready", "status": "True" if ready else "Unknown"}]}},
-            "status",
-        )
-        self.taint(name, UNREACHABLE, not ready)
+        now = timestamps.timestamp()
+        condition = {"type": "Ready", "status": "True" if ready else "Unknown", "lastTransitionTime": now}
+        self.patch("nodes", name, {"status": {"conditions": [condition]}}, "status")
+        self.taint(name, UNREACHABLE | {"timeAdded": now}, not ready)
 
     def taint_device(self, name: str, there: bool) -> None:
         """Have the driver say that the first GPU of a node is broken, or well."""

@@ -109,6 +109,8 @@ class Settings:
         The timeout for the next of the nodes that a gang has requested.
     detects_idle : bool
         Whether a Prometheus server is configured.
+    dead_node_s : float
+        The timeout for an unreachable node to return, or 0 for none.
     """
 
     policy: scoring_policies.ScoringPolicy
@@ -118,6 +120,7 @@ class Settings:
     health_signals: str = field(default="", kw_only=True)
     detects_idle: bool = field(default=False, kw_only=True)
     scale_up_s: float = patience.NODE_S
+    dead_node_s: float = field(default=0.0, kw_only=True)
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -377,6 +380,7 @@ class ControlLoop:
         while self._sent:
             self.core.decide(self._sent.pop(0), now)
         self._update_overdue(now)
+        self.core.run(self.core.lost.step(now), now)
         if not self._reservations.left:
             self._gangs.update_gangs(now, has_time)
         self.core.budgets.update(now)
@@ -521,7 +525,12 @@ class ControlLoop:
             wall_clock=timestamps.now,
             signs=scheduler_signs.SchedulerSigns(self.clock, settings.bind_s),
             patience=patience.Patience(
-                settings.bind_s, PATIENCE_S, RESPAWN_S, machine.config.reservation_s, settings.scale_up_s
+                settings.bind_s,
+                PATIENCE_S,
+                RESPAWN_S,
+                machine.config.reservation_s,
+                settings.scale_up_s,
+                settings.dead_node_s,
             ),
             leads=self.leads,
             foreign=self.foreign,
@@ -580,6 +589,7 @@ class ControlLoop:
         search = self.offer_search.due(self.machine) if self.leads else math.inf
         due = min(self.machine.next_tick(), search, self.core.registry.next_due(), self._usage.next_due)
         due = min(due, self.core.overdue.next_due, self._podless.next_due, self._ages_at()) if self.leads else due
+        due = min(due, self.core.lost.next_due) if self.leads else due
         due = min(due, self.health.next_due(self.clock()) if self.leads else self._preparation.next_due)
         due = min(due, self._services.next_due, self.supply.next_due)
         timeout = None if due == math.inf else max(0.0, due - self.clock())

@@ -74,6 +74,8 @@ class Interpreter:
                 executor.evictions.evict_pods(gang, some, reason, detail, action.by)
             case actions.EvictUntracked(some, reason):
                 executor.evictions.evict_untracked(some, reason)
+            case actions.RemoveLost(tracked, some, reason):
+                executor.evictions.remove_lost(tracked, some, reason)
             case actions.Notify():
                 self._notify(action)
             case actions.GiveUp(cause, only):

@@ -345,6 +345,7 @@ class Term:
             health_signals=self.config.health_signals,
             detects_idle=bool(self.config.prometheus),
             scale_up_s=self.config.scale_up_s,
+            dead_node_s=time_limits.duration_s(self.config.dead_node_after),
         )
 
     def _machine(self, compiled: fleet.Compiled) -> decision_machine.Machine:

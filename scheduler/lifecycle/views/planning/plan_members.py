@@ -60,7 +60,7 @@ def preempted_with(
     staying = {
         pod.uid
         for pod in companions
-        if stands_alone(pod) or ((lacks_retries or _is_lost_for_good(pod)) and not is_overfull(pod.node))
+        if stands_alone(pod) or ((lacks_retries or is_lost_for_good(pod)) and not is_overfull(pod.node))
     }
     return [pod for pod in every if pod.uid not in staying]
 
@@ -70,7 +70,7 @@ def stands_alone(pod: pods.Pod) -> bool:
     return pod.owner.kind == services.REPLICA_SET or any(each.stands_alone(pod) for each in operators.registry().all)
 
 
-def _is_lost_for_good(pod: pods.Pod) -> bool:
+def is_lost_for_good(pod: pods.Pod) -> bool:
     """Return whether no controller would recreate a pod, or its state would be lost with it."""
     known = operators.registry()
     if not pod.owner.uid or pod.owner.kind in well_known.ONE_ATTEMPT:
