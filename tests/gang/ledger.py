@@ -71,6 +71,7 @@ class Ledger:
     tenants: dict[str, Tenant] = field(default_factory=dict)
     submitted_at: dict[str, float] = field(default_factory=dict)
     started_at: dict[str, float] = field(default_factory=dict)
+    evicted: set[str] = field(default_factory=set)
     notices: set[str] = field(default_factory=set)
     moving: dict[str, int] = field(default_factory=dict)
     evictions: Counter[effects.Eviction] = field(default_factory=Counter)
@@ -123,7 +124,8 @@ class Ledger:
                 self.leave(name, "resting")
             case effects.Evict(gang, _, reason, _, by=by):
                 assert self.state[name] == "running"
-                self._check_eviction(gang, reason, by)
+                self._check_eviction(gang, reason, by, now)
+                self.evicted.add(name)
                 self.evictions[reason] += 1
                 self.leave(name, "waiting")
             case effects.Expire():
@@ -252,7 +254,9 @@ class Ledger:
         idle = 1000 * sum(quota.nominal for quota in self.quotas.values()) - self.used().total()
         return need <= self.spare(tenant) or need <= min(idle, self.spare(tenant) + borrow * 1000)
 
-    def _check_eviction(self, gang: gangs.Gang, reason: effects.Eviction, by: effects.Claimant | None) -> None:
+    def _check_eviction(
+        self, gang: gangs.Gang, reason: effects.Eviction, by: effects.Claimant | None, now: float
+    ) -> None:
         """S5: nobody leaves without the cause that is given."""
         nodes = {node for node, *_ in self.pods[gang.name]}
         match reason:
@@ -271,8 +275,7 @@ class Ledger:
                 assert is_resumable(gang) and gang.priority <= owner.priority
                 assert self.started_at[gang.name] >= self.submitted_at[owner.name]
             case effects.Eviction.YIELDED:
-                owner = self.known[by.gang]
-                assert is_resumable(gang) and gang.priority <= owner.priority
+                self._check_yield(gang, self.known[by.gang], now)
             case effects.Eviction.MOVED:
                 assert gang.preemptible
                 self.moving[gang.name] = milli(gang, len(self.pods[gang.name]))
@@ -281,6 +284,12 @@ class Ledger:
                     pod.node not in self.nodes or any(gpu >= len(self.nodes[pod.node].gpus) for gpu in _touched(pod))
                     for pod in self.pods[gang.name]
                 )
+
+    def _check_yield(self, gang: gangs.Gang, shorter: gangs.Gang, now: float) -> None:
+        """S20: a job yields only after an hour, to a job that was never evicted, and to another tenant only a loan."""
+        assert is_resumable(gang) and gang.priority <= shorter.priority and self.started_at[gang.name] + 3600 <= now
+        assert not shorter.serves and shorter.name not in self.evicted
+        assert not self.has_quotas or gang.tenant == shorter.tenant or self.spare(gang.tenant) < 0
 
     def used(self) -> Counter[str]:
         """Return GPU milli per tenant."""

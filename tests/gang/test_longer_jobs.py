@@ -16,8 +16,8 @@ YIELDED, HOUR_S = effects.Eviction.YIELDED, 3600.0
 YIELDS = [("long", YIELDED)]
 
 
-def long_job(name="long", gpus=4, **fields):
-    return gang(name, 1, gpus, **{"resumable": True, "expected_s": DAY_S} | fields)
+def long_job(name="long", pods=1, gpus=4, **fields):
+    return gang(name, pods, gpus, **{"resumable": True, "expected_s": DAY_S} | fields)
 
 
 def short_job(name="short", pods=1, gpus=4, **fields):
@@ -201,6 +201,23 @@ def test_nobody_yields_if_the_short_job_would_also_need_unlent_gpus(pods, victim
     core = running(long_job(tenant="a"), nodes=2, tenants=tenants)
     assert submit(core, short_job(pods=pods, tenant="b"), 2 * HOUR_S) == victims
     assert ("short" in core.held) == bool(victims)
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(("pods", "victims"), [(1, []), (2, YIELDS)])
+def test_nobody_yields_to_a_job_that_a_higher_priority_of_its_tenant_would_preempt_at_once(pods, victims):
+    tenants = tenant("a", quota(0)), tenant("b", quota(0)), tenant("owner", quota(8))
+    core = running(long_job(tenant="a"), gang("fixed", 1, tenant="owner"), tenants=tenants)
+    assert submit(core, long_job("urgent", pods=pods, tenant="b", priority=1), 2 * HOUR_S) == []
+    assert submit(core, short_job(tenant="b"), 2 * HOUR_S) == victims
+
+
+@pytest.mark.regression
+def test_a_covered_job_does_not_yield_to_one_that_would_borrow_and_be_reclaimed_at_once():
+    tenants = tenant("a", quota(2)), tenant("owner", quota(4))
+    core = running(long_job(gpus=2, tenant="a"), tenants=tenants)
+    assert submit(core, long_job("owed", tenant="owner"), 2 * HOUR_S) == []
+    assert submit(core, short_job(tenant="a"), 2 * HOUR_S) == []
 
 
 def test_an_elastic_job_yields_only_the_pods_that_are_needed():

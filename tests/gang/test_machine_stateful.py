@@ -1,6 +1,6 @@
 """The decision machine under any order of events, watched by a model in plain dictionaries.
 
-It checks S1 to S7, S9, S11 to S15 and S17 of docs/contributing/architecture.md, with all features of the queue drawn together.
+It checks S1 to S7, S9, S11 to S15, S17 and S20 of docs/contributing/architecture.md, with all features of the queue drawn together.
 """
 
 import math
@@ -617,3 +617,28 @@ def test_the_invariants_hold_among_many_resumable_jobs(seed: int) -> None:
         state.reservations_end_in_a_start()
         state.who_waits_has_to()
     assert {effects.Eviction.MOVED, effects.Eviction.BACKFILL} & state.book.evictions.keys()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in (0, *range(2, 10)))])
+def test_the_invariants_hold_while_long_jobs_yield_to_short_ones(seed: int) -> None:
+    dice, state = random.Random(seed), Fleet()
+    in_lab, limited = (4, math.inf, 4, math.inf, math.inf), (4, 4, 8, 0, None)
+    quotas = (None, (8, math.inf, 4, math.inf, None), in_lab, limited, (8, 8))[seed % 5]
+    queue = {"mode": "quick", "preempt": True, "reservation_idle_percent": 50.0}
+    state.start([[4]] * 4, queue, quotas, ("best-fit", "tas-best-fit"), [], progress_model.Stream(1, 60.0))
+    for _ in range(60):
+        run_s = dice.choice([300.0, 300.0, LONGEST_S])
+        wish = {
+            "pods": dice.choice([{"whole": 1}, {"pair": 1}, {"node": 1}, {"node": 1}, {"node": 2}]),
+            "tenant": dice.choice(["ml", "ml", "web", "guest"]),
+            "priority": dice.choice([0, 0, 0, 1]),
+            "notice_s": dice.choice([0.0, 120.0]),
+            "resumable": dice.random() < 0.8,
+        }
+        state.submit([wish | {"expected_s": run_s, "lasts_s": run_s}], dice.choice([60, 1500]))
+        state.capacity_is_kept()
+        state.every_gang_is_in_one_place()
+        state.idle_gpus_are_explained()
+        state.who_waits_has_to()
+    assert state.book.evictions[effects.Eviction.YIELDED]

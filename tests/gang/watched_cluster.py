@@ -9,6 +9,8 @@ from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs
 from tests.gang import ledger, reservation_model
 
+OF_RESUMABLE_JOBS = effects.Eviction.BACKFILL, effects.Eviction.YIELDED
+
 LONGEST_S = 4 * 3600.0
 """No job runs for longer, whatever it declares."""
 
@@ -102,8 +104,8 @@ class Cluster:
             book.apply(core.snapshot.topology, effect, self.now, core.config.reservation_s)
         assert not moved_for, f"S17: {moved_for} do not restart"
         for each in answer:
-            if isinstance(each, effects.Evict) and each.reason is effects.Eviction.BACKFILL and not each.requested:
-                assert each.by.gang in book.pods, f"S17: {each.gang.name} is evicted in vain"
+            if isinstance(each, effects.Evict) and each.reason in OF_RESUMABLE_JOBS and not each.requested:
+                assert each.by.gang in book.pods, f"S17, S20: {each.gang.name} is evicted in vain"
         book.note_reservations(core.reservations, self.now)
         while self.binds and book.reserved_until:
             self.bind(next(iter(book.reserved_until)))

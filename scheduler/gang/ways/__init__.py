@@ -5,7 +5,7 @@ The ways differ in who gives way. A waiting gang tries them in this order:
 1. nobody, or pods without devices that kube-scheduler preempts: `free_capacity.py`
 2. pods that are already terminating; if they free enough, the list ends here: `preemptions.py`
 3. resumable gangs, which move: `moves.py`
-4. gangs that it may preempt: `victims.py`, the one search for victims
+4. gangs that it may preempt: `victims.py`, the one search for victims, and for much longer jobs `contested_starts.py`
 5. replicas of services, which move one at a time: `replica_moves.py`
 6. with `--defragment`, any gang that may move: `moves.py`
 7. gangs together with pods outside the gangs: `preemptions.py`

@@ -6,11 +6,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from scheduler.gang import effects
 from scheduler.gang.preemption import eviction_search
 from scheduler.gang.queries import placing, unplanned_victims
 from scheduler.gang.queries.trials import Trial
 from scheduler.gang.state_views import StateView
-from scheduler.gang.ways import checks, free_capacity
+from scheduler.gang.ways import checks, contested_starts, free_capacity
 from scheduler.gang.ways.proposals import Proposal, Way
 from scheduler.gang.ways.victims import CONTESTED_SEARCHES, Candidates, VictimSearch
 from scheduler.model import gangs, reasons
@@ -24,14 +25,14 @@ def propose(search: VictimSearch) -> Proposal | None:
 
 def of_gangs(search: VictimSearch) -> Proposal | None:
     """Propose to preempt gangs. Non-gang pods of a lower priority go instead of the highest victims, if they can."""
-    state, found = search.state, search.propose()
+    state, found = search.state, _uncontested(search.state, search.propose())
     if found is None or not found.victims:
         return found
     top = max(each.gang.victim_priority for each in found.victims)
     if (other := of_unplanned_pods(search, below=top)) or state.foreign.least >= top:
         return other or found
     pods = _preemptible(search) & state.foreign.preemptible(state.scoring.topology.row, top)
-    other = replace(search, pods=pods).propose() if pods else None
+    other = _uncontested(state, replace(search, pods=pods).propose()) if pods else None
     return other if other and max((each.gang.victim_priority for each in other.victims), default=top) < top else found
 
 
@@ -39,7 +40,14 @@ def with_other_pods(search: VictimSearch) -> Proposal | None:
     """Propose a preemption for which the devices of gangs are not enough, and non-gang pods have to go too."""
     if not search.state.config.preempt or search.fits_soon or search.only_ending:
         return None
-    return next(filter(None, _with_ever_more_pods(search)), None)
+    return next(filter(None, (_uncontested(search.state, each) for each in _with_ever_more_pods(search))), None)
+
+
+def _uncontested(state: StateView, found: Proposal | None) -> Proposal | None:
+    """Return a proposal, unless jobs would yield to a shorter one that loses their GPUs at once."""
+    if found and found.victims and found.reason is effects.Eviction.YIELDED:
+        return None if contested_starts.is_contested(state, found) else found
+    return found
 
 
 def _with_ever_more_pods(search: VictimSearch) -> Iterator[Proposal | None]:

@@ -66,6 +66,13 @@ class Resumable(clusters.Cluster):
         )
 
 
+class ShortAndLong(Resumable):
+    """Long jobs yield to short ones."""
+
+    def draw(self, tenant, priority=None):
+        return replace(super().draw(tenant), priority=0, expected_s=self.dice.choice([300.0, 3000.0, 200_000.0]))
+
+
 class Unequal(Resumable):
     """Gangs with the same requests differ in their right to preempt."""
 
@@ -100,6 +107,9 @@ CASES = {
     "prompt fair share": (clusters.Cluster, {"fair_share_after_s": 0.0}),
     "settings of users": (Varied, {}),
     "resumable": (Resumable, {"awaits_pods": False, "patience_s": 3600.0}),
+    "short and long": (ShortAndLong, {"awaits_pods": False}),
+    "short and long without tenants": (ShortAndLong, {"awaits_pods": False, "tenants": ()}),
+    "short and long with limits": (ShortAndLong, with_quotas(lending_limit=tenant_specs.Amount(6))),
     "lending limits": (clusters.Cluster, with_quotas(lending_limit=tenant_specs.Amount(6))),
     "quotas by model": (clusters.Cluster, with_quotas(model="H100-SXM5-80GB")),
     "skip": (clusters.Cluster, {"mode": "skip", "patience_s": 3600.0, "shrink": False, "awaits_pods": False}),
@@ -132,8 +142,10 @@ def compare(case, seed, count):
         assert compared(decided) == compared(expected), event
         cluster.follow(decided)
         seen.update(map(type, decided))
+        seen.update(each.reason for each in decided if isinstance(each, effects.Evict))
     cluster.machine.check_invariants()
     assert seen[effects.Start] and (seen[effects.Evict] or case == "no preemption") and seen[effects.Wait], seen
+    assert seen[effects.Eviction.YIELDED] or case != "short and long", seen
 
 
 @pytest.mark.slow

@@ -47,7 +47,7 @@ class Case:
     workloads: tuple[Workload, ...]
     faults: tuple[Fault, ...] = ()
     limit: int = 0
-    settings: dict[str, int] = field(default_factory=dict, hash=False)
+    settings: dict[str, int | str] = field(default_factory=dict, hash=False)
 
 
 IN_A_ZONE = ("required-level", "zone")
@@ -81,6 +81,17 @@ def with_resumable(seed: int) -> Case:
         notes = {names.RESUMABLE: dice.choice(["true", "true", "true", "false"])}
         workloads.append(replace(own, submit_s=25 * number, run_s=dice.choice([90, 400]), annotations=notes))
     return Case("aa", tuple(workloads), (Fault("drain", "w6", lasts_s=200),) * (seed % 2), settings=SOON)
+
+
+def with_declared_times(seed: int) -> Case:
+    """Return a case of `with_resumable` with preemption, in which the longer jobs declare far more than the others."""
+    case = with_resumable(seed)
+
+    def declared(own: Workload) -> Workload:
+        expected_s = own.run_s if own.run_s < 400 else 86_400
+        return replace(own, annotations=own.annotations | {names.EXPECTED_S: str(expected_s)})
+
+    return replace(case, workloads=tuple(map(declared, case.workloads)), settings=SOON | {"preempt": "execute"})
 
 
 def _workload(name: str, dice: random.Random) -> Workload:

@@ -18,6 +18,7 @@ import os
 
 import pytest
 
+from scheduler.gang.queries import longer_jobs
 from scheduler.lifecycle.holds import early_leaders
 from scheduler.model import health_signals
 from scheduler.workloads import independent_pods, replacements
@@ -68,6 +69,12 @@ def test_no_job_fares_worse_for_being_resumable(monkeypatch, seed):
     if seed % 3 == 0:
         false_signals.draw(monkeypatch, seed)
     assert not worse(cases.with_resumable(seed))
+
+
+@pytest.mark.parametrize("seed", SEEDS[:6])
+def test_no_job_fares_worse_for_yielding_to_shorter_ones(monkeypatch, seed):
+    monkeypatch.setattr(longer_jobs, "UNDISTURBED_S", 30.0)
+    assert not worse(cases.with_declared_times(seed))
 
 
 @pytest.mark.parametrize("cure", CURES)
