@@ -369,7 +369,8 @@ Values: a duration such as `90s` or `5m`
 
 EVICTION_TIME = "muster.dev/eviction-time"
 """When the gang's notice of eviction ends. Mount it with a `downwardAPI` volume, and save a checkpoint when it appears.
-Muster removes it if the eviction is cancelled.
+Muster removes it if the eviction is cancelled. If the preemptor was deleted, it stays for up to one more notice period,
+in which a retry of the preemptor may evict the gang at once.
 
 Kind: annotation
 Object: Pod

@@ -68,15 +68,41 @@ def test_all_victims_go_together_after_their_next_checkpoints():
     assert days.warned_s == {"a": 30, "b": 30, "plain": 0}
 
 
-@pytest.mark.parametrize("event", [events.GangCancelled("high"), events.GangFinished("other")])
-def test_a_notice_is_withdrawn_when_nobody_needs_the_gpus(event):
+@pytest.mark.parametrize(("event", "at"), [(events.GangCancelled("high"), 500), (events.GangFinished("other"), 100)])
+def test_a_notice_is_withdrawn_when_nobody_needs_the_gpus(event, at):
     days = busy(gang("low", 3, notice_s=200), gang("other", 3, priority=5))
     days.submit(gang("high", 3, priority=1))
     assert days.since == {"low": 100}
     days.send(event)
+    if at > 100:
+        days.until(at - 1)
+        assert days.since == {"low": 100}
+        days.until(at + 1)
     assert not days.since
     days.until(math.inf)
     assert not days.warned_s
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize(
+    ("retry_at", "saves_at", "evicted_at", "warned_s"),
+    [(225, None, 400, 300), (520, None, 520, 420), (225, 222, 225, 125), (701, None, 1001, 300), (701, 222, 1001, 300)],
+)
+def test_a_retry_continues_a_recent_notice_and_the_victim_always_has_time_to_save(
+    mode, retry_at, saves_at, evicted_at, warned_s
+):
+    days = busy(gang("low", 6, notice_s=300), mode=mode)
+    days.submit(gang("try-1", 6, priority=1))
+    days.until(220)
+    days.send(events.GangCancelled("try-1"))
+    if saves_at:
+        days.until(saves_at)
+        days.send(events.CheckpointWritten("low"))
+    days.until(retry_at)
+    days.submit(gang("try-2", 6, priority=1))
+    days.until(math.inf)
+    assert days.history()[0] == ("low", 0, evicted_at, Eviction.PREEMPTED) and days.warned_s == {"low": warned_s}
 
 
 @pytest.mark.parametrize("mode", MODES)

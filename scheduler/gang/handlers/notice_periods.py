@@ -2,6 +2,9 @@
 
 A hard time limit or a reservation is known in advance, so its notice begins early and delays nothing. A preemption or
 move is postponed instead. Nothing of it is final: each scheduling pass decides it again, and prefers the same victims.
+
+Tools such as Airflow delete a pod that has waited for some minutes, and create another. So a notice stays for a while
+after its preemptor is gone. The victim has it all that time, and the retry only waits for the rest.
 """
 
 import math
@@ -26,6 +29,14 @@ GROWTH_S = 30.0
 
 RESTORED_S = 60.0
 """How long a new leader keeps a notice while it takes in the queue, which may have the preemptor."""
+
+PERIODS_FOR_RETRY = 2
+"""A notice whose preemptor is gone is withdrawn so many notice periods after it began.
+
+That bounds the work that a victim loses if it has saved once, when the notice appeared. A later preemptor gives a new one.
+"""
+
+KNOWN_IN_ADVANCE = effects.Eviction.TIME_LIMIT, effects.Eviction.RESERVED
 
 
 def postpone(
@@ -189,7 +200,8 @@ def restore(state: machine_state.MachineState, event: events.NoticeRestored, now
         return
     notices, since = state.notices, now - event.ago_s
     notices.given[event.name] = Notice(event.reason, since, since + period_s)
-    notices.restored[event.name] = now + RESTORED_S
+    periods = 0 if event.reason in KNOWN_IN_ADVANCE else PERIODS_FOR_RETRY  # Its preemptor may be gone.
+    notices.restored[event.name] = max(now + RESTORED_S, since + periods * period_s)
     if notices.postponed:
         notices.pass_at = now
 
@@ -245,8 +257,10 @@ def _update(state: machine_state.MachineState, holding: holdings.Holding, is_vic
     if given and is_victim and not (notice and notice.until <= given.until):
         notice = given
         notices.pass_at = min(notices.pass_at, given.until if given.until > now else math.inf)
-    elif given and not notice and notices.restored.get(name, now) > now:
-        notice, notices.check_at = given, min(notices.check_at, notices.restored[name])
+    elif given and not notice and (stays_until := _stays_until(state, holding, given)) > now:
+        # Its end may have been brought forward for the preemptor that is gone.
+        notice = replace(given, until=given.since + _period_s(state, holding)) if given.by else given
+        notices.check_at = min(notices.check_at, stays_until)
     before = None if state.outbox.has_shrunk(name) else notices.announced.get(name)  # A shrink fulfils its notice.
     if notice is None:
         notices.forget(name)
@@ -257,6 +271,13 @@ def _update(state: machine_state.MachineState, holding: holdings.Holding, is_vic
     if before is None or (before.reason, before.until) != (notice.reason, notice.until):
         left_s = max(0.0, notice.until - now)
         state.outbox.emit(effects.Notice(holding.gang, notice.reason, left_s, state.outbox.because, notice.by))
+
+
+def _stays_until(state: machine_state.MachineState, holding: holdings.Holding, given: Notice) -> float:
+    """Return when a notice is withdrawn that no gang is waiting for."""
+    if given.by and not state.knows(given.by.gang):
+        return given.since + PERIODS_FOR_RETRY * _period_s(state, holding)
+    return state.notices.restored.get(holding.gang.name, -math.inf)
 
 
 def _scheduled(state: machine_state.MachineState, holding: holdings.Holding) -> Notice | None:

@@ -77,13 +77,48 @@ def test_a_notice_is_withdrawn_when_the_preemptor_is_deleted(tmp_path, monkeypat
         cluster.delete("pods", cluster.pods("high")[0]["metadata"]["name"], 0)
         if failover:
             await cluster.restart()
-        await asyncio.sleep(70 if failover else 5)
+        await asyncio.sleep(580)
+        assert all(shown(cluster)), "the preemptor may be created again"
+        await asyncio.sleep(25)
         assert shown(cluster) == [None, None]
         assert "keeps running" in scenarios.last_event(cluster, "low", "EvictionNoticeWithdrawn")
         await asyncio.sleep(300)
         assert scenarios.count_running(cluster, "low") == cluster.made["low"] == 2
 
     scenarios.run(tmp_path, monkeypatch, play, preempt="execute")
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("failover", [False, True])
+@pytest.mark.parametrize(("retry_delay_s", "tries"), [(5, 3), (300, 2)])
+def test_an_owner_that_gives_up_after_two_minutes_starts_on_a_retry(
+    tmp_path, monkeypatch, failover, retry_delay_s, tries
+):
+    """Airflow deletes a pod that is not scheduled within 120 seconds, and creates another for the next try."""
+
+    async def play(cluster):
+        for name, nominal in {"research": 0, "prod": 8}.items():
+            spec = {"quotas": [{"nominal": nominal}], "namespaces": ["default"]}
+            cluster.create("tenants.muster.dev", {"metadata": {"name": name}, "spec": spec})
+        cluster.submit(Gang("low", "job", 1, 8, tenant="research"))
+        annotate(cluster, "jobs.batch", "low", names.NOTICE_PERIOD, "5m")
+        await asyncio.sleep(30)
+        began = time.time()
+        for number in range(1, tries + 1):
+            assert scenarios.running(cluster) == {"low"} and all(shown(cluster)) == (number > 1)
+            cluster.submit(Gang(f"try-{number}", "bare", 1, 8, tenant="prod"))
+            for _ in range(24):
+                await asyncio.sleep(5)
+                assert scenarios.count_running(cluster, "low") or time.time() >= began + 300
+            if number < tries:
+                cluster.end(f"try-{number}")
+                await asyncio.sleep(retry_delay_s / 2)
+                if failover:
+                    await cluster.restart()
+                await asyncio.sleep(retry_delay_s / 2)
+        assert scenarios.running(cluster) == {f"try-{tries}"}
+
+    scenarios.run(tmp_path, monkeypatch, play, preempt="execute", charge="blocked")
 
 
 def test_the_notice_of_a_time_limit_comes_early(tmp_path, monkeypatch):
