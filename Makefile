@@ -133,7 +133,7 @@ ai-evidence: $(STAMP) ## self-test evidence for CNCF's AI conformance; CHECKLIST
 # Benchmarks
 
 bench: $(BENCHMARKS) ## all benchmarks, which takes hours; bench-NAME writes build/bench/NAME.json
-bench-week: ## ordinary weeks under the installed scheduler, beside a plain and a configured Kueue; FLAGS=--quick for a look
+bench-week: ## ordinary weeks under the installed scheduler, beside three models of Kueue; FLAGS=--quick for a look
 bench-openb: ## the published packing experiment and our policy beside it
 bench-gangs: ## waits of gangs on public traces under three policies
 bench-placement: ## completion time and work per GPU-hour, beside models of Kueue and MostAllocated

@@ -19,7 +19,7 @@ from benchmarks.node import driver
 from benchmarks.queues import lending, mixed_fleets, placement, resumable_waits, steady_waits
 from benchmarks.rivals import contest, contestants, results, rows
 from benchmarks.serving import replays
-from benchmarks.week import clusters, reports, schedulers
+from benchmarks.week import clusters, demand, reports, schedulers
 from benchmarks.week import runs as week_runs
 from scheduler.common import heap
 from simulator import whole_files, workers
@@ -38,26 +38,65 @@ def bench() -> None:
 @bench.command("week")
 @click.option("--quick", is_flag=True, help="Few draws of three days, into week-quick.json: a look, not a verdict.")
 @click.option("--cluster", type=click.Choice(list(clusters.ALL)), help="Only this cluster.")
-@click.option("--way", type=click.Choice(week_runs.WAYS), help="Only the whole scheduler, or its decision machine.")
+@click.option(
+    "--way",
+    type=click.Choice((*week_runs.WAYS, week_runs.FORECASTS)),
+    help="Only the whole scheduler, its decision machine, or the whole scheduler with expected starts.",
+)
+@click.option(
+    "--scheduler",
+    "names",
+    type=click.Choice(schedulers.SCHEDULERS),
+    multiple=True,
+    default=schedulers.SCHEDULERS,
+    help="Only this one; may be repeated.",
+)
 @click.option("--beside", "commits", metavar="COMMIT", multiple=True, help="Also run this commit's scheduler.")
 @click.option("--first-draw", type=click.IntRange(0), default=0, help="Take other draws than those that chose a rule.")
+@click.option("--draws", type=click.IntRange(1), help="At most so many for each cluster and way.")
+@click.option(
+    "--resumable",
+    type=click.IntRange(0, 100),
+    default=demand.RESUMABLE_PERCENT,
+    show_default=True,
+    help="The percentage of resumable jobs. The rest of each draw stays the same.",
+)
 @click.option("--resume", is_flag=True, help="Keep the saved runs, and play only those that are missing.")
+@click.option("--keep-peers", is_flag=True, help="Keep the saved runs of the others, and play Muster's again.")
+@click.option(
+    "--saved",
+    type=click.Path(dir_okay=False, path_type=Path),
+    default=OUT / "week.saved.jsonl",
+    show_default=True,
+    help="The file to which each run is added when it ends.",
+)
+@click.option("--processes", type=click.IntRange(1), help="By default, one for each core.")
 @click.option("--traces", type=click.Path(path_type=Path), help="Folder with the public traces.")
 @click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
-def run_week(quick: bool, cluster: str | None, way: str | None, resume: bool, check: bool, **given: Any) -> None:
-    """Measure ordinary weeks under the installed scheduler, beside a plain and a configured model of Kueue."""
-    name = "-".join(filter(None, ("week", "quick" * quick, cluster, way)))
-    saved, extent = OUT / f"{name}.saved.jsonl", week_runs.QUICK if quick else week_runs.FULL
-    every = extent.runs((*schedulers.SCHEDULERS, *given["commits"]), given["first_draw"])
-    wanted = [run for run in every if cluster in (None, run.cluster) and way in (None, run.way)]
-    if not resume:
-        saved.unlink(missing_ok=True)
+def run_week(quick: bool, cluster: str | None, way: str | None, saved: Path, check: bool, **given: Any) -> None:
+    """Measure ordinary weeks under the installed scheduler, beside three models of Kueue."""
+    first, resumable = given["first_draw"], given["resumable"]
+    unusual = f"from-{first}" * bool(first), f"resumable-{resumable}" * (resumable != demand.RESUMABLE_PERCENT)
+    name = "-".join(filter(None, ("week", "quick" * quick, cluster, way, *unusual)))
+    extent = week_runs.QUICK if quick else week_runs.FULL
+    every = extent.runs((*given["names"], *given["commits"]), first, given["draws"])
+    wanted = [
+        run._replace(resumable=resumable) for run in every if cluster in (None, run.cluster) and way in (None, run.way)
+    ]
+    if not wanted:
+        raise click.UsageError(f"these options leave no run: --way {way} needs Muster on {clusters.SIXTEEN.name}")
+    if not given["resume"]:
+        week_runs.forget(
+            {run for run in wanted if run.scheduler == schedulers.MUSTER or not given["keep_peers"]}, saved
+        )
     try:
-        found = week_runs.complete(wanted, inputs.traces(given["traces"]), workers.default(), saved)
+        found = week_runs.complete(
+            wanted, inputs.traces(given["traces"]), given["processes"] or workers.default(), saved
+        )
     except figure.Missing as error:
         raise click.ClickException(str(error)) from error
     figures = []
-    for report in (reports.Report(each, found) for each in clusters.ALL if cluster in (None, each)):
+    for report in (reports.Report(each, found) for each in dict.fromkeys(run.cluster for run in wanted)):
         for table in report.sheets():
             print_sheet(table)
         figures += figure.take("week", report.measurements())

@@ -40,6 +40,10 @@ NAMES = ("smoke", "debug", "probe", "eval", "tune", "train", "pretrain")
 CHECKPOINT_S, SAVE_S, RESTORE_S, NOTICE_S = HOUR_S, 90, 120, 300
 """Every job saves periodically. A resumable one requests a notice, and saves before an eviction too."""
 
+RESUMABLE_PERCENT = 32
+PLAIN_PERCENT = 20
+"""Of the jobs, those that are resumable by default, and those with Kubernetes' default retries."""
+
 AFTERMATH_S = 2 * WEEK_S
 """How long the jobs of a week have to finish after its end."""
 
@@ -151,15 +155,17 @@ def arrivals(traces: Path, source: str) -> list[Arrival]:
     return sorted(each._replace(run_s=min(max(1, each.run_s), LONGEST_S)) for each in within)
 
 
-def draw(cluster: clusters.Cluster, offered: Sequence[Arrival], seed: str, days: int = 7) -> Week:
-    """Draw a week, or some days, from the arrivals of a trace."""
+def draw(
+    cluster: clusters.Cluster, offered: Sequence[Arrival], seed: str, days: int = 7, resumable: int = RESUMABLE_PERCENT
+) -> Week:
+    """Draw a week, or some days, from the arrivals of a trace. The percentage of `resumable` jobs changes nothing else."""
     dice, scale = random.Random(seed), cluster.gpus // clusters.GUIDE_GPUS
     bursts = _bursts(cluster, [each for each in offered if each.submit_s < days * DAY_S])
     dice.shuffle(bursts)
     chosen = _up_to(bursts, (LOAD_BESIDE_STREAM if cluster.has_stream else LOAD) * cluster.gpus * days * DAY_S)
-    jobs = [job for burst in chosen for job in _jobs(cluster, burst, dice)]
+    jobs = [job for burst in chosen for job in _jobs(cluster, burst, resumable, dice)]
     if cluster.has_stream:
-        jobs = [*(replace(job, tenant=clusters.TEAMS[0]) for job in jobs), *_stream(cluster, days, dice)]
+        jobs = [*(replace(job, tenant=clusters.TEAMS[0]) for job in jobs), *_stream(cluster, days, resumable, dice)]
     jobs.sort(key=lambda job: job.submit_s)
 
     def daily(first_hour: int, last_hour: int) -> tuple[float, ...]:
@@ -226,7 +232,7 @@ def _up_to(bursts: list[list[Arrival]], gpu_s: float) -> Iterator[list[Arrival]]
         yield burst
 
 
-def _stream(cluster: clusters.Cluster, days: int, dice: random.Random) -> Iterator[Job]:
+def _stream(cluster: clusters.Cluster, days: int, resumable: int, dice: random.Random) -> Iterator[Job]:
     """Yield the second team's jobs of one GPU, in small bursts at random times, until they reach `STREAM_LOAD`."""
     left_gpu_s = STREAM_LOAD * cluster.gpus * days * DAY_S
     while left_gpu_s > 0:
@@ -234,15 +240,18 @@ def _stream(cluster: clusters.Cluster, days: int, dice: random.Random) -> Iterat
         burst = [Arrival(submit_s, round(dice.uniform(*STREAM_HOURS) * HOUR_S), 1) for _ in range(count)]
         [factor] = dice.choices(list(STREAM_MEMORY), list(STREAM_MEMORY.values()))
         left_gpu_s -= factor * sum(each.run_s for each in burst)
-        yield from (replace(job, tenant=clusters.TEAMS[1], memory_factor=factor) for job in _jobs(cluster, burst, dice))
+        for job in _jobs(cluster, burst, resumable, dice):
+            yield replace(job, tenant=clusters.TEAMS[1], memory_factor=factor)
 
 
-def _jobs(cluster: clusters.Cluster, burst: list[Arrival], dice: random.Random) -> Iterator[Job]:
+def _jobs(cluster: clusters.Cluster, burst: list[Arrival], resumable: int, dice: random.Random) -> Iterator[Job]:
     """Yield the jobs of one person, who has a team, a manifest and habits."""
     tenant, declares = dice.choice(clusters.TEAMS), dice.random() < 0.5
     [priority] = dice.choices((0, *priorities()), (80, 15, 5))
-    [retries] = dice.choices(("by index", "by job", "plain"), (4, 4, 2))
-    resumable = dice.random() < 0.4 and retries != "plain"
+    [retries] = dice.choices(("by index", "by job", "plain"), (40, 40, PLAIN_PERCENT))
+    # People who have not even set a failure policy are the last to make their jobs resumable.
+    first, last = (100 - PLAIN_PERCENT, 100) if retries == "plain" else (0, 100 - PLAIN_PERCENT)
+    resumes = dice.uniform(first, last) < resumable
     order = round(math.log10(burst[0].run_s) + dice.gauss(0, 0.5))
     for submit_s, run_s, gpus in burst:
         yield Job(
@@ -254,7 +263,7 @@ def _jobs(cluster: clusters.Cluster, burst: list[Arrival], dice: random.Random) 
             pod_gpus=min(gpus, cluster.node_gpus),
             priority=priority,
             expected_s=max(600, round(run_s * dice.lognormvariate(0.3, 0.5))) if declares else 0,
-            resumable=resumable,
+            resumable=resumes,
             retries=retries,
             held_s=dice.uniform(0.5, 4) * HOUR_S if dice.random() < 0.01 else 0,
             raised_after_s=HOUR_S / 2 if dice.random() < 0.04 else 0,

@@ -2,7 +2,8 @@
 
 Each Tenant is a ClusterQueue of one cohort, with ``BestEffortFIFO``, ``reclaimWithinCohort: Any`` and
 ``withinClusterQueue: LowerPriority``. The plain model prefers one rack. The configured one requires it, and orders the
-jobs of one priority in three classes by their declared run time. These classes do not preempt each other.
+jobs of one priority in three classes by their declared run time. Its classes do not preempt each other. Those of
+the preempting model do, as real priority classes would. All models spread the replicas of a service as Muster does.
 
 Nodes and quotas have memory in proportion to their GPUs, and pods request whole multiples of one GPU's memory. So one
 number stands for both resources: a pod's `pod_gpus` are the GPUs that it has, or whose memory it has.
@@ -37,6 +38,11 @@ class Workload:
     @property
     def gpus(self) -> int:
         return self.pods * self.pod_gpus
+
+    @property
+    def service(self) -> str:
+        """What the replicas of one revision of a service have in common, or "" for any other workload."""
+        return self.key.rpartition("-")[0] if self.tenant == clusters.SERVING else ""
 
 
 class Decisions(NamedTuple):
@@ -73,7 +79,8 @@ class Kueue:
     """The caller keeps `workloads` and `unusable` up to date, and calls `requeue` when an evicted workload has stopped."""
 
     def __init__(self, cluster: clusters.Cluster, model: str) -> None:
-        self._cluster, self._configured = cluster, model == schedulers.CONFIGURED
+        self._cluster, self._configured = cluster, model != schedulers.PLAIN
+        self._classes_preempt = model == schedulers.PREEMPTING
         self._quotas = {each["metadata"]["name"]: each["spec"]["quotas"][0] for each in cluster.tenants()}
         self.workloads: dict[str, Workload] = {}
         self.unusable: set[str] = set()
@@ -83,7 +90,7 @@ class Kueue:
         made, usage, refused, blocked = Decisions([], []), self._usage(), set(), set()
         pending = [each for each in self.workloads.values() if not each.nodes and each.key not in inactive]
         for workload in self._heads(pending, usage):
-            shape = workload.tenant, workload.priority, workload.pods, workload.pod_gpus
+            shape = workload.tenant, self._priority(workload), workload.pods, workload.pod_gpus
             workload.preempting = False
             if workload.tenant in blocked or shape in refused:
                 continue
@@ -140,6 +147,10 @@ class Kueue:
         brevity = peers.priority_class(workload.expected_s) if self._configured else 0
         return not workload.preempting, -workload.priority, -brevity, workload.created_s
 
+    def _priority(self, workload: Workload) -> tuple[int, int]:
+        """Return the priority that decides about preemption."""
+        return workload.priority, peers.priority_class(workload.expected_s) if self._classes_preempt else 0
+
     def _borrows(self, workload: Workload, usage: _Usage) -> bool:
         return usage.used[workload.tenant] + workload.gpus > self._quotas[workload.tenant]["nominal"]
 
@@ -152,7 +163,29 @@ class Kueue:
             min(quota["nominal"] - used[tenant], quota.get("lendingLimit", math.inf))
             for tenant, quota in self._quotas.items()
         )
-        return self._place(workload.pods, workload.pod_gpus, usage.free) if lendable >= 0 else ()
+        if lendable < 0:
+            return ()
+        free = self._spread(workload, usage.free) if workload.service else usage.free
+        return self._place(workload.pods, workload.pod_gpus, free)
+
+    def _spread(self, replica: Workload, free: dict[str, int]) -> dict[str, int]:
+        """Return the nodes that a replica prefers, of those that can hold it.
+
+        No rack or node should have all replicas of a service. Nor should it have more than a third of them, but that is
+        no reason to take an idle node.
+        """
+        racks = self._cluster.rack_of
+        others = [node for each in self.workloads.values() if each.service == replica.service for node in each.nodes]
+        share = math.ceil((len(others) + 1) / 3)
+
+        def preference(node: str) -> tuple[int, ...]:
+            beside = sum(racks[other] == racks[node] for other in others), others.count(node)
+            redundant = sum(count < len(others) for count in beside)
+            return redundant, free[node] < self._cluster.node_gpus, *(count < share for count in beside)
+
+        fitting = {node: preference(node) for node, gpus in free.items() if gpus >= replica.pod_gpus}
+        best = max(fitting.values(), default=())
+        return {node: free[node] for node in fitting if fitting[node] == best}
 
     def _place(self, pods: int, gpus: int, free: dict[str, int]) -> tuple[str, ...]:
         """Take the tightest nodes of the tightest rack, or of as few racks as possible."""
@@ -174,9 +207,10 @@ class Kueue:
         """Reclaim from borrowers if the workload then fits its own quota, or else preempt only in its own queue."""
         running = [each for each in self.workloads.values() if each.nodes and each not in spared]
         running.sort(
-            key=lambda each: (not each.evicted, each.tenant == workload.tenant, each.priority, -each.admitted_s)
+            key=lambda each: (not each.evicted, each.tenant == workload.tenant, self._priority(each), -each.admitted_s)
         )
-        every = [each for each in running if each.tenant != workload.tenant or each.priority < workload.priority]
+        priority = self._priority(workload)
+        every = [each for each in running if each.tenant != workload.tenant or self._priority(each) < priority]
         own = [each for each in every if each.tenant == workload.tenant]
         below = usage.used[workload.tenant] < self._quotas[workload.tenant]["nominal"]
         reclaimed = self._fewest(workload, usage, every, may_borrow=False) if below else []

@@ -8,8 +8,9 @@ from benchmarks.week import demand
 
 WAIT, WEIGHTED, COMPLETION, LOST = "mean wait", "wait by GPUs", "completion time", "lost work"
 SHORT, JOBS, UNFINISHED = "wait of short jobs", "jobs", "unfinished jobs"
-UNITS = {WAIT: "min", WEIGHTED: "min", COMPLETION: "min", LOST: "%"}
-SHORT_S = 600
+LONG = "wait of jobs over 8 h"
+UNITS = {WAIT: "min", LOST: "%", WEIGHTED: "min", LONG: "min", COMPLETION: "min"}
+SHORT_S, LONG_S = 600, 8 * demand.HOUR_S
 
 
 class Fate(NamedTuple):
@@ -35,6 +36,7 @@ def of(fates: Sequence[Fate]) -> dict[str, float]:
         WAIT: statistics.fmean(waits),
         WEIGHTED: statistics.fmean(waits, gpus),
         SHORT: statistics.fmean(each.wait_s / 60 * (each.job.run_s < SHORT_S) for each in fates),
+        LONG: statistics.fmean([each.wait_s / 60 for each in fates if each.job.run_s > LONG_S] or [0]),
         COMPLETION: statistics.fmean(each.completion_s / 60 for each in fates),
         LOST: 100 * sum(each.lost_s * each.job.gpus for each in fates) / requested,
     }

@@ -8,13 +8,15 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from benchmarks import figure
-from benchmarks.week import measures, ratios, runs
+from benchmarks.week import demand, measures, ratios, runs
+from benchmarks.week.checker import estimates
 from benchmarks.week.checker.complaints import Rule
-from benchmarks.week.runs import LIVED, MACHINE
-from benchmarks.week.schedulers import CONFIGURED, MUSTER
+from benchmarks.week.runs import FORECASTS, LIVED, MACHINE
+from benchmarks.week.schedulers import CONFIGURED, MUSTER, PREEMPTING
 from simulator.report import sheet
 
 BOUNDED = (Rule.FAILS, Rule.WITHIN_QUOTA, Rule.FITS, Rule.UNSAVED, Rule.IN_VAIN, runs.ANY)
+RELATIVE = (Rule.REPEATED, runs.ANY)
 QUANTILES = {"median": 0.5, "p99": 0.99, "longest": 1.0}
 LEAST_PERCENT = 0.05
 """Causes below this share under every scheduler are shown together."""
@@ -27,14 +29,16 @@ def minutes_at(share: float, times_s: Iterable[float]) -> float:
 
 
 class Report:
-    """The results on one cluster."""
+    """The results on one cluster. All must have one share of resumable jobs, and the bounds are for the default one."""
 
     def __init__(self, cluster: str, results: Mapping[runs.Run, runs.Result]) -> None:
         self._cluster = cluster
-        self._draws: dict[str, dict[str, dict[int, runs.Result]]] = {LIVED: {}, MACHINE: {}}
+        self._draws: dict[str, dict[str, dict[int, runs.Result]]] = {LIVED: {}, MACHINE: {}, FORECASTS: {}}
         for run, result in results.items():
             if run.cluster == cluster:
                 self._draws[run.way].setdefault(run.scheduler, {})[run.draw] = result
+                if run.resumable != demand.RESUMABLE_PERCENT:
+                    self._cluster = f"{cluster}, {run.resumable} % resumable"
 
     def ratio(self, way: str, measure: str, peer: str, only_lived: bool = False) -> ratios.Ratio:
         """Return Muster's mean over a peer's, on the draws that both have played."""
@@ -55,6 +59,9 @@ class Report:
 
     def sheets(self) -> Iterator[sheet.Sheet]:
         yield self._means()
+        if counts := self._estimates():
+            rows = [(name, f"{counts[name]:,}") for name in estimates.COUNTS]
+            yield sheet.sheet(f"{self._cluster}: expected starts", "<|count", rows)
         if self._peers(LIVED) or self._peers(MACHINE):
             yield self._ratios()
         if lived := self._draws[LIVED]:
@@ -67,13 +74,19 @@ class Report:
             yield self._causes("hours of waiting", lambda result: result.wait_hours)
 
     def measurements(self) -> Iterator[tuple[str, figure.Measurement]]:
-        def beside_configured(way: str, measure: str) -> tuple[float, str]:
-            ratio = self.ratio(way, measure, CONFIGURED)
+        def beside(way: str, measure: str, peer: str) -> tuple[float, str]:
+            ratio = self.ratio(way, measure, peer)
             return ratio.value, str(ratio)
 
-        for way, measure in itertools.product(runs.WAYS, measures.UNITS):
-            if CONFIGURED in self._peers(way):
-                yield f"{measure}: {self._cluster}, {way}", functools.partial(beside_configured, way, measure)
+        for way, peer, measure in itertools.product(runs.WAYS, (CONFIGURED, PREEMPTING), measures.UNITS):
+            if peer in self._peers(way) and (peer == CONFIGURED or measure in (measures.WAIT, measures.LOST)):
+                name = measure if peer == CONFIGURED else f"{measure} beside the {peer}"
+                yield f"{name}: {self._cluster}, {way}", functools.partial(beside, way, measure, peer)
+        if counts := self._estimates():
+            for part, whole in ((estimates.INSIDE, estimates.ESTIMATED), (estimates.JUMPS, estimates.REVISIONS)):
+                share = 100 * counts[part] / counts[whole] if counts[whole] else math.nan
+                taken = share, f"{counts[part]} of {counts[whole]} {whole}"
+                yield f"{part}: {self._cluster}", lambda taken=taken: taken
         if MUSTER in self._draws[LIVED]:
             yield from self._lived_measurements()
         every = [each for way in self._draws.values() for each in way.get(MUSTER, {}).values()]
@@ -83,9 +96,18 @@ class Report:
     def _lived_measurements(self) -> Iterator[tuple[str, figure.Measurement]]:
         for rule in BOUNDED:
             yield f"{rule}: {self._cluster}", self._beside_peers(functools.partial(self.rate, rule=rule))
+        for rule in RELATIVE if CONFIGURED in self._peers(LIVED) else ():
+            yield f"{rule}, beyond Kueue's: {self._cluster}", functools.partial(self._excess, rule)
         for name, share in QUANTILES.items():
             take = self._beside_peers(lambda each, share=share: minutes_at(share, self.within_quota_s(each)))
             yield f"wait within the quota: {self._cluster}, {name}", take
+
+    def _excess(self, rule: str) -> tuple[float, str]:
+        ours, theirs = self.rate(MUSTER, rule), self.rate(CONFIGURED, rule)
+        return ours - theirs, f"{ours:.1f} against {theirs:.1f}"
+
+    def _estimates(self) -> Counter[str]:
+        return sum((Counter(each.estimates) for each in self._draws[FORECASTS].get(MUSTER, {}).values()), Counter())
 
     def _beside_peers(self, take: Callable[[str], float]) -> figure.Measurement:
         """Measure Muster's lived weeks, and give the peers' values in the note."""

@@ -12,7 +12,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent import futures
 from pathlib import Path
 from typing import NamedTuple
@@ -21,9 +21,12 @@ from unittest import mock
 from benchmarks import figure
 from benchmarks.week import clusters, demand, measures
 from benchmarks.week.checker import complaints
-from benchmarks.week.schedulers import PEERS, SCHEDULERS
+from benchmarks.week.schedulers import MUSTER, PEERS, SCHEDULERS
 
 LIVED, MACHINE = WAYS = "lived", "machine"
+FORECASTS = "forecasts"
+"""A lived week in which Muster also publishes expected starts. It has no peer, because Kueue gives none."""
+
 ANY = "any complaint"
 
 
@@ -35,6 +38,7 @@ class Run(NamedTuple):
     scheduler: str
     draw: int
     days: int = 7
+    resumable: int = demand.RESUMABLE_PERCENT
 
     @property
     def source(self) -> str:
@@ -42,7 +46,8 @@ class Run(NamedTuple):
 
     def week(self, traces: Path) -> demand.Week:
         seed = f"{self.source}/{self.draw // len(demand.SOURCES)}"
-        return demand.draw(clusters.ALL[self.cluster], demand.arrivals(traces, self.source), seed, self.days)
+        offered = demand.arrivals(traces, self.source)
+        return demand.draw(clusters.ALL[self.cluster], offered, seed, self.days, self.resumable)
 
     def __str__(self) -> str:
         return f"{self.cluster}, {self.way}, draw {self.draw} ({self.source}), {self.scheduler}"
@@ -58,6 +63,7 @@ class Result(NamedTuple):
     errors: Sequence[str] = ()
     processor_s: float = 0
     within_quota_s: Sequence[int] = ()
+    estimates: Mapping[str, int] = {}
 
     def complainers(self) -> Counter[str]:
         """Count the workloads with each complaint, and with `ANY`."""
@@ -71,15 +77,16 @@ class Extent(NamedTuple):
     days: int
     draws: Mapping[str, tuple[int, ...]]
 
-    def runs(self, schedulers: Sequence[str], first_draw: int = 0) -> Iterator[Run]:
+    def runs(self, schedulers: Sequence[str], first_draw: int = 0, most: int | None = None) -> Iterator[Run]:
         for way, counts in self.draws.items():
+            own = [each for each in schedulers if way != FORECASTS or each == MUSTER]
             for cluster, count in zip(clusters.ALL, counts, strict=True):
-                for draw in range(first_draw, first_draw + count):
-                    yield from (Run(way, cluster, each, draw, self.days) for each in schedulers)
+                for draw in range(first_draw, first_draw + count)[:most]:
+                    yield from (Run(way, cluster, each, draw, self.days) for each in own)
 
 
-FULL = Extent(7, {LIVED: (8, 8, 3, 4), MACHINE: (96, 24, 48, 24)})
-QUICK = Extent(3, {LIVED: (2, 2, 1, 1), MACHINE: (16, 8, 8, 8)})
+FULL = Extent(7, {FORECASTS: (2, 0, 0, 0), LIVED: (8, 8, 3, 4), MACHINE: (96, 24, 48, 24)})
+QUICK = Extent(3, {FORECASTS: (1, 0, 0, 0), LIVED: (2, 2, 1, 1), MACHINE: (16, 8, 8, 8)})
 
 
 def play(run: Run, traces: Path) -> Result:
@@ -90,7 +97,7 @@ def play(run: Run, traces: Path) -> Result:
     if run.way == MACHINE:
         result = Result(measures.of(replays.under_kueue(week, peer) if peer else replays.under_muster(week)))
     else:
-        lived = weeks.run(week, peer)
+        lived = weeks.run(week, peer, forecasts=run.way == FORECASTS)
         seen = lived.observer
         result = Result(
             measures.of(lived.fates),
@@ -99,6 +106,7 @@ def play(run: Run, traces: Path) -> Result:
             seen.wait_hours,
             lived.errors,
             within_quota_s=seen.waits_within_quota_s(),
+            estimates=seen.estimates.counts,
         )
     return result._replace(processor_s=time.process_time() - began)
 
@@ -126,9 +134,17 @@ def complete(runs: Sequence[Run], traces: Path, processes: int, saved: Path) -> 
         found[run] = result
         with saved.open("a", encoding="utf-8") as file:
             print(json.dumps(run._asdict() | result._asdict()), file=file)
-        if run.way == LIVED or done % 20 == 0:
+        if run.way != MACHINE or done % 20 == 0:
             print(f"{done}/{len(missing)} {run}: {result.processor_s:.0f} s", file=sys.stderr, flush=True)
     return {run: found[run] for run in runs}
+
+
+def forget(runs: Collection[Run], saved: Path) -> None:
+    """Remove some runs from a file, and keep the others."""
+    lines = saved.read_text(encoding="utf-8").splitlines(keepends=True) if saved.exists() else []
+    kept = [line for line in lines if Run(*map(json.loads(line).get, Run._fields)) not in runs]
+    if kept != lines:
+        saved.write_text("".join(kept), encoding="utf-8")
 
 
 def read(saved: Path) -> dict[Run, Result]:

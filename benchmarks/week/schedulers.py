@@ -1,4 +1,5 @@
 """The names of the schedulers that are compared."""
 
-MUSTER, PLAIN, CONFIGURED = SCHEDULERS = "Muster", "plain Kueue", "configured Kueue"
-PEERS = (PLAIN, CONFIGURED)
+MUSTER = "Muster"
+PLAIN, CONFIGURED, PREEMPTING = PEERS = "plain Kueue", "configured Kueue", "preempting Kueue"
+SCHEDULERS = (MUSTER, *PEERS)

@@ -18,7 +18,7 @@ def of_wait(state: State, key: str) -> str:
     if len(state.pending.get(key, ())) < job.pods:
         return "pods are being recreated"
     if key in state.fitting:
-        return f"it fits: {state.status(key)[0] or 'no reason given'}"
+        return f"it fits: {state.status(key).reason or 'no reason given'}"
     if sum(state.free.values()) < job.gpus:
         return "too few GPUs, within its quota" if state.is_within_quota(key, job.gpus) else "too few GPUs to borrow"
     if state.nodes_for(job, state.free):

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from benchmarks.week.checker import causes, complaints, states
+from benchmarks.week.checker import causes, complaints, estimates, states
 from benchmarks.week.checker.complaints import Complaint, Rule
 
 RESOLUTION_S = 2
@@ -36,14 +36,18 @@ class History:
 
 
 class Observer:
-    """GPUs are counted until `counted_s`, because the cluster empties after the last submission."""
+    """GPUs are counted until `counted_s`, because the cluster empties after the last submission.
 
-    def __init__(self, counted_s: float = math.inf) -> None:
+    `epoch_s` is the Unix time at which `now` is 0.
+    """
+
+    def __init__(self, counted_s: float = math.inf, epoch_s: float = 0) -> None:
         self.objects: dict[str, dict[str, Any]] = {kind: {} for kind in states.READERS}
         self.histories: dict[str, History] = {}
         self.evictions: list[complaints.Eviction] = []
         self.gpu_hours, self.wait_hours = Counter[str](), Counter[str]()
-        self._counted_s, self._now = counted_s, 0.0
+        self.estimates = estimates.Estimates()
+        self._counted_s, self._epoch_s, self._now = counted_s, epoch_s, 0.0
         self._complaints: list[Complaint] = []
         self._lasting: dict[tuple[Rule, str], Complaint] = {}
         self._bindings: list[complaints.Binding] = []
@@ -70,6 +74,8 @@ class Observer:
             self._after_binding(now, new)
         elif kind == "jobs":
             self._after_job_change(now, key, new)
+        elif kind == "gangplacements" and new.estimate != (old and old.estimate):
+            self._after_estimate(now, key.replace("/job-", "/", 1), new.estimate)
         return True
 
     def state(self) -> states.State:
@@ -100,7 +106,7 @@ class Observer:
         self._close([each for each in self._lasting if each not in present])
         for rule, key in present:
             so_far = self._lasting.get((rule, key)) or Complaint(rule, key, self._now)
-            detail = so_far.detail if so_far.lasted_s > complaints.LONG_S else state.status(key)[1]
+            detail = so_far.detail if so_far.lasted_s > complaints.LONG_S else state.status(key).message
             self._lasting[rule, key] = so_far._replace(lasted_s=now - so_far.at_s, detail=detail)
         self._now = now
 
@@ -121,6 +127,12 @@ class Observer:
         elif job.end == "Failed":
             self._failed_s[key] = now
 
+    def _after_estimate(self, now: float, key: str, estimate: states.Estimate | None) -> None:
+        if estimate is None:
+            self.estimates.withdrawn(key)
+        elif key in (state := self.state()).incomplete:
+            self.estimates.shown(self._epoch_s + now, state, key, estimate)
+
     def _after_binding(self, now: float, pod: states.Pod) -> None:
         key = pod.workload
         self._bindings.append(complaints.Binding(now, key, pod.node))
@@ -131,6 +143,7 @@ class Observer:
                 history.note_within_quota(0)
             if complaints.is_split_early(state, key):
                 self._complain(now, [(Rule.SPLIT, key)])
+            self.estimates.started(self._epoch_s + now, key)
             history.started_s, history.eviction = now, None
 
     def _before_deletion(self, now: float, old: states.Pod, new: states.Pod) -> None:

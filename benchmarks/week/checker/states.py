@@ -3,6 +3,7 @@
 A pod counts for the GPUs that it blocks: its own, or those whose share of a node's CPUs or memory it requests.
 """
 
+import datetime
 import functools
 import math
 import re
@@ -64,6 +65,20 @@ class Node(NamedTuple):
     rack: str
     usable: bool
     allocatable: Amounts
+
+
+class Estimate(NamedTuple):
+    """An expected start and its 80 % interval, in Unix time."""
+
+    earliest: float
+    median: float
+    latest: float | None
+
+
+class Status(NamedTuple):
+    reason: str = ""
+    message: str = ""
+    estimate: Estimate | None = None
 
 
 def tenant_of(key: str) -> str:
@@ -130,6 +145,13 @@ def _node(item: Item) -> Node:
     return Node(int(allocatable.gpus), item["metadata"]["labels"].get(RACK, ""), usable, allocatable)
 
 
+def _status(item: Item) -> Status:
+    status = item.get("status", {})
+    stamps = map((status.get("starts") or {}).get, Estimate._fields)
+    estimate = Estimate(*(each and datetime.datetime.fromisoformat(each).timestamp() for each in stamps))
+    return Status(status.get("reason", ""), status.get("message", ""), estimate if estimate.median else None)
+
+
 READERS: dict[str, Callable[[Item], Any]] = {
     "pods": _pod,
     "jobs": _job,
@@ -138,7 +160,7 @@ READERS: dict[str, Callable[[Item], Any]] = {
     "tenants": lambda item: item["spec"]["quotas"][0],
     "queuestops": lambda item: item["spec"]["tenant"],
     "priorityoverrides": lambda item: (key_of({"metadata": item["spec"]["workload"]}), item["spec"]["priority"]),
-    "gangplacements": lambda item: tuple(item.get("status", {}).get(each, "") for each in ("reason", "message")),
+    "gangplacements": _status,
 }
 """What is kept of each kind of object."""
 
@@ -211,9 +233,9 @@ class State:
     def is_within_quota(self, key: str, more_gpus: int = 0) -> bool:
         return self.used[tenant_of(key)] + more_gpus <= self._objects["tenants"][tenant_of(key)]["nominal"]
 
-    def status(self, key: str) -> tuple[str, str]:
-        """Return the reason and message that Muster gives a Job. They name a cause, and never excuse a complaint."""
-        return self._objects["gangplacements"].get(key.replace("/", "/job-"), ("", ""))
+    def status(self, key: str) -> Status:
+        """Return what Muster tells a Job's user. It names a cause, and never excuses a complaint."""
+        return self._objects["gangplacements"].get(key.replace("/", "/job-"), Status())
 
     def free_without(self, pods: Iterable[Pod]) -> dict[str, int]:
         free = dict(self.free)

@@ -48,7 +48,7 @@ class Site:
 
     def __init__(self, home: live.Cluster, week: demand.Week) -> None:
         self.week, self.cluster = week, mock_clusters.MockCluster(home, clusters.recommended_settings())
-        self.observer = observers.Observer(week.duration_s)
+        self.observer = observers.Observer(week.duration_s, time.time())
         self.workloads: dict[str, Workload] = {}
         self.admission: Controller | None = None
         self.silent_nodes: set[str] = set()

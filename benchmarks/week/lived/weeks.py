@@ -1,6 +1,6 @@
 """Lives one week under the whole scheduler, or under a model of Kueue.
 
-The webhook, forecasts and the Lease do not run: pods are created with the gate, and a new leader is a restart.
+The webhook and the Lease do not run: pods are created with the gate, and a new leader is a restart.
 """
 
 import asyncio
@@ -61,11 +61,18 @@ class Lived:
     failed_writes: int
 
 
-def run(week: demand.Week, peer: str = "", checked: bool = False) -> Lived:
-    """Play a week until its jobs are complete. With `checked`, the scheduler checks its state as in all scenarios."""
+def run(week: demand.Week, peer: str = "", checked: bool = False, forecasts: bool = False) -> Lived:
+    """Play a week until its jobs are complete. With `checked`, the scheduler checks its state as in all scenarios.
+
+    It publishes expected starts only with `forecasts`.
+    """
     errors: list[str] = []
     with pytest.MonkeyPatch.context() as patched, tempfile.TemporaryDirectory() as folder, _without_logs():
-        mock_clusters.quiet_scheduler(patched)
+        mock_clusters.quiet_scheduler(patched, looks_ahead=forecasts)
+        if forecasts:
+            from benchmarks.week.lived import sampled_forecasts  # Other commits need not have what it replaces.
+
+            sampled_forecasts.install(patched)
         for name, seconds in SLOWED_S.items():
             patched.setattr(f"scheduler.{name}", seconds)
         patched.setattr(owners, "note", lambda *_: None)  # No decision reads managedFields.

@@ -2,8 +2,9 @@
 
 import pytest
 
-from benchmarks.week.checker import causes, observers
+from benchmarks.week.checker import causes, estimates, observers
 from benchmarks.week.checker.complaints import Rule
+from scheduler.common.apiserver import timestamps
 from tests.scenarios.differential import node_pools
 from tests.support import operator_manifests
 
@@ -87,6 +88,12 @@ class Script:
         self.put("jobs", self.jobs[key] | {"status": {"conditions": [{"type": how, "status": "True"}]}})
         for pod in self.pods[key]:
             self.put("pods", pod, deleted=True)
+
+    def expect(self, key, *minutes, reason="InsufficientGPUs"):
+        """Show the earliest, median and latest start, counted from now. Without times, withdraw them."""
+        stamps = (timestamps.timestamp(self.now + 60 * each) for each in minutes)
+        status = {"reason": reason, "starts": dict(zip(("earliest", "median", "latest"), stamps, strict=False))}
+        self.put("gangplacements", named(key.replace("/", "/job-")) | {"status": status})
 
     def wait(self, minutes):
         self.now += 60 * minutes
@@ -314,6 +321,50 @@ def test_only_the_time_within_the_quota_counts_as_a_wait_within_it():
     s.observer.finish(s.now + 60)
     found = {key: each.within_quota_s for key, each in s.observer.histories.items()}
     assert found == {"y/own": 0, "x/first": 0, "y/loan": None, "x/second": 7 * 60}
+
+
+@pytest.mark.parametrize(
+    ("minutes", "found"),
+    [
+        ((31, 40, 50), [estimates.EARLY]),
+        ((10, 20, 31), [estimates.INSIDE]),
+        ((10, 20, 29), [estimates.LATE]),
+        ((10, 20), [estimates.INSIDE, estimates.OPEN]),
+    ],
+)
+def test_a_start_is_compared_with_its_first_estimate(minutes, found):
+    s = Script()
+    s.job("x/it")
+    s.expect("x/it", *minutes)
+    s.expect("x/it", 25, 30, 35)
+    s.wait(30)
+    s.bind("x/it", "a0")
+    assert set(+s.observer.estimates.counts) == {estimates.ESTIMATED, estimates.REVISIONS, *found}
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "minutes", "jumps"),
+    [
+        (lambda s: None, 55, 0),
+        (lambda s: None, 65, 1),
+        (lambda s: None, 10, 1),
+        (lambda s: s.job("y/equal"), 65, 1),
+        (lambda s: s.end("y/high"), 10, 1),
+        (lambda s: s.job("y/urgent", priority=1), 65, 0),
+        (lambda s: s.node("b1", taints=[{"key": "broken"}]), 65, 0),
+        (lambda s: s.expect("x/it", 5, 10, 65, reason="OverQuota"), 10, 0),
+        (lambda s: s.expect("x/it"), 65, 0),
+    ],
+)
+def test_an_estimate_jumps_if_the_remaining_wait_doubles_or_halves_without_a_new_cause(meanwhile, minutes, jumps):
+    s = Script()
+    s.job("y/high", "a0", priority=1)
+    s.job("x/it")
+    s.expect("x/it", 30, 60, 90)
+    s.wait(30)
+    meanwhile(s)
+    s.expect("x/it", 5, minutes, 90)
+    assert s.observer.estimates.counts[estimates.JUMPS] == jumps
 
 
 def test_each_gpu_and_each_wait_has_one_cause():

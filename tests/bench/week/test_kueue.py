@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from benchmarks.week import clusters, kueue
-from benchmarks.week.schedulers import CONFIGURED, PEERS, PLAIN
+from benchmarks.week.schedulers import CONFIGURED, PEERS, PLAIN, PREEMPTING
 
 
 def submit(model, key, pods, **more):
@@ -63,6 +63,27 @@ def test_classes_order_the_queue_and_preempt_nobody(name, order):
         assert cycle(model) == ([running], [])
 
 
+def test_real_classes_preempt_longer_jobs_of_their_own_team_and_priority():
+    model = kueue.Kueue(clusters.LIMITED, PREEMPTING)
+    submit(model, "speech/long", 6, expected_s=90_000)
+    submit(model, "vision/high", 3, expected_s=90_000, priority=9)
+    submit(model, "vision/long", 3, expected_s=90_000)
+    submit(model, "vision/hours", 3, expected_s=7200)
+    assert submit(model, "vision/undeclared", 3) == ([], [])
+    assert submit(model, "vision/short", 3, expected_s=600) == ([], ["vision/long"])
+
+
+@pytest.mark.parametrize("name", PEERS)
+@pytest.mark.parametrize("cluster", [clusters.SIXTEEN, clusters.NVL72], ids=["one rack", "four racks"])
+def test_replicas_are_spread_over_two_nodes_and_racks_and_break_up_no_further_node(cluster, name):
+    model = kueue.Kueue(cluster, name)
+    for number in range(4):
+        model.workloads[f"serving/embed-{number}"] = kueue.Workload(f"serving/embed-{number}", "serving", 1, 1, number)
+    cycle(model)
+    nodes = Counter(each.nodes[0] for each in model.workloads.values())
+    assert (list(nodes.values()), len(set(map(cluster.rack_of.get, nodes)))) == ([2, 2], min(2, cluster.racks))
+
+
 @pytest.mark.parametrize(("name", "racks"), [(PLAIN, [1, 1, 1, 1, 2]), (CONFIGURED, [1, 1, 1, 1, 0])])
 def test_only_the_plain_model_splits_a_job(name, racks):
     model = kueue.Kueue(clusters.NVL72, name)
@@ -78,7 +99,7 @@ def test_random_cycles_settle_and_overfill_no_node_or_limit(cluster, name):
     for now in range(120):
         size = dice.choice([(1, 1), (1, 2), (dice.randint(1, cluster.largest // cluster.node_gpus), cluster.node_gpus)])
         tenant = dice.choice(("vision", "vision", "speech", "notebooks"))
-        model.workloads[str(now)] = kueue.Workload(str(now), tenant, *size, now, dice.choice((0, 0, 9)))
+        model.workloads[str(now)] = kueue.Workload(str(now), tenant, *size, now, dice.choice((0, 0, 9)), now % 3 * 3000)
         if len(model.workloads) > 30:
             del model.workloads[dice.choice(list(model.workloads))]
         for _ in range(20):

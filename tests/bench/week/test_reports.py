@@ -2,11 +2,13 @@
 
 import numpy as np
 import pytest
+from click import testing
 
+from benchmarks import __main__ as command
 from benchmarks import figure
 from benchmarks.week import measures, ratios, reports, runs
 from benchmarks.week.checker.complaints import Complaint, Rule
-from benchmarks.week.schedulers import CONFIGURED, MUSTER
+from benchmarks.week.schedulers import CONFIGURED, MUSTER, SCHEDULERS
 
 
 def test_about_95_of_100_intervals_cover_the_true_ratio():
@@ -59,3 +61,23 @@ def test_a_resumed_benchmark_plays_only_the_missing_runs(tmp_path, monkeypatch):
     runs.complete(EVERY[:5], tmp_path, 1, saved)
     assert runs.complete(EVERY, tmp_path, 1, saved) == {run: result_of(run) for run in EVERY}
     assert played == EVERY
+
+
+def test_the_peers_runs_are_kept_while_muster_changes(tmp_path, monkeypatch):
+    played, saved = [], tmp_path / "saved.jsonl"
+    monkeypatch.setattr(runs, "play_all", lambda some, *_: played.extend(some) or [(r, result_of(r)) for r in some])
+    monkeypatch.setattr(command.inputs, "traces", lambda _: tmp_path)
+    monkeypatch.chdir(tmp_path)
+
+    def schedulers_played(*flags):
+        played.clear()
+        fixed = ["week", "--cluster", "nvl72", "--draws", "2", "--saved", str(saved)]
+        testing.CliRunner().invoke(command.bench, [*fixed, *flags], catch_exceptions=False)
+        return {run.scheduler for run in played}
+
+    assert schedulers_played("--scheduler", CONFIGURED) == {CONFIGURED}
+    assert schedulers_played("--resumable", "60") == set(SCHEDULERS)
+    assert schedulers_played("--keep-peers") == set(SCHEDULERS) - {CONFIGURED}
+    assert schedulers_played("--keep-peers") == {MUSTER}
+    assert schedulers_played("--resume") == set()
+    assert schedulers_played() == set(SCHEDULERS)

@@ -1,8 +1,11 @@
 """Every scheduler gets the same jobs at the same costs in both ways, and Muster lives through ordinary days."""
 
+from dataclasses import replace
+
 import pytest
 
 from benchmarks.week import clusters, demand, replays, runs
+from benchmarks.week.checker import estimates
 from benchmarks.week.checker.complaints import Rule
 from benchmarks.week.demand import HOUR_S, Job
 from benchmarks.week.lived import weeks
@@ -75,6 +78,22 @@ def test_the_stream_is_one_teams_and_exceeds_its_quota():
     assert {(job.gpus, job.memory_factor) for job in stream} == {(1, 1), (1, 2), (1, 4)}
     used = [sum(job.run_s * job.pods * job.pod_blocks for job in own) / demand.WEEK_S for own in (others, stream)]
     assert used == pytest.approx([0.2 * 128, 0.6 * 128], rel=0.02)
+
+
+@pytest.mark.parametrize("percent", [0, 60, 100])
+def test_the_share_of_resumable_jobs_changes_nothing_else(percent):
+    offered = [demand.Arrival(300 * n, 600, 1) for n in range(2000)]
+    usual, other = demand.draw(clusters.SIXTEEN, offered, "a"), demand.draw(clusters.SIXTEEN, offered, "a", 7, percent)
+    flags = [job.resumable for job in other.jobs]
+    assert sum(flags) / 20 == pytest.approx(percent, abs=3 * (percent == 60))
+    assert replace(usual, jobs=tuple(replace(job, resumable=flags[n]) for n, job in enumerate(usual.jobs))) == other
+
+
+@pytest.mark.slow
+def test_a_sampled_forecast_reaches_the_checker():
+    jobs = declared("first", "vision", 0, 5, 16), declared("second", "vision", HOUR_S, 5, 16)
+    counts = weeks.run(demand.Week(clusters.SIXTEEN, HOUR_S, jobs), forecasts=True).observer.estimates.counts
+    assert +counts == {estimates.ESTIMATED: 1, estimates.INSIDE: 1}
 
 
 def test_each_draw_has_other_jobs_and_the_same_load():
