@@ -25,8 +25,8 @@ class Division:
     segments : tuple of (str, int)
         The roles that lose only whole segments, with their sizes. A gang that has lost pods may not show them otherwise.
     is_guess : bool
-        Whether nobody has declared that its pods need each other. It is then not evicted whole if its job lacks the
-        retries for that.
+        Whether its job counts Muster's evictions, and nobody has declared that its pods need each other. It is then
+        not evicted whole if the job lacks the retries for that.
     """
 
     min_pods: int = 0

@@ -14,9 +14,10 @@ def of(outline: outlines.GangOutline, gang: gangs.Gang, gang_roles: Sequence[rol
     if gang.size == 1:
         return divisions.DEFAULT
     segments = tuple((role.name, role.segment.size) for role in gang.roles if role.segment)
-    if outline.cohesion is outlines.Cohesion.INDEPENDENT:
-        return divisions.Division(min_pods=1, segments=segments)
-    is_guess, by_role = outline.cohesion is outlines.Cohesion.GUESSED, outline.cohesion is outlines.Cohesion.BY_ROLE
+    is_guess, by_role = (
+        outline.cohesion is outlines.Cohesion.WITHIN_RETRIES,
+        outline.cohesion is outlines.Cohesion.BY_ROLE,
+    )
     if gang.minimum == gang.size and not by_role:
         return divisions.Division(segments=segments, is_guess=True) if is_guess else divisions.DEFAULT
     minimums = tuple(_minimums(gang_roles)) if by_role or any(role.spare for role in gang_roles) else ()

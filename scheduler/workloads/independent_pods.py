@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
-from scheduler.workloads import disruptions, launch_commands, operators, outlines, well_known
+from scheduler.workloads import disruptions, operators, outlines, well_known
 from scheduler.workloads.groups import group_labels, group_rules
 
 REQUIREMENTS = (
@@ -48,12 +48,6 @@ def declares_gang(job: JsonObject, *others: Mapping[str, str]) -> bool:
     """Return whether somebody has stated how many of a Job's pods must run together."""
     is_whole = disruptions.only_whole(job["spec"].get("scheduling") or {})
     return is_whole or _has_any((names.GANG_NAME, names.MIN_MEMBER), job, *others) or _declares_group(job)
-
-
-def may_cooperate(job: JsonObject, *others: Mapping[str, str]) -> bool:
-    """Return whether a Job's pods request a topology, or have the means to find each other."""
-    keys = *REQUIREMENTS, names.PREFERRED_LEVEL, well_known.KUEUE_PREFERRED
-    return _has_any(keys, job, *others) or launch_commands.finds_peers(job["spec"].get("template") or {})
 
 
 def _has_any(keys: tuple[str, ...], job: JsonObject, *others: Mapping[str, str]) -> bool:

@@ -27,11 +27,6 @@ def elastic_minimum(template: JsonObject) -> int:
     return next((int(found[1]) for found in map(_RANGE.search, _settings(template)) if found), 0)
 
 
-def finds_peers(template: JsonObject) -> bool:
-    """Return whether the pods have DNS names, or the options or variables of a distributed launcher."""
-    return bool((template.get("spec") or {}).get("subdomain")) or any(map(_PEERS.search, _settings(template)))
-
-
 def meets_at_first_pod(template: JsonObject) -> bool:
     """Return whether a distributed launcher is used. By convention, the pod of rank 0 hosts its rendezvous."""
     return bool(elastic_minimum(template)) or any(map(_PEERS.search, _settings(template)))

@@ -162,10 +162,8 @@ class Cohesion(enum.Enum):
     """They go too if they fall below the minimum with which the gang starts."""
     BY_ROLE = enum.auto()
     """They go too if a role falls below its `RoleOutline.survives_with`."""
-    GUESSED = enum.auto()
-    """As `DECLARED`, but only within the job's retry limits."""
-    INDEPENDENT = enum.auto()
-    """They keep running."""
+    WITHIN_RETRIES = enum.auto()
+    """As `DECLARED`, but only within the retry limits of a job that counts Muster's evictions."""
 
 
 @dataclass(frozen=True, slots=True)

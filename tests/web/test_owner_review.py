@@ -166,3 +166,21 @@ def test_with_the_permission_to_suspend_only_jobs_that_an_eviction_can_end_are_w
     review = reviews.body(job, kind={"group": "batch", "version": "v1", "kind": "Job"})
     _, verdict = owner_review.decided(review, may_suspend=True)
     assert [text.partition(": add ")[2].split()[0] for text in verdict.warnings] == remedies
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("may_suspend", [True, False])
+@pytest.mark.parametrize(("order", "is_warned"), [("fail", True), ("fail ignore", True), ("ignore fail", False)])
+def test_a_rule_that_fails_the_job_on_exit_code_1_is_warned_of(order, is_warned, may_suspend):
+    rules = {
+        "fail": {"action": "FailJob", "onExitCodes": {"operator": "In", "values": [1]}},
+        "ignore": {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]},
+    }
+    container = {"name": "main", "resources": {"limits": {"nvidia.com/gpu": 8}}}
+    policy = {"rules": [rules[name] for name in order.split()]}
+    spec = {"podFailurePolicy": policy, "template": {"spec": {"containers": [container]}}}
+    review = reviews.body({"metadata": {"name": "train"}, "spec": spec}, kind={"group": "batch", "kind": "Job"})
+    _, verdict = owner_review.decided(review, may_suspend=may_suspend)
+    assert [text.endswith("exits with 1") and "before its FailJob" in text for text in verdict.warnings] == [
+        True
+    ] * is_warned

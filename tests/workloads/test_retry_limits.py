@@ -41,6 +41,7 @@ def fails_on(operator, *values):
         ({"backoffLimit": 0}, [IGNORE, fails_on("NotIn", 42)], {}, True),
         ({"backoffLimit": 9}, [fails_on("NotIn", 42), IGNORE], {}, False),
         ({"backoffLimit": 9}, [fails_on("In", 137), IGNORE], {}, False),
+        ({"backoffLimit": 9}, [fails_on("In", 1), IGNORE], {}, False),
         ({"backoffLimit": 0}, [fails_on("In", 42), IGNORE], {}, True),
     ],
 )

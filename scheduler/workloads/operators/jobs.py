@@ -47,8 +47,8 @@ COMPLETIONS = "completions (without it, no pod is recreated once another has suc
 PER_INDEX = "backoffLimitPerIndex"
 INDEX_FAILURES = "batch.kubernetes.io/job-index-failure-count"
 
-SIGNALLED = (137, 143)
-"""The exit codes of a container that SIGKILL or SIGTERM has ended."""
+SIGNALLED = (1, 137, 143)
+"""The exit codes of an evicted container: those of SIGKILL and SIGTERM, and that with which torchrun answers SIGTERM."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,9 +183,7 @@ class Job(interfaces.WorkloadOperator):
         notes = [pod.annotations for pod in own]
         least = least or _minimum_for_others(identity.namespace, item, own, objects)
         least = least or elastic_minimum({**item, "spec": spec}, *notes)
-        # Without a retry, the loss of one pod ends the work of all.
-        survives = bool(spec.get("backoffLimit")) or spec.get(PER_INDEX) is not None
-        together = outlines.Cohesion.DECLARED if least else cohesion([{**item, "spec": spec}], survives, *notes)
+        together = outlines.Cohesion.DECLARED if least else cohesion([{**item, "spec": spec}], objects, *notes)
         return (
             outlines.GangOutline(
                 identity,
@@ -194,7 +192,7 @@ class Job(interfaces.WorkloadOperator):
                 (part,),
                 item,
                 required=outlines.topology(scheduling, where),
-                min_member=min(least, len(left.slots)) or minimum_of_rest(together, (part,)),
+                min_member=min(least, len(left.slots)),
                 cohesion=together,
                 communicates=not alone,
                 first_pod_leads=launch_commands.meets_at_first_pod(spec.get("template") or {}),
@@ -284,24 +282,11 @@ def elastic_minimum(job: JsonObject, *others: Mapping[str, str]) -> int:
     return 0 if any(key in each for each in every for key in OWN_SIZES) else least
 
 
-def cohesion(several: Sequence[JsonObject], survives: bool, *others: Mapping[str, str]) -> outlines.Cohesion:
-    """Return the cohesion of a gang of Jobs. `survives` is whether their owner lets the rest run if one pod fails.
-
-    No retry is spent on the guess that pods need each other, unless something suggests that they do.
-    """
-    if any(independent_pods.declares_gang(job, *others) for job in several):
+def cohesion(several: Sequence[JsonObject], objects: outlines.Objects, *others: Mapping[str, str]) -> outlines.Cohesion:
+    """Return the cohesion of a gang of Jobs. It is evicted whole, unless that could spend retries that nobody offered."""
+    if objects.may_suspend() or any(independent_pods.declares_gang(job, *others) for job in several):
         return outlines.Cohesion.DECLARED
-    if not survives or any(
-        _ignores_evictions(job["spec"]) or independent_pods.may_cooperate(job, *others) for job in several
-    ):
-        return outlines.Cohesion.GUESSED
-    return outlines.Cohesion.INDEPENDENT
-
-
-def minimum_of_rest(together: outlines.Cohesion, parts: Sequence[outlines.RoleOutline]) -> int:
-    """Return 1 if some independent pods have finished for good, which shows that the rest need not start together, or 0."""
-    left, full = sum(len(part.slots) for part in parts), sum(part.full for part in parts)
-    return int(together is outlines.Cohesion.INDEPENDENT and 0 < left < full)
+    return outlines.Cohesion.WITHIN_RETRIES
 
 
 def _ignores_evictions(spec: JsonObject) -> bool:
@@ -350,9 +335,14 @@ def failure_reasons(item: JsonObject, evicted: Sequence[pods.Pod], spare: int = 
 
 def remedies(spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
     """Return the fields without which Muster's evictions can end a Job."""
-    is_counted = not may_suspend or "FailJob" in _actions(spec, SIGNALLED)
+    if fatal := [code for code in SIGNALLED if "FailJob" in _actions(spec, (code,))]:
+        lacks: tuple[str, ...] = (
+            f"{POLICY} before its FailJob rule, which matches an evicted pod that exits with {fatal[0]}",
+        )
+    else:
+        lacks = () if may_suspend else missing_fields(spec)
     is_work_queue = defaulted(spec)["completions"] is None and spec.get("parallelism") not in (0, 1)
-    return *(missing_fields(spec) if is_counted else ()), *((COMPLETIONS,) if is_work_queue else ())
+    return *lacks, *((COMPLETIONS,) if is_work_queue else ())
 
 
 def _actions(spec: JsonObject, exit_codes: Iterable[int]) -> set[str]:

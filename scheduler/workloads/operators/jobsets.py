@@ -47,8 +47,6 @@ JOB_ATTEMPT = "jobset.sigs.k8s.io/job-restart-attempt"
 EXCLUSIVE = "alpha.jobset.sigs.k8s.io/exclusive-topology"
 NODE_SELECTOR = "alpha.jobset.sigs.k8s.io/node-selector"
 
-RESTARTS_OF_ONE_JOB = frozenset({"RestartJob", "RestartJobAndIgnoreMaxRestarts"})
-
 SCALED = ("parallelism", "completions")
 """Fields in which a Job may come to differ from its template."""
 
@@ -122,7 +120,7 @@ class JobSet(interfaces.WorkloadOperator):
             item,
             suspended=suspended,
             in_all_stages=total,
-            cohesion=_cohesion(item),
+            cohesion=_cohesion(item, objects),
             first_pod_leads=any(
                 launch_commands.meets_at_first_pod(_job_spec(job).get("template") or {})
                 for job in item["spec"].get("replicatedJobs") or ()
@@ -132,10 +130,6 @@ class JobSet(interfaces.WorkloadOperator):
         for count, stage in enumerate(stages.values()):
             mine = identities.staged(identity, stage[0].part.role) if count else identity
             whole = replace(base, identity=mine, parts=_with_minimums(item, where, stage))
-            claiming = [part for part in whole.parts if part.claims]
-            # The end of one Job does not show whether the pods within another need each other.
-            if all(part.slice_size == 1 for part in claiming) and not any(job.exclusive for job in stage):
-                whole = replace(whole, min_member=jobs.minimum_of_rest(whole.cohesion, claiming))
             gang_stages += _led(identity, whole, stage) if any(job.exclusive for job in stage) else [whole]
         if len(stages) < 2:
             return tuple(gang_stages)
@@ -243,12 +237,10 @@ class JobSet(interfaces.WorkloadOperator):
         return f"; if no pod comes, delete the failed leader {failed[0].name}: {rule}" if failed else ""
 
 
-def _cohesion(item: JsonObject) -> outlines.Cohesion:
-    """Return a JobSet's cohesion. A failure policy that restarts single Jobs shows that the others can run on."""
-    replicated, policy = item["spec"].get("replicatedJobs") or (), item["spec"].get("failurePolicy") or {}
-    actions = {action for job in replicated for action in _failure_actions(policy, job["name"], "BackoffLimitExceeded")}
+def _cohesion(item: JsonObject, objects: outlines.Objects) -> outlines.Cohesion:
+    replicated = item["spec"].get("replicatedJobs") or ()
     templates = [{**(job.get("template") or {}), "spec": _job_spec(job)} for job in replicated]
-    return jobs.cohesion(templates, actions <= RESTARTS_OF_ONE_JOB, outlines.annotations(item))
+    return jobs.cohesion(templates, objects, outlines.annotations(item))
 
 
 def _is_in_order(spec: JsonObject) -> bool:

@@ -17,6 +17,8 @@ from tests.support.operator_manifests import worker_group
 from tests.support.permissions import without_suspension  # noqa: F401  a fixture
 
 IGNORING = {"rules": [{"action": "Ignore", "onPodConditions": [job_controllers.DISRUPTED]}]}
+FAILING = {"rules": [{"action": "FailJob", "onExitCodes": {"operator": "In", "values": [1]}}]}
+ALONE = {names.MIN_MEMBER: "1"}
 BY_JOB = {"maxRestarts": 3, "rules": [{"action": "RestartJob"}]}
 
 
@@ -37,14 +39,12 @@ def ray(replicas, gpus, least, hosts=1, **fields):
 
 
 CASES = {
-    "shards": Case(partial(job, pods=8, gpus=1), "w7"),
-    "shards with retries for all": Case(partial(job, pods=4, gpus=2), "w3"),
-    "first shard": Case(partial(job, pods=3, gpus=8), "w0", 3, beside="w0"),
-    "more pods than retries": Case(
-        partial(job, pods=8, gpus=1, command="torchrun --nnodes=8"), "w0 w1 w2 w3 w4 w5 w6 w7"
-    ),
+    "shards": Case(partial(job, pods=8, gpus=1, annotations=ALONE), "w7"),
+    "first shard": Case(partial(job, pods=3, gpus=8, annotations=ALONE), "w0", 3, beside="w0"),
+    "launcher in a script": Case(partial(job, pods=8, gpus=1, command="bash train.sh"), "w0 w1 w2 w3 w4 w5 w6 w7"),
     "training": Case(partial(job, pods=2, gpus=4, command="torchrun --nnodes=2"), "w0 w1"),
     "evictions are ignored": Case(partial(job, pods=2, gpus=4, podFailurePolicy=IGNORING), "w0 w1"),
+    "fails on exit code 1": Case(partial(job, pods=2, gpus=4, podFailurePolicy=FAILING), "w0 w1"),
     "declared whole": Case(partial(job, pods=2, gpus=4, annotations={names.MIN_MEMBER: "2"}, backoffLimit=1), "w0 w1"),
     "min-member": Case(partial(job, pods=6, gpus=8, annotations={names.MIN_MEMBER: "1"}), "w1", 6, beside="w1"),
     "elastic torchrun": Case(partial(job, pods=4, gpus=2, command="torchrun --nnodes=2:4"), "w3"),
@@ -54,7 +54,7 @@ CASES = {
     "below torchrun's range": Case(
         partial(job, pods=4, gpus=2, command="torchrun --nnodes=2:4"), "w0 w1 w2 w3", gpus=6
     ),
-    "RestartJob": Case(partial(jobset, jobs=4, gpus=2, policy=BY_JOB), "w3"),
+    "RestartJob": Case(partial(jobset, jobs=4, gpus=2, policy=BY_JOB), "w0 w1 w2 w3"),
     "RestartJobSet": Case(partial(jobset, jobs=2, gpus=4, policy={"maxRestarts": 3}), "w0 w1"),
     "RayService": Case(ray(8, 1, 1), "w7"),
     "RayJob": Case(ray(4, 2, 2, of="RayJob"), "w3"),
@@ -66,7 +66,13 @@ CASES = {
     "Grove's first decode": Case(partial(pod_gang, gpus=8), "decode0", 4, beside="decode0"),
     "Grove without a role": Case(partial(pod_gang, gpus=2), "decode0 decode1 prefill0 prefill1", gpus=6),
 }
-IN_CI = {("shards", False), ("RayService", False), ("min-member", True), ("Grove", False)}
+IN_CI = {
+    ("shards", False),
+    ("launcher in a script", False),
+    ("RayService", False),
+    ("min-member", True),
+    ("Grove", False),
+}
 
 
 @pytest.mark.parametrize(
@@ -112,7 +118,7 @@ def test_a_victim_loses_these_pods_and_gets_them_back(tmp_path, name, restarts):
 @pytest.mark.slow
 def test_shards_return_one_by_one_and_their_job_keeps_its_retries():
     async def play(site):
-        shards = await site.train("shards", 8, 1)
+        shards = await site.train("shards", 8, 1, annotations=ALONE)
         first, _ = urgent(site, 1), urgent(site, 2, name="second")
         await site.wait(90)
         assert len(shards.running()) == 5
@@ -205,7 +211,7 @@ def test_a_what_if_names_the_gpus_of_one_pod():
 @pytest.mark.slow
 def test_a_shrunk_job_survives_a_drain_and_finishes():
     async def play(site):
-        shards = await site.train("shards", 3, 8, run_s=60)
+        shards = await site.train("shards", 3, 8, run_s=60, annotations=ALONE)
         high = urgent(site, 8, "a0")
         await site.wait(40)
         site.drain("a1")
@@ -219,10 +225,9 @@ def test_a_shrunk_job_survives_a_drain_and_finishes():
 
 
 @pytest.mark.parametrize("restarts", [False, pytest.param(True, marks=pytest.mark.slow)])
-@pytest.mark.parametrize("name", ["shards with retries for all", pytest.param("RestartJob", marks=pytest.mark.slow)])
-def test_the_next_shard_starts_when_the_last_survivor_succeeds(name, restarts):
+def test_the_next_shard_starts_when_the_last_survivor_succeeds(restarts):
     async def play(site):
-        low = await CASES[name].create(site)
+        low = await job(site, 4, 2, ALONE)
         await site.wait(10)
         urgent(site, 6)
         await site.wait(20)
@@ -243,7 +248,7 @@ def test_a_shrink_ends_its_notice_without_a_withdrawal():
         def count_noticed():
             return sum(names.EVICTION_TIME in pod["metadata"].get("annotations", {}) for pod in site.cluster.pods())
 
-        low = await job(site, 2, 4, {names.NOTICE_PERIOD: "20s"})
+        low = await job(site, 2, 4, ALONE | {names.NOTICE_PERIOD: "20s"})
         await site.wait(10)
         urgent(site, 1)
         await site.wait(10)
@@ -256,13 +261,13 @@ def test_a_shrink_ends_its_notice_without_a_withdrawal():
 
 
 @pytest.mark.parametrize(
-    ("command", "gpus", "outlook"),
-    [("work", 2, "grows again"), ("torchrun --nnodes=4", 2, "probably cannot work"), ("work", 4, "expected to fail")],
+    ("notes", "gpus", "outlook"),
+    [(ALONE, 2, "grows again"), ({}, 2, "probably cannot work"), ({}, 4, "expected to fail")],
 )
 @pytest.mark.usefixtures("without_suspension")
-def test_the_event_says_what_becomes_of_the_other_pods(command, gpus, outlook):
+def test_the_event_says_what_becomes_of_the_other_pods(notes, gpus, outlook):
     async def play(site):
-        await job(site, 4, 2, command=command, backoffLimit=1)
+        await job(site, 4, 2, notes, backoffLimit=1)
         await site.wait(10)
         urgent(site, gpus)
         await site.wait(6)

@@ -218,7 +218,7 @@ def test_one_gpu_that_cannot_borrow_costs_no_large_job_when_a_node_is_missing(ki
 
 def test_a_job_of_independent_pods_loses_only_what_it_borrows():
     async def play(teams):
-        await teams.site.train("shards", 3, 8, labels={names.TENANT: "a"})
+        await teams.site.train("shards", 3, 8, labels={names.TENANT: "a"}, annotations={names.MIN_MEMBER: "1"})
         await teams.job("large", "b", 2)
         await teams.job("small", "b", 1)
         await teams.site.wait(SETTLE_S)
