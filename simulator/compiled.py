@@ -29,7 +29,7 @@ from simulator.trace import jobs
 
 if kernel.AVAILABLE:
     from simulator.kernel import arrays, backfill, gangs, rows, slowdowns, tree
-    from simulator.kernel.quick import drains, queues, replays, states
+    from simulator.kernel.quick import drains, queues, replays, states, sweeps
     from simulator.kernel.quick.run_times import RunTimes, new_run_times
     from simulator.kernel.replay import (
         ARRIVED,
@@ -257,7 +257,7 @@ class Compiled:
 
     def _quick_parts(
         self, queue: queue_config.QueueConfig, examples: list[Gang]
-    ) -> tuple["states.Rules", "queues.Queue", "RunTimes", "states.Plans", "drains.Drains"]:
+    ) -> tuple["states.Rules", "queues.Queue", "RunTimes", "states.Plans", "drains.Drains", "sweeps.Sweeps"]:
         """Return what only the queues that look ahead need, for classes of which these gangs are examples."""
         models = one_model.fastest_first(self.scored) if queue.waits_for_better else []
         rules = states.new_rules(queue, examples, [0] * len(examples))._replace(
@@ -269,12 +269,16 @@ class Compiled:
         for kind, gang in enumerate(examples):
             self._note_best(rules, kind)
             waiting.large[kind] = 2 * quotas.least_milli(gang) >= usable[kind].gpus * quotas.WHOLE > 0
+        templates = self.trace.job_templates()
+        least_milli = np.array(list(map(quotas.least_milli, examples)), dtype=np.int64)
+        round_milli = np.array([each.gpus * quotas.WHOLE for each in usable], dtype=np.int64)
         return (
             rules,
             waiting,
-            new_run_times(self.trace.expected_s.astype(np.float64), *_likes(self.trace), self.trace.job_templates()),
+            new_run_times(self.trace.expected_s.astype(np.float64), *_likes(self.trace), templates),
             states.new_plans(self.nodes, len(self.trace)),
             drains.new_drains(usable, self.nodes.order, len(waiting.waiting), queue.reservation_idle_percent),
+            sweeps.new_sweeps(self.trace.tenant.astype(np.int64), waiting.urgency, templates, least_milli, round_milli),
         )
 
     def advance(self, steps: int = CHUNK) -> bool:

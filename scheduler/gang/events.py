@@ -31,6 +31,8 @@ class GangSubmitted:
         Whether its pods have yet to be recreated. Like an evicted gang, it may not preempt until a `GangChanged`.
     was_evicted : bool
         Whether Muster has evicted it since it got its queue position, perhaps under an earlier leader.
+    deadline_percent : int or None
+        The `MachineState.deadline_percent` from when it was first queued. With None, that is now.
     """
 
     gang: gangs.Gang
@@ -40,6 +42,7 @@ class GangSubmitted:
     instead_of: str = ""
     absent: bool = False
     was_evicted: bool = False
+    deadline_percent: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +137,7 @@ class Adopted:
         Whether some pods have lost their devices. The gang then gets replacements or is evicted as a whole.
     ran_s : float
         How long it has already run.
-    waited_s, queued_us, lasts_s
+    waited_s, queued_us, lasts_s, deadline_percent
         As in `GangSubmitted`. They restore its queue position after an eviction.
     crowded : bool
         Whether `Occupied` holders legitimately overlap with its grants. They are then charged only for the rest.
@@ -159,6 +162,7 @@ class Adopted:
     lacks_retries: bool = False
     hosts: tuple[str, ...] = ()
     before_moves_s: float = 0.0
+    deadline_percent: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.apiserver import timestamps
+from scheduler.gang.parts import sweeps
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs
 
@@ -45,6 +46,8 @@ class _Kept:
         The Unix time at which the gang's hold began, or infinity.
     was_withheld : bool
         Whether a hold or a stop has taken the gang out of the queue. While that lasts, `until` is infinite.
+    deadline_percent : int or None
+        See `MachineState.deadline_percent`. None if the gang has never been in the queue.
     """
 
     queued_us: int
@@ -54,6 +57,7 @@ class _Kept:
     inherited: bool = False
     held_at: float = math.inf
     was_withheld: bool = False
+    deadline_percent: int | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -76,6 +80,7 @@ class QueuePlaces:
     _last_lone_us: int = 0
     _unrecorded: int = 0
     wall_clock: Callable[[], float] = field(default=timestamps.now, kw_only=True)
+    _percents: dict[str, int] = field(default_factory=dict, init=False)
 
     def restore(self, recorded: Mapping[str, tuple[float, frozenset[str], float | None]], until: float) -> None:
         """Load the queue positions that a previous leader recorded, for gangs that reappear before `until`."""
@@ -99,6 +104,11 @@ class QueuePlaces:
     def _position_us(self, key: str) -> int | None:
         return self._taken.get(key) or (self._kept[key].queued_us if key in self._kept else None)
 
+    def restore_deadline_percents(self, percents: Mapping[str, int]) -> None:
+        """Add to the restored positions how sweeps had changed the deadlines of their gangs."""
+        for key in percents.keys() & self._kept.keys():
+            self._kept[key] = replace(self._kept[key], deadline_percent=percents[key])
+
     def meet(self, workload: observed_gangs.ObservedGang, now: float) -> None:
         """Discard the workload's saved queue position if it has expired or belongs to another workload of the same name."""
         key = workload.identity.key
@@ -117,13 +127,25 @@ class QueuePlaces:
         self.meet(workload, now)
         key, created = workload.identity.key, pods.newest_created(member.pod for member in workload.members)
         if key in self._kept:
-            self._taken[key] = self._kept.pop(key).queued_us
+            kept = self._kept.pop(key)
+            self._taken[key] = kept.queued_us
+            if kept.deadline_percent is not None:
+                self._percents[key] = kept.deadline_percent
         elif created and created < self.began:
             self._unrecorded += 1
             self._taken[key] = round(by_age_s(created) * MICROS) + self._unrecorded
         else:
             self._taken[key] = self._next(bool(workload.members) and workload.lone)
         return self._taken[key]
+
+    def fix_deadline_percent(self, key: str, percent: int = sweeps.USUAL_PERCENT) -> int:
+        """Store `percent` with the position that a gang has just taken, unless that came with one. Return the stored one."""
+        return self._percents.setdefault(key, percent)
+
+    def deadline_percent(self, key: str) -> int:
+        """Return the `MachineState.deadline_percent` that belongs to a gang's position."""
+        percent = self._percents.get(key, self._kept[key].deadline_percent if key in self._kept else None)
+        return sweeps.USUAL_PERCENT if percent is None else percent
 
     def _next(self, lone: bool) -> int:
         """Allocate the queue position for a gang, or a standalone pod if `lone`, that arrives now."""
@@ -140,7 +162,8 @@ class QueuePlaces:
         key = workload.identity.key
         self.meet(workload, now)
         if key in self._taken or key not in self._kept:
-            self._kept[key] = _Kept(self._taken.get(key) or self.take(workload, now), math.inf, lasts_s=lasts_s)
+            queued_us, percent = self._taken.get(key) or self.take(workload, now), self._percents.pop(key, None)
+            self._kept[key] = _Kept(queued_us, math.inf, lasts_s=lasts_s, deadline_percent=percent)
             del self._taken[key]
         kept = replace(self._kept[key], until=math.inf, was_withheld=True)
         self._kept[key] = (
@@ -172,7 +195,7 @@ class QueuePlaces:
         self._kept = {other: kept for other, kept in self._kept.items() if now < kept.until}
         self.release(key, until)
         if key in self._taken:
-            self._kept[key] = _Kept(self._taken[key], until)
+            self._kept[key] = _Kept(self._taken[key], until, deadline_percent=self._percents.get(key))
 
     def expire(self, now: float, exists: Callable[[str], bool]) -> None:
         """Drop the expired saved queue positions of gangs that no longer exist."""
@@ -183,6 +206,7 @@ class QueuePlaces:
     def leave(self, key: str) -> None:
         """Forget the queue position of a gang that was removed from the decision machine."""
         self._taken.pop(key, None)
+        self._percents.pop(key, None)
         if key in self._kept and self._kept[key].until == math.inf:
             del self._kept[key]
 

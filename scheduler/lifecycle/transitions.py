@@ -50,7 +50,10 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
     else:
         waited_s = max(0.0, -ctx.seconds_until(created)) if predates_leader else 0.0
     was_evicted = ctx.places.was_evicted(key)
-    yield Decide(events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of, absent, was_evicted))
+    percent = ctx.places.fix_deadline_percent(key, ctx.machine.deadline_percent(workload.gang))
+    yield Decide(
+        events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of, absent, was_evicted, percent)
+    )
     if waited_s and _lacks_its_nodes(ctx, key):
         yield Decide(events.QueueAged())
 

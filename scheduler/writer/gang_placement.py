@@ -13,7 +13,7 @@ import orjson
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.forecast import start_times
-from scheduler.gang.parts import deadlines
+from scheduler.gang.parts import deadlines, sweeps
 from scheduler.gang.preemption import eviction_offers
 from scheduler.lifecycle import gang_histories
 from scheduler.model import claims, gangs, names
@@ -269,6 +269,17 @@ def read_queued(items: Iterable[Mapping[str, Any]]) -> dict[str, Queued]:
             lasts_s = None if written is None else float(written)
             queued[f"{metadata['namespace']}/{metadata['name']}"] = Queued(at_s, owners, lasts_s)
     return queued
+
+
+def read_deadline_percents(items: Iterable[Mapping[str, Any]]) -> dict[str, int]:
+    """Return how sweeps have changed the deadlines of the gangs that have one, by key."""
+    return {
+        f"{item['metadata']['namespace']}/{item['metadata']['name']}": item["spec"].get(
+            "deadlinePercent", sweeps.USUAL_PERCENT
+        )
+        for item in items
+        if "expectedSeconds" in item["spec"] or "deadlinePercent" in item["spec"]
+    }
 
 
 def read_holds(items: Iterable[Mapping[str, Any]]) -> dict[str, float]:

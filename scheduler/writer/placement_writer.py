@@ -11,6 +11,7 @@ import orjson
 from scheduler.common import faultpoint
 from scheduler.common.apiserver import errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.gang.parts import sweeps
 from scheduler.lifecycle import gang_histories
 from scheduler.model import names
 from scheduler.workloads import observed_gangs, plans
@@ -44,6 +45,8 @@ class PlacementWriter:
         Returns when a gang was held, or infinity.
     was_evicted : callable
         Returns whether Muster has evicted a gang.
+    deadline_percent : callable
+        Returns how sweeps have changed a gang's deadline.
     counts : callable
         Returns a gang's pod counts, or None to count the pods of its plan.
     shown : dict of gang key to Shown
@@ -71,6 +74,8 @@ class PlacementWriter:
     _holds: dict[str, float] = field(default_factory=dict, init=False)
     was_evicted: Callable[[str], bool] = field(default=lambda _: False, init=False)
     _evicted: list[str] = field(default_factory=list, init=False)
+    deadline_percent: Callable[[str], int] = field(default=lambda _: sweeps.USUAL_PERCENT, init=False)
+    _percents: dict[str, int] = field(default_factory=dict, init=False)
     shown: dict[str, Shown] = field(default_factory=dict, init=False)
     inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
     _owned: list[gang_histories.Recorded] = field(default_factory=list, init=False)
@@ -90,6 +95,7 @@ class PlacementWriter:
         self.inherited = gang_placement.read_queued(listed)
         self._holds = gang_placement.read_holds(listed)
         self._evicted = [_identity(item).key for item in listed if item["spec"].get("wasEvicted")]
+        self._percents = gang_placement.read_deadline_percents(listed)
         self._owned = list(gang_placement.read_owned(listed))
         self.stopped.restore(gang_placement.read_stops(listed))
         self.forecast = {_identity(item).key for item in listed if (item.get("status") or {}).get("starts")}
@@ -109,6 +115,11 @@ class PlacementWriter:
         """Store `was_evicted` of each gang from now on, and return the gangs that had it when this leader began."""
         evicted, self._evicted, self.was_evicted = self._evicted, [], was_evicted
         return evicted
+
+    def follow_deadline_percents(self, deadline_percent: Callable[[str], int]) -> dict[str, int]:
+        """Store `deadline_percent` of each gang from now on, and return what was stored when this leader began."""
+        percents, self._percents, self.deadline_percent = self._percents, {}, deadline_percent
+        return percents
 
     def mark_behind(self, key: str) -> None:
         """Remember that a gang's pods were ungated, but that its status could not be set to Running."""
@@ -339,6 +350,8 @@ class PlacementWriter:
         body = gang_placement.body(
             gang, planned, self.api.term, self.trace(gang), self.queued_s(key), self.lasts_s(key)
         )
+        if (percent := self.deadline_percent(key)) != sweeps.USUAL_PERCENT:
+            body["spec"]["deadlinePercent"] = percent
         if (held_at := self.held_at(key)) < math.inf:
             body["spec"]["heldAt"] = timestamps.timestamp(held_at)
         if self.was_evicted(key):

@@ -10,7 +10,7 @@ import pytest
 from benchmarks.queues import steady_arrivals, waits
 from scheduler import policies
 from scheduler.gang import queue_config
-from scheduler.gang.parts import run_times
+from scheduler.gang.parts import run_times, sweeps
 from scheduler.gang.queries import gang_times, node_pools
 from scheduler.model import devices, fabrics, requests
 from scheduler.model.gangs import Gang, Role, TopologyConstraint, single
@@ -235,6 +235,22 @@ def test_templates_are_the_same_replay(seed: int, monkeypatch) -> None:
     same_replay(named, scored, queue, 50)
     waits_s = [compiled.Compiled(each, scored, queue).finish().jobs.wait_s.tolist() for each in (trace, named)]
     assert waits_s[0] != waits_s[1], "templates should matter"
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.usefixtures("one_pool")
+def test_sweeps_are_the_same_replay(seed: int, monkeypatch) -> None:
+    fleet, trace = mixed_fleet(), plain_trace(seed, 300)
+    trace = with_owners(trace, seed) if seed % 2 else trace
+    names = np.array(["", "Job/a", "Job/a", "Job/a", "Job/b"], dtype=trace.names.dtype)
+    named = replace(trace, templates=np.random.default_rng(seed).choice(names, len(trace)))
+    scored, queue = scorings.compile_scoring(policies.load("muster"), fleet), queue_config.QueueConfig("quick")
+    waits_s = []
+    for least_jobs in (2, len(trace)):
+        monkeypatch.setattr(sweeps, "LEAST_JOBS", least_jobs)
+        same_replay(named, scored, queue, 50)
+        waits_s.append(compiled.Compiled(named, scored, queue).finish().jobs.wait_s.tolist())
+    assert waits_s[0] != waits_s[1], "sweeps should matter"
 
 
 @pytest.mark.parametrize("name", ["muster", "kueue-tas-best-fit"])

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator
 
 from scheduler.explain import answer_types
 from scheduler.gang import state_views
-from scheduler.gang.parts import deadlines, queues, run_times
+from scheduler.gang.parts import deadlines, queues, run_times, sweeps
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import gang_times, queue_positions
 from scheduler.gang.queue_config import Overtaking
@@ -113,6 +113,10 @@ def _deadline_rule(state: state_views.StateView, entry: queues.Waiting) -> str:
     after, stored_s = f"{run_times.span(delay_s)} after its submission", state.records.of(gang.name).lasts_s
     if delay_s >= bounds.longest_s:
         return f"{after}, which is the maximum"
+    if (percent := state.deadline_percent(gang)) < sweeps.USUAL_PERCENT:
+        return f"{after if delay_s else 'at its submission'}, because a sweep of many other jobs was waiting then"
+    if percent > sweeps.USUAL_PERCENT:
+        return f"{after}, which is later than usual because many jobs with the same name were waiting then"
     if state.runs.own_s(gang) if stored_s is None else stored_s:
         assumed = run_times.span(delay_s / bounds.stretch)
         return f"{after}, which is {bounds.stretch:g} times the run time assumed then ({assumed})"

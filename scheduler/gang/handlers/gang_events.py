@@ -36,6 +36,7 @@ def submit(state: machine_state.MachineState, event: events.GangSubmitted, now: 
         state.records.set_estimate(event.gang.name, event.lasts_s)
     if event.was_evicted:
         state.records.set_evicted(event.gang.name)
+    state.records.set_deadline_percent(event.gang.name, event.deadline_percent)
     state.admit(event.gang, state.records.take_number(event.queued_us), now - event.waited_s)
     entry = state.queue.waiting.get(event.gang.name)
     if entry is not None:
@@ -275,6 +276,8 @@ def adopt(state: machine_state.MachineState, event: events.Adopted, now: float) 
         state.records.set_submitted(gang.name, now - event.waited_s)
     if event.lasts_s is not None and record.lasts_s is None:
         state.records.set_estimate(gang.name, event.lasts_s)
+    if record.deadline_percent is None:
+        state.records.set_deadline_percent(gang.name, event.deadline_percent)
     return counted or waiting is not None
 
 

@@ -5,13 +5,14 @@ deadline, except that gangs which need half of the cluster are tried first, so t
 
 The run time is declared or learned; see `RunTimes.own_s`. Without one, the delay grows with the GPU count, so small
 gangs go first and gangs of one size keep their order. All of this applies within one priority. For lower-priority
-gangs, see `priority_deadline`.
+gangs, see `priority_deadline`. Many waiting jobs of one template change the delay; see `sweeps`.
 """
 
 import math
 from dataclasses import dataclass, replace
 
 from scheduler.gang import queue_config
+from scheduler.gang.parts import sweeps
 from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 
@@ -54,21 +55,30 @@ def deadline(
     gang: gangs.Gang,
     expected_s: float | None,
     config: queue_config.QueueConfig = queue_config.QueueConfig(),
+    percent: int = sweeps.USUAL_PERCENT,
 ) -> float:
     """Return a gang's starvation deadline: the time after which new gangs may no longer overtake it.
 
-    `expected_s` comes from `RunTimes.own_s`, and is 0 or None if the gang has no estimate.
+    `expected_s` comes from `RunTimes.own_s`, and is 0 or None if the gang has no estimate. `percent` comes from
+    `Sweeps.deadline_percent`.
     """
     if gang.keeps_order:
         return submitted
     bounds = bounds_of(config)
-    return submitted + min(bounds.longest_s, bounds.stretch * (expected_s or equivalent_s(gang)))
+    usual_s = bounds.stretch * (expected_s or equivalent_s(gang))
+    return submitted + min(bounds.longest_s, usual_s * (percent / sweeps.USUAL_PERCENT))
 
 
-def starves_at(submitted: float, gang: gangs.Gang, expected_s: float | None, config: queue_config.QueueConfig) -> float:
+def starves_at(
+    submitted: float,
+    gang: gangs.Gang,
+    expected_s: float | None,
+    config: queue_config.QueueConfig,
+    percent: int = sweeps.USUAL_PERCENT,
+) -> float:
     """Return the time from which a gang starves in the configured queue mode, or infinity if it never does."""
     if config.rules.by_deadline:
-        return deadline(submitted, gang, expected_s, config)
+        return deadline(submitted, gang, expected_s, config, percent)
     return submitted + (config.patience_s or math.inf)
 
 

@@ -61,6 +61,8 @@ class Record(NamedTuple):
         When a gang that was moved had started before its moves, or infinity. Any other eviction resets it.
     was_evicted : bool
         Whether Muster has ever evicted it. No longer job yields to it then.
+    deadline_percent : int or None
+        How the sweeps that were waiting at its first submission have changed its deadline; see `Sweeps`.
     """
 
     submitted: float | None = None
@@ -76,6 +78,7 @@ class Record(NamedTuple):
     hosts: tuple[str, ...] = ()
     first_start: float = math.inf
     was_evicted: bool = False
+    deadline_percent: int | None = None
 
 
 EMPTY = Record()
@@ -145,6 +148,9 @@ class GangMemory:
 
     def set_estimate(self, name: str, lasts_s: float | None) -> None:
         self._set(name, "lasts_s", lasts_s)
+
+    def set_deadline_percent(self, name: str, percent: int | None) -> None:
+        self._set(name, "deadline_percent", percent)
 
     # Back-off.
 

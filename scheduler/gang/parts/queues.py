@@ -13,6 +13,7 @@ from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
+from scheduler.gang.parts.sweeps import Sweeps
 from scheduler.gang.tenants import quota_cover, quotas
 from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.placement import placements
@@ -332,10 +333,12 @@ class Queue:
     _priority_order: list[tuple[Rank, int, Waiting]] = field(default_factory=list)
     lines: dict[int, dict[str, Line]] = field(default_factory=dict)
     equals: dict[Equals, list[tuple[Rank, int, Waiting]]] = field(default_factory=dict, init=False)
+    sweeps: Sweeps = field(default_factory=Sweeps, init=False)
 
     def copy(self) -> "Queue":
         """Return an independent copy, including the cached rejections."""
         other = Queue(self.by_tenant, added=self.added, by_run_time=self.by_run_time)
+        other.sweeps = self.sweeps.copy()
         other.shapes = {key: replace(shape, heap=[], count=0) for key, shape in self.shapes.items()}
         for key, turn, entry in self._order:
             own = replace(entry, shape=other.shapes[entry.shape.key])
@@ -353,6 +356,7 @@ class Queue:
         self.added += 1
         entry = Waiting(gang, (-gang.priority, due, number), self.added, now, shape, is_large=is_large)
         self.waiting[gang.name] = entry
+        self.sweeps.count(gang, +1)
         insort(self._order, (entry.rank, entry.turn, entry))
         self._join(entry)
         return entry
@@ -384,6 +388,7 @@ class Queue:
         entry = self.waiting.pop(name, None)
         if entry is not None:
             entry.gone = True
+            self.sweeps.count(entry.gang, -1)
             for order in (self._order, self.equals[entry.equals]):
                 del order[bisect_left(order, (entry.rank, entry.turn))]
             if not self.equals[entry.equals]:

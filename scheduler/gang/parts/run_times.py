@@ -4,12 +4,12 @@ A declared run time comes first, unless `prevails` says that the template's runs
 the first available source is used: the tenant's gangs of the same template and size, that template at any size, the
 tenant's gangs of similar size, and the gangs of all tenants.
 
-The queue goes by the mean of those runs, because a few long ones hold most of the GPU time. Predicted ends go by the
-median.
+The queue goes by the mean of those runs, because a few long ones hold most of the GPU time. It uses the runs of other
+templates only if there are several tenants. Predicted ends go by the median.
 """
 
 import statistics
-from collections import OrderedDict, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -62,9 +62,11 @@ class RunTimes:
 
     learned: int = 0
     _runs: OrderedDict[Kind, deque[int]] = field(default_factory=OrderedDict)
+    _tenants: Counter[str] = field(default_factory=Counter, kw_only=True)
 
     def copy(self) -> "RunTimes":
-        return RunTimes(self.learned, OrderedDict((kind, runs.copy()) for kind, runs in self._runs.items()))
+        runs = OrderedDict((kind, runs.copy()) for kind, runs in self._runs.items())
+        return RunTimes(self.learned, runs, _tenants=self._tenants.copy())
 
     def learn(self, gang: gangs.Gang, ran_s: float) -> None:
         """Record a finished gang's run time in every category that the gang belongs to."""
@@ -96,12 +98,14 @@ class RunTimes:
     def own_s(self, gang: gangs.Gang) -> float:
         """Return the run time by which a gang is queued, or 0 if nothing predicts it.
 
-        A standalone pod may be a notebook, and a resident gang has no end, so other templates say nothing of them.
+        The runs of other templates tell the tenants with short jobs from those with long ones. With a single tenant
+        they are noise, and would give large gangs early deadlines for which the cluster is drained. A standalone pod may
+        be a notebook, and a resident gang has no end, so other templates say nothing of them.
         """
         if gang.expected_s:
             return self.expected_s(gang) or 1.0
         is_unlike_others = gang.resident or gang.template.startswith(run_limits.OF_POD)
-        runs = self._first(own_kinds(gang) if is_unlike_others else kinds(gang))
+        runs = self._first(own_kinds(gang) if is_unlike_others or len(self._tenants) < 2 else kinds(gang))
         return float(max(1, sum(runs) // len(runs))) if runs else 0.0
 
     def knows_itself(self, gang: gangs.Gang) -> bool:
@@ -145,10 +149,18 @@ class RunTimes:
         """Return a category's run buffer, creating it if necessary, and mark the category as most recently used."""
         if kind not in self._runs:
             self._runs[kind] = deque(maxlen=LATEST)
+            self._count_tenant(kind, +1)
             if len(self._runs) > KINDS:
-                self._runs.popitem(last=False)
+                self._count_tenant(self._runs.popitem(last=False)[0], -1)
         self._runs.move_to_end(kind)
         return self._runs[kind]
+
+    def _count_tenant(self, kind: Kind, change: int) -> None:
+        """Count a category that is added or dropped, if it holds a tenant's jobs of one size."""
+        if kind.tenant and not kind.template:
+            self._tenants[kind.tenant] += change
+            if not self._tenants[kind.tenant]:
+                del self._tenants[kind.tenant]
 
 
 def prevails(runs: Collection[float], gang: gangs.Gang) -> bool:

@@ -7,7 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.gang import state_views
-from scheduler.gang.parts import deadlines, holdings, run_limits
+from scheduler.gang.parts import deadlines, holdings, run_limits, sweeps
 from scheduler.model import gangs, time_limits
 
 MANY = 64
@@ -48,6 +48,14 @@ def backfill_s(state: state_views.StateView, gang: gangs.Gang, own_s: float) -> 
     if gang.serves or gang.resident or (gang.template.startswith(run_limits.OF_POD) and not own_s):
         return deadlines.step_s(min(limits(state, gang).limit_s, deadlines.NO_END_S))
     return deadlines.step_s(own_s or state.runs.expected_s(gang))
+
+
+def allows_backfill(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether gangs that should finish in time may use what is reserved for a waiting gang.
+
+    They may not if it goes before a sweep, whose jobs were mostly queued before any had run, with a guessed run time.
+    """
+    return state.deadline_percent(gang) >= sweeps.USUAL_PERCENT
 
 
 def expected_end(state: state_views.StateView, holding: holdings.Holding, now: float = 0.0) -> float:

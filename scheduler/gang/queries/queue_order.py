@@ -29,8 +29,11 @@ class QuotaView(Protocol):
 
 def standing(state: QuotaView, gang: gangs.Gang, key: queues.Key) -> queues.Key:
     """Return a gang's effective queue key: `key`, moved to the end of its priority if the gang must borrow quota."""
-    if not state.ledger.quotas or state.ledger.entitled(gang):
-        return key
+    return key if not state.ledger.quotas or state.ledger.entitled(gang) else after_owners(key)
+
+
+def after_owners(key: queues.Key) -> queues.Key:
+    """Return the effective queue key of a gang that must borrow quota."""
     priority, deadline, number = key
     return priority, deadline + AFTER_OWNERS_S, number
 

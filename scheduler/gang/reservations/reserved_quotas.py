@@ -145,6 +145,8 @@ def _reservation(state: state_views.StateView, entry: queues.Waiting, ends: Ends
     gang, before = entry.gang, entry.quota_backfill_until
     if not state.config.rules.by_deadline:
         needed_at = -math.inf
+    elif not gang_times.allows_backfill(state, gang):
+        needed_at = min(before, state.now)
     elif state.ledger.is_within_limits(gang):
         needed_at = own.needed_at if (own := _own_nodes(state, entry)) else -math.inf
     else:

@@ -544,6 +544,7 @@ class ControlLoop:
         self.core.places.restore(records.inherited, self.clock() + patience.OWNER_S)
         self.core.places.restore_holds(records.follow_holds(core.places.held_at))
         self.core.places.note_evicted(records.follow_evictions(core.places.was_evicted))
+        self.core.places.restore_deadline_percents(records.follow_deadline_percents(core.places.deadline_percent))
         self._controls = control_updates.ControlUpdates(core)
         self._usage = usage_updates.UsageUpdates(
             self.cache, self.core, self.foreign, self.verifier, settings.policy, settings.target

@@ -101,7 +101,7 @@ class Decisions(context.Context):
         if any(self.machine.drains.has_begun(round(queued_s * queue_places.MICROS), of) for of in ("", asked.tenant)):
             return -math.inf
         lasts_s = transitions.expected_s(self, workload, now) if workload else self.places.lasts_s(key)
-        deadline_s = deadlines.starves_at(queued_s, asked, lasts_s, config)
+        deadline_s = deadlines.starves_at(queued_s, asked, lasts_s, config, self.places.deadline_percent(key))
         if self.machine.is_large(asked):
             deadline_s -= TRIED_FIRST_S
         return deadline_s - (self.epoch_s + now) if deadline_s < math.inf else queued_s

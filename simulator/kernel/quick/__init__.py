@@ -2,6 +2,7 @@
 
 run_times     -- how long jobs are expected to run
 queues        -- pending jobs, grouped by shape and ordered by starvation deadline
+sweeps        -- the waiting jobs of each template
 drains        -- the debts of reservations
 states        -- the state of a replay, and placement on the current or future cluster
 reservations  -- the nodes that are reserved for a starving job

@@ -3,7 +3,7 @@
 import numpy as np
 
 from simulator.kernel import jit, references, replay
-from simulator.kernel.quick import better_placements, drains, queues, reservations, run_times, states
+from simulator.kernel.quick import better_placements, drains, queues, reservations, run_times, states, sweeps
 from simulator.kernel.quick.states import AGAINST_LOWER, ENDLESS_AT, IDLE_GPU_S, JOB, SEARCH_AT, WAKES_AT
 from simulator.kernel.replay import NO_ROOM, NOBODY, NOW
 
@@ -56,8 +56,12 @@ def _note(s, happens, job):  # type: ignore[no-untyped-def]
 @jit.inner
 def _enqueue(s, job):  # type: ignore[no-untyped-def]
     own_s = s.known.queued_s[job] = run_times.own_s(s.known, job)
-    lasts_s = own_s or s.known.fallback_s[s.known.row[job]] or s.known.unknown_s
-    queues.add(s.queue, job, s.jobs.kind[job], states.deadline(s.rules, s.jobs, s.known, job), lasts_s)
+    lasts_s = own_s or s.known.fallback_s[s.known.row[job]] or run_times.expected_s(s.known, job, 0.0)
+    kind = s.jobs.kind[job]
+    s.sweeps.percent[job] = sweeps.deadline_percent(s.sweeps, job, kind, s.queue.urgency[job])
+    sweeps.count(s.sweeps, job, kind, np.int64(1))
+    due = states.deadline(s.rules, s.jobs, s.known, s.sweeps, job)
+    queues.add(s.queue, job, kind, due, s.known.unknown_s if lasts_s == run_times.UNKNOWN else lasts_s)
     s.queue.priority_due[job] = s.jobs.submit[job] + s.rules.priority_stretch * (own_s or s.known.unknown_s)
     if s.plans.kept[JOB] != NOBODY and not states.is_behind_reservation(s, job):
         # Jobs of this shape may have been refused only because they were behind the job with the reservation.
@@ -100,5 +104,6 @@ def _try(s, job):  # type: ignore[no-untyped-def]
         s.queue.blocked[s.queue.shape[job]] = True
         return
     queues.remove(s.queue, job)
+    sweeps.count(s.sweeps, job, s.jobs.kind[job], np.int64(-1))
     replay.start(s.run, s.jobs, s.classes, s.nodes, s.pods, s.rule, s.scored, s.fabric, s.counts, job, speed)
     s.plans.time[ENDLESS_AT] = min(s.plans.time[ENDLESS_AT], run_times.endless_at(s.known, s.jobs, job))

@@ -15,7 +15,7 @@ def update(s):  # type: ignore[no-untyped-def]
     if plans.time[ENDLESS_AT] <= now:
         _review_endless(s.run, s.jobs, s.known, plans, queue)
     if plans.kept[JOB] != NOBODY and _is_outranked(s.run, s.jobs, s.known, plans, queue, s.drains):
-        queue.due[plans.kept[JOB]] = states.deadline(s.rules, s.jobs, s.known, plans.kept[JOB])
+        queue.due[plans.kept[JOB]] = states.deadline(s.rules, s.jobs, s.known, s.sweeps, plans.kept[JOB])
         plans.time[REVIEW_AT] = -np.inf
     while True:
         job = _doubtful_front(s.drains, queue, s.jobs)
@@ -27,7 +27,7 @@ def update(s):  # type: ignore[no-untyped-def]
             queue.outlook[s.jobs.kind[job]] = queues.PROSPECT
         else:
             queue.outlook[s.jobs.kind[job]] = queues.NO_PROSPECT
-            queue.due[job] = states.deadline(s.rules, s.jobs, s.known, job)
+            queue.due[job] = states.deadline(s.rules, s.jobs, s.known, s.sweeps, job)
     against_lower = np.int64(job != NOBODY and not queues.excludes_equals(queue, job, now))
     if plans.kept[JOB] != NOBODY:
         same = job == plans.kept[JOB] and against_lower == plans.kept[AGAINST_LOWER]
@@ -42,10 +42,11 @@ def update(s):  # type: ignore[no-untyped-def]
     plans.kept[ROWS] = size
     for i in range(size):
         plans.kept_rows[i] = s.run.slot_row[s.jobs.slot[job] + i]
+    until = now if s.sweeps.percent[job] < s.sweeps.usual_percent else start
     if against_lower:
-        plans.time[UNTIL] = plans.backfill_until[job] = min(plans.backfill_until[job], start)
+        plans.time[UNTIL] = plans.backfill_until[job] = min(plans.backfill_until[job], until)
     else:
-        plans.time[UNTIL] = drains.reserve(s.drains, queue, job, plans.kept_rows[:size], start, now)
+        plans.time[UNTIL] = drains.reserve(s.drains, queue, job, plans.kept_rows[:size], until, now)
     plans.time[states.CHOSEN_AT] = now
     overdue_s = now - plans.time[UNTIL]
     plans.time[REVIEW_AT] = min(max(start, now + overdue_s), _next_endless_at(s.run, s.jobs, s.known))

@@ -29,7 +29,8 @@ class RunTimes(NamedTuple):
     numbers the last use of each. A job that has run for `endless_s`, and for what it declared, has no end.
 
     `queued_s` is each job's `own_s` at its arrival. By row, `fallback_s` replaces the runs of other templates in
-    the queue, unless it is 0.
+    the queue, unless it is 0. `tenant` numbers the tenant of each kind that has one and no template, and `of_tenant`
+    counts those of each tenant that have runs.
     """
 
     declared: Floats
@@ -44,6 +45,8 @@ class RunTimes(NamedTuple):
     stored: Ints = np.zeros(0, dtype=np.int64)
     queued_s: Floats = np.zeros(0)
     fallback_s: Floats = np.zeros(0)
+    tenant: Ints = np.zeros(0, dtype=np.int64)
+    of_tenant: Ints = np.zeros(0, dtype=np.int64)
 
 
 def new_run_times(
@@ -60,6 +63,9 @@ def new_run_times(
         fallback_s = np.where(np.strings.startswith(templates, run_limits.OF_POD), float(deadlines.NO_END_S), 0.0)
         row = np.arange(len(row))
     count = int(likes.max()) + 1
+    tenants: dict[str, int] = {}
+    tenant = np.full(count, NO_KIND, dtype=np.int64)
+    tenant[: len(kinds)] = [tenants.setdefault(kind.tenant, len(tenants)) if kind.tenant else NO_KIND for kind in kinds]
     return RunTimes(
         declared=declared,
         row=row,
@@ -73,6 +79,8 @@ def new_run_times(
         stored=np.full(run_times.KINDS, NO_KIND, dtype=np.int64),
         queued_s=np.zeros(len(declared)),
         fallback_s=fallback_s,
+        tenant=tenant,
+        of_tenant=np.zeros(len(tenants) + 1, dtype=np.int64),  # the last entry counts the tenants that have any
     )
 
 
@@ -106,6 +114,7 @@ def learn(known, job, ran_s):  # type: ignore[no-untyped-def]
 @jit.inner
 def _store(known, kind):  # type: ignore[no-untyped-def]
     """List a new kind, in place of the least recently run one if there are too many."""
+    _count_tenant(known, kind, np.int64(1))
     oldest, used = 0, known.latest[-1]
     for slot in range(known.most):
         if known.stored[slot] == NO_KIND:
@@ -114,7 +123,17 @@ def _store(known, kind):  # type: ignore[no-untyped-def]
         if known.latest[known.stored[slot]] < used:
             oldest, used = slot, known.latest[known.stored[slot]]
     known.learned[known.stored[oldest]] = 0
+    _count_tenant(known, known.stored[oldest], np.int64(-1))
     known.stored[oldest] = kind
+
+
+@jit.inner
+def _count_tenant(known, kind, change):  # type: ignore[no-untyped-def]
+    tenant = known.tenant[kind]
+    if tenant != NO_KIND:
+        known.of_tenant[-1] -= known.of_tenant[tenant] > 0
+        known.of_tenant[tenant] += change
+        known.of_tenant[-1] += known.of_tenant[tenant] > 0
 
 
 @jit.inner
@@ -137,7 +156,8 @@ def own_s(known, job):  # type: ignore[no-untyped-def]
     """Return the run time by which a job is queued, or 0 if nothing predicts it."""
     if known.declared[job]:
         return expected_s(known, job, 0.0)
-    for i in range(OWN if known.fallback_s[known.row[job]] else known.likes.shape[1]):
+    only_own = known.fallback_s[known.row[job]] > 0 or known.of_tenant[-1] < 2
+    for i in range(OWN if only_own else known.likes.shape[1]):
         kind = known.likes[known.row[job], i]
         if kind != NO_KIND and known.learned[kind]:
             count, total = min(known.runs.shape[1], known.learned[kind]), 0.0

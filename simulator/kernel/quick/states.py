@@ -15,6 +15,7 @@ from scheduler.placement import paces
 from simulator.kernel import arrays, gangs, jit, replay, rows, rules, tree
 from simulator.kernel.quick import queues, run_times
 from simulator.kernel.quick.drains import Drains
+from simulator.kernel.quick.sweeps import Sweeps
 
 Ints = NDArray[np.int64]
 Floats = NDArray[np.float64]
@@ -97,6 +98,7 @@ class State(NamedTuple):
     known: run_times.RunTimes
     plans: Plans
     drains: Drains | None = None
+    sweeps: Sweeps | None = None
 
 
 def new_rules(config: queue_config.QueueConfig, examples: Sequence[Gang], best: Sequence[int]) -> Rules:
@@ -131,14 +133,15 @@ def new_plans(nodes: arrays.Nodes, jobs: int) -> Plans:
 
 
 @jit.hot
-def deadline(settings, jobs, known, job):  # type: ignore[no-untyped-def]
+def deadline(settings, jobs, known, sweeps, job):  # type: ignore[no-untyped-def]
     """Return a job's starvation deadline."""
-    return deadline_for(settings, jobs, job, known.queued_s[job])
+    usual_s = settings.stretch * (known.queued_s[job] or settings.equivalent_s[jobs.kind[job]])
+    return jobs.submit[job] + min(settings.longest_s, usual_s * (sweeps.percent[job] / sweeps.usual_percent))
 
 
 @jit.hot
 def deadline_for(settings, jobs, job, own_s):  # type: ignore[no-untyped-def]
-    """Return the starvation deadline that a job would have with some ``run_times.own_s``."""
+    """Return the starvation deadline that a job would have with some ``run_times.own_s``, and without sweeps."""
     if not own_s:
         return jobs.submit[job] + settings.undeclared_s[jobs.kind[job]]
     return jobs.submit[job] + min(settings.longest_s, settings.stretch * own_s)

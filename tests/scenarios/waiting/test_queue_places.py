@@ -66,3 +66,30 @@ async def test_gangs_of_one_second_keep_their_order_under_a_slow_new_leader(tmp_
             await asyncio.sleep(30)
             assert _runs(cluster) == {name}
             cluster.end(name)
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("restarts", [False, True])
+@clocks.virtual
+async def test_a_colleague_stays_before_a_sweep_that_has_become_short(tmp_path, monkeypatch, restarts):
+    mock_clusters.quiet_scheduler(monkeypatch)
+    async with episodes.running_cluster(tmp_path, "hgx-h100=1", {"preempt": "execute", "queue": "quick"}) as cluster:
+        sweep = [f"sweep-{number}" for number in range(11)]
+        for name in (*sweep, "finetune"):
+            cluster.submit(Gang(name, "job", 1, 8))
+            await asyncio.sleep(2)
+        for name in sweep[2:]:
+            cluster.end(name)
+        for rival in ("sweep-0", "vip"):  # The second time, the colleague's job has been evicted.
+            await asyncio.sleep(30)
+            if restarts:
+                await cluster.restart()
+            await asyncio.sleep(30)
+            assert _runs(cluster) == {rival}
+            cluster.end(rival)
+            await asyncio.sleep(30)
+            assert _runs(cluster) == {"finetune"}
+            if restarts:
+                await cluster.restart()
+            if rival != "vip":
+                cluster.submit(Gang("vip", "bare", 1, 8, 1000))

@@ -74,6 +74,12 @@ spec:
                   description: >-
                     True if the gang's run time is unknown, so that `expectedSeconds` was derived from its number of
                     GPUs.
+                deadlinePercent:
+                  type: integer
+                  minimum: 0
+                  description: >-
+                    The time until the gang's starvation deadline, in percent of the usual time. It is set if a sweep was
+                    waiting when the gang was submitted.
                 stopReason:
                   type: string
                   maxLength: 128
