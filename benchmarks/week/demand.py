@@ -128,7 +128,10 @@ class NodeOutage(NamedTuple):
 
 @dataclass(frozen=True)
 class Week:
-    """The demand on a cluster, and what goes wrong. `stops` are those of the first team's queue."""
+    """The demand on a cluster, and what goes wrong. `stops` are those of the first team's queue.
+
+    `deaths` are further nodes that fall silent. Only lived weeks have them, because their point is what becomes of pods.
+    """
 
     cluster: clusters.Cluster
     duration_s: float
@@ -140,6 +143,7 @@ class Week:
     stops: tuple[Span, ...] = ()
     new_leaders_s: tuple[float, ...] = ()
     failed_write_share: float = 0.0
+    deaths: tuple[NodeOutage, ...] = ()
 
 
 @functools.cache
@@ -175,7 +179,8 @@ def draw(
         return tuple(Span(start, end - start) for start, end in zip(daily(7, 11), daily(17, 21), strict=True))
 
     openings = sorted(start for _ in range(5 * scale) for start in daily(8, 16))
-    outages = zip(daily(9, 16)[::2], dice.sample(sorted(cluster.rack_of), 3), (True, False, True), strict=False)
+    outage_starts, troubled = daily(9, 16)[::2], dice.sample(sorted(cluster.rack_of), 3)
+    outages = zip(outage_starts, troubled, (True, False, True), strict=False)
     return Week(
         cluster,
         days * DAY_S,
@@ -196,7 +201,15 @@ def draw(
         stops=(Span(dice.choice(daily(9, 16)), HOUR_S),),
         new_leaders_s=daily(0, 24),
         failed_write_share=0.002,
+        deaths=tuple(_deaths(sorted(cluster.rack_of.keys() - troubled), days, random.Random(f"{seed}/deaths"))),
     )
+
+
+def _deaths(nodes: list[str], days: int, dice: random.Random) -> Iterator[NodeOutage]:
+    """Yield a death on every second day, at any hour. That is far more than hardware has, so that each week tries some."""
+    dice.shuffle(nodes)
+    for day, node in zip(range(0, days, 2), nodes, strict=False):
+        yield NodeOutage(node, Span((day + dice.random()) * DAY_S, dice.uniform(1, 4) * HOUR_S), drained=False)
 
 
 @functools.cache

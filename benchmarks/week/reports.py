@@ -15,8 +15,12 @@ from benchmarks.week.runs import FORECASTS, LIVED, MACHINE
 from benchmarks.week.schedulers import CONFIGURED, MUSTER, PREEMPTING
 from simulator.report import sheet
 
-BOUNDED = (Rule.FAILS, Rule.WITHIN_QUOTA, Rule.FITS, Rule.UNSAVED, Rule.IN_VAIN, runs.ANY)
+BOUNDED = (Rule.FAILS, Rule.HANGS, Rule.WITHIN_QUOTA, Rule.FITS, Rule.UNSAVED, Rule.IN_VAIN, runs.ANY)
 RELATIVE = (Rule.REPEATED, runs.ANY)
+TIMES: dict[str, Callable[[runs.Result], Iterable[int]]] = {
+    "wait within the quota": lambda result: result.within_quota_s,
+    "time to run again after a node has died": lambda result: result.recoveries_s,
+}
 QUANTILES = {"median": 0.5, "p99": 0.99, "longest": 1.0}
 LEAST_PERCENT = 0.05
 """Causes below this share under every scheduler are shown together."""
@@ -53,9 +57,9 @@ class Report:
             1000 * sum(each.complainers()[rule] for each in lived) / sum(each.measures[measures.JOBS] for each in lived)
         )
 
-    def within_quota_s(self, scheduler: str) -> list[int]:
-        """Return the waits of the jobs within their quota, in all lived draws together."""
-        return [seconds for each in self._draws[LIVED][scheduler].values() for seconds in each.within_quota_s]
+    def times_s(self, scheduler: str, what: str) -> list[int]:
+        """Return one of the `TIMES` of the jobs in all lived draws together."""
+        return [seconds for each in self._draws[LIVED][scheduler].values() for seconds in TIMES[what](each)]
 
     def sheets(self) -> Iterator[sheet.Sheet]:
         yield self._means()
@@ -69,7 +73,7 @@ class Report:
             yield sheet.sheet(
                 f"{self._cluster}: complaints for each 1,000 jobs", "|".join(("<complaint", *lived)), rows
             )
-            yield self._times("wait of jobs within their quota", self.within_quota_s)
+            yield from map(self._times, TIMES)
             yield self._causes("GPU-hours", lambda result: result.gpu_hours)
             yield self._causes("hours of waiting", lambda result: result.wait_hours)
 
@@ -98,9 +102,9 @@ class Report:
             yield f"{rule}: {self._cluster}", self._beside_peers(functools.partial(self.rate, rule=rule))
         for rule in RELATIVE if CONFIGURED in self._peers(LIVED) else ():
             yield f"{rule}, beyond Kueue's: {self._cluster}", functools.partial(self._excess, rule)
-        for name, share in QUANTILES.items():
-            take = self._beside_peers(lambda each, share=share: minutes_at(share, self.within_quota_s(each)))
-            yield f"wait within the quota: {self._cluster}, {name}", take
+        for what, (name, share) in itertools.product(TIMES, QUANTILES.items()):
+            take = self._beside_peers(lambda each, what=what, share=share: minutes_at(share, self.times_s(each, what)))
+            yield f"{what}: {self._cluster}, {name}", take
 
     def _excess(self, rule: str) -> tuple[float, str]:
         ours, theirs = self.rate(MUSTER, rule), self.rate(CONFIGURED, rule)
@@ -113,11 +117,11 @@ class Report:
         """Measure Muster's lived weeks, and give the peers' values in the note."""
         return lambda: (take(MUSTER), ", ".join(f"{peer} {take(peer):.1f}" for peer in self._peers(LIVED)))
 
-    def _times(self, what: str, times_of: Callable[[str], list[int]]) -> sheet.Sheet:
+    def _times(self, what: str) -> sheet.Sheet:
         rows = []
         for scheduler, draws in self._draws[LIVED].items():
             times_s, lost = (
-                times_of(scheduler),
+                self.times_s(scheduler, what),
                 statistics.fmean(each.measures[measures.LOST] for each in draws.values()),
             )
             values = (*(minutes_at(share, times_s) for share in QUANTILES.values()), lost)

@@ -64,6 +64,7 @@ class Result(NamedTuple):
     processor_s: float = 0
     within_quota_s: Sequence[int] = ()
     estimates: Mapping[str, int] = {}
+    recoveries_s: Sequence[int] = ()
 
     def complainers(self) -> Counter[str]:
         """Count the workloads with each complaint, and with `ANY`."""
@@ -107,6 +108,7 @@ def play(run: Run, traces: Path) -> Result:
             lived.errors,
             within_quota_s=seen.waits_within_quota_s(),
             estimates=seen.estimates.counts,
+            recoveries_s=seen.recoveries_s,
         )
     return result._replace(processor_s=time.process_time() - began)
 

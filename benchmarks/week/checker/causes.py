@@ -5,12 +5,15 @@ from collections import Counter
 from benchmarks.week.checker.states import State
 
 WORKING, HELD, HALF = "working", "held or stopped", "a gang lacks some pods"
+DEAD = "a pod is on a dead node"
 UNLENT, SCATTERED, BLOCKED = "a lending limit", "free GPUs are scattered", "a pod has their CPUs or memory"
 
 
 def of_wait(state: State, key: str) -> str:
     """Return why one of the incomplete Jobs does not run."""
     job = state.jobs[key]
+    if key in state.lost and state.lacks_pods(key):
+        return DEAD
     if key in state.bound:
         return HALF
     if state.is_held(key):

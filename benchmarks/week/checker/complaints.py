@@ -2,7 +2,7 @@
 
 import enum
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -17,6 +17,7 @@ class Rule(enum.StrEnum):
     WITHIN_QUOTA = "waits within its quota"
     BEHIND_LOWER = "waits behind its team's lower priorities"
     HALF = "runs in part"
+    HANGS = "hangs after a node has died"
     REPLICA_WAITS = "a replica waits within its quota"
     NOTEBOOK_WAITS = "a notebook waits within its quota"
     HELD_STARTS = "starts although held or stopped"
@@ -63,8 +64,9 @@ class Eviction:
     nodes: set[str] = field(default_factory=set)
 
 
-def lasting(state: State) -> Iterator[tuple[Rule, str]]:
-    """Yield the states that become a complaint if they last."""
+def lasting(state: State, interrupted: Iterable[str]) -> Iterator[tuple[Rule, str]]:
+    """Yield the states that become a complaint if they last. `interrupted` Jobs have not run since they lost a node."""
+    yield from ((Rule.HANGS, key) for key in interrupted if state.lacks_pods(key))
     yield from ((Rule.HALF, key) for key in state.incomplete if key in state.bound)
     behind_lower = {}
     for key, job in state.waiting.items():

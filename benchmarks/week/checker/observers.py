@@ -38,7 +38,8 @@ class History:
 class Observer:
     """GPUs are counted until `counted_s`, because the cluster empties after the last submission.
 
-    `epoch_s` is the Unix time at which `now` is 0.
+    `epoch_s` is the Unix time at which `now` is 0. `recoveries_s` has, for each Job that lost a node, the time from
+    the node's taint until all the Job's pods were ready again.
     """
 
     def __init__(self, counted_s: float = math.inf, epoch_s: float = 0) -> None:
@@ -46,6 +47,8 @@ class Observer:
         self.histories: dict[str, History] = {}
         self.evictions: list[complaints.Eviction] = []
         self.gpu_hours, self.wait_hours = Counter[str](), Counter[str]()
+        self.recoveries_s: list[int] = []
+        self._interrupted_s: dict[str, float] = {}
         self.estimates = estimates.Estimates()
         self._counted_s, self._epoch_s, self._now = counted_s, epoch_s, 0.0
         self._complaints: list[Complaint] = []
@@ -74,6 +77,8 @@ class Observer:
             self._after_binding(now, new)
         elif kind == "jobs":
             self._after_job_change(now, key, new)
+        elif kind == "nodes" and new.unreachable and not (old and old.unreachable):
+            self._after_death(now, key)
         elif kind == "gangplacements" and new.estimate != (old and old.estimate):
             self._after_estimate(now, key.replace("/job-", "/", 1), new.estimate)
         return True
@@ -88,6 +93,7 @@ class Observer:
         """Return all complaints in the order of time."""
         self._advance(now)
         self._close(list(self._lasting))
+        self.recoveries_s += (round(now - since) for since in self._interrupted_s.values())
         of_evictions = complaints.of_evictions(self.evictions, self._bindings, self._failed_s)
         return sorted((*self._complaints, *of_evictions), key=lambda each: each.at_s)
 
@@ -102,7 +108,9 @@ class Observer:
             else:
                 self.histories[key].wait_s += passed_s
                 self.wait_hours[cause] += passed_s / 3600
-        present = dict.fromkeys(complaints.lasting(state))
+        for key in [key for key in self._interrupted_s if self._has_recovered(state, key)]:
+            self.recoveries_s.append(max(0, round(self._now - self._interrupted_s.pop(key))))
+        present = dict.fromkeys(complaints.lasting(state, self._interrupted_s))
         self._close([each for each in self._lasting if each not in present])
         for rule, key in present:
             so_far = self._lasting.get((rule, key)) or Complaint(rule, key, self._now)
@@ -126,6 +134,17 @@ class Observer:
             history.completed_s = now
         elif job.end == "Failed":
             self._failed_s[key] = now
+
+    def _after_death(self, now: float, node: str) -> None:
+        for pod in self.objects["pods"].values():
+            job = self.objects["jobs"].get(pod.workload)
+            if pod.node == node and not pod.ended and job and not job.end:
+                self._interrupted_s.setdefault(pod.workload, now)
+
+    def _has_recovered(self, state: states.State, key: str) -> bool:
+        """A Job that has failed recovers only when its user has created it again."""
+        ready = sum(pod.ready for pod in state.bound.get(key, ()))
+        return self.histories[key].completed_s is not None or (key in state.jobs and ready >= state.jobs[key].pods)
 
     def _after_estimate(self, now: float, key: str, estimate: states.Estimate | None) -> None:
         if estimate is None:

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 Item = dict[str, Any]
 GPU, RACK, PREFIX = "nvidia.com/gpu", "nvidia.com/gpu.clique", "muster.dev/"
+UNREACHABLE = "node.kubernetes.io/unreachable"
 SUFFIXES = {"": 1, "m": 1e-3, "Ki": 2**10, "Mi": 2**20, "Gi": 2**30, "Ti": 2**40}
 
 
@@ -65,6 +66,7 @@ class Node(NamedTuple):
     rack: str
     usable: bool
     allocatable: Amounts
+    unreachable: bool
 
 
 class Estimate(NamedTuple):
@@ -141,8 +143,11 @@ def _job(item: Item) -> Job:
 
 def _node(item: Item) -> Node:
     allocatable = _amounts(item.get("status", {}).get("allocatable", {}))
-    usable = "Ready" in _conditions(item) and not item["spec"].get("taints")
-    return Node(int(allocatable.gpus), item["metadata"]["labels"].get(RACK, ""), usable, allocatable)
+    taints = {each["key"] for each in item["spec"].get("taints") or ()}
+    usable = "Ready" in _conditions(item) and not taints
+    return Node(
+        int(allocatable.gpus), item["metadata"]["labels"].get(RACK, ""), usable, allocatable, UNREACHABLE in taints
+    )
 
 
 def _status(item: Item) -> Status:
@@ -174,7 +179,10 @@ def read(kind: str, item: Item, nodes: Iterable[Node]) -> Any:
 
 
 class State:
-    """The cluster at one moment. It is valid until `objects`, which are the results of `read`, change."""
+    """The cluster at one moment. It is valid until `objects`, which are the results of `read`, change.
+
+    A pod on an unreachable node does no work, so it is not among the `bound` ones. Its workload is in `lost`.
+    """
 
     def __init__(self, objects: Mapping[str, Mapping[str, Any]]) -> None:
         self._objects = objects
@@ -184,6 +192,8 @@ class State:
         self.replicas: Mapping[str, int] = objects["deployments"]
         self.raised: dict[str, int] = dict(objects["priorityoverrides"].values())
         self.free = {name: node.gpus for name, node in self.nodes.items() if node.usable}
+        self.unreachable = {name for name, node in self.nodes.items() if node.unreachable}
+        self.lost: set[str] = set()
         self.bound: dict[str, list[Pod]] = defaultdict(list)
         self.pending: dict[str, list[Pod]] = defaultdict(list)
         self.ending: set[str] = set()
@@ -193,7 +203,9 @@ class State:
             if pod.node in self.free and not pod.ended:
                 self.free[pod.node] -= pod.gpus
                 self._holding.add(pod.workload)
-            if pod.is_active:
+            if pod.node in self.unreachable and not pod.ended:
+                self.lost.add(pod.workload)
+            elif pod.is_active:
                 (self.bound if pod.node else self.pending)[pod.workload].append(pod)
             elif pod.ended and pod.grace_s is None:
                 self.ending.add(pod.workload)
@@ -223,6 +235,11 @@ class State:
         """The waiting Jobs that free GPUs could hold, each by itself."""
         fits = {job: self.fits(job, self.free) for job in set(self.waiting.values())}
         return {key for key, job in self.waiting.items() if fits[job]}
+
+    def lacks_pods(self, key: str) -> bool:
+        """Return whether a Job with work left has fewer pods, bound or pending, than it needs to run."""
+        has_work = key in self.incomplete or (key in self.lost and key in self.jobs and not self.jobs[key].end)
+        return has_work and len(self.bound.get(key, ())) + len(self.pending.get(key, ())) < self.jobs[key].pods
 
     def is_held(self, key: str) -> bool:
         return self.jobs[key].held or tenant_of(key) in self._objects["queuestops"].values()

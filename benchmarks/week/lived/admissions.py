@@ -1,27 +1,39 @@
 """Lets the model of Kueue schedule a site. It binds pods itself, and evicts a Job by suspending it."""
 
+import time
 from collections import Counter, defaultdict
 
-from benchmarks.week import clusters, kueue, replays
+from benchmarks.week import clusters, kueue, replays, schedulers
 from benchmarks.week.checker import states
 from benchmarks.week.lived import sites, workloads
+from scheduler.common.apiserver import timestamps
 from tests.scenarios.differential import node_pools
+
+RECOVERY_S = 60
+"""With ``FailureRecoveryPolicy``, Kueue removes a pod of an unreachable node so long after its grace period has ended."""
 
 
 class Admission:
-    """Holds, stops, raised priorities and time limits apply, because Kueue has them too. Its writes never fail."""
+    """Holds, stops, raised priorities and time limits apply, because Kueue has them too. Its writes never fail.
+
+    All but the plain model have Kueue's optional recovery, and all their pods have opted in to it.
+    """
 
     def __init__(self, site: sites.Site, model: str) -> None:
         self._site, self._kueue = site, kueue.Kueue(site.week.cluster, model)
         self._expected_s = {job.key: job.expected_s for job in site.week.jobs}
         self._notebook_limit_s = replays.notebook_limit_s(site.week.cluster)
         self._seen: object = None
+        self._recovers = model != schedulers.PLAIN
+        self._stuck: set[str] = set()
 
     def step(self) -> None:
         state, pods = self._site.observer.state(), defaultdict[str, dict[str, states.Pod]](dict)
         for key, pod in state.pods.items():
             if not pod.ended:
                 pods[pod.workload if pod.workload in self._expected_s else key][key] = pod
+                if self._recovers and pod.grace_s and pod.node in state.unreachable:
+                    self._recover(key, pod.node)
         self._update(state, pods)
         admitted, evicted = self._schedule(state)
         for each in self._kueue.workloads.values():
@@ -73,6 +85,18 @@ class Admission:
             pod = store.get("pods", *key.split("/"))
             spec = pod["spec"] | {"schedulingGates": [], "nodeName": node}
             store.put("pods", pod | {"metadata": dict(pod["metadata"]), "spec": spec})
+
+    def _recover(self, key: str, node: str) -> None:
+        site = self._site
+
+        def remove() -> None:
+            if node in site.silent_nodes:
+                site.exit(pod, 137)
+
+        if key not in self._stuck:
+            self._stuck.add(key)
+            pod = site.cluster.store.get("pods", *key.split("/"))
+            site.later(timestamps.seconds(pod["metadata"]["deletionTimestamp"]) + RECOVERY_S - time.time(), remove)
 
     def _suspend(self, workload: kueue.Workload, suspended: bool) -> None:
         namespace, name = workload.key.split("/")

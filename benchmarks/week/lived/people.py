@@ -34,7 +34,8 @@ def beside_jobs(site: sites.Site) -> Iterator[Coroutine[Any, Any, None]]:
     week = site.week
     yield from (_serve(site, each) for each in week.services)
     yield from (_open(site, each) for each in week.notebooks)
-    yield from ((_drain if drained else _fail)(site, node, span) for node, span, drained in week.node_outages)
+    for node, span, drained in (*week.node_outages, *week.deaths):
+        yield (_drain if drained else _fail)(site, node, span)
     yield from (_stop_queue(site, each) for each in week.stops)
     if site.admission is None:
         yield _fail_writes(site)
@@ -88,22 +89,23 @@ async def _drain(site: sites.Site, node: str, span: demand.Span) -> None:
 
 
 async def _fail(site: sites.Site, node: str, span: demand.Span) -> None:
-    """Let a node fall silent. Its terminating pods stay until an administrator removes them by force."""
+    """Let a node fall silent. No administrator helps, so its pods stay until a scheduler removes them or it returns."""
     await _until(site, span.start_s)
     site.silent_nodes.add(node)
     for pod in node_pools.pods_on(site.cluster, node):
         site.wake(site.workload_of(pod))
     await asyncio.sleep(UNREADY_S)
     site.cluster.ready(node, False)
+    for pod in node_pools.pods_on(site.cluster, node):
+        site.mark_unready(pod)
     await asyncio.sleep(TOLERATION_S)
     for pod in node_pools.pods_on(site.cluster, node):
         node_pools.evict(site.beside(pod), pod, "DeletionByTaintManager")
-    await asyncio.sleep(TOLERATION_S)
-    for pod in node_pools.pods_on(site.cluster, node):
-        site.exit(pod, 137)
     await _until(site, sum(span))
     site.silent_nodes.discard(node)
     site.cluster.ready(node, True)
+    for pod in node_pools.pods_on(site.cluster, node):
+        site.exit(pod, 137)
 
 
 async def _stop_queue(site: sites.Site, span: demand.Span) -> None:

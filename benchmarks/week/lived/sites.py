@@ -86,6 +86,14 @@ class Site:
         if (present := self._present(pod)) and "deletionTimestamp" in present["metadata"]:
             self.beside(pod).delete("pods", node_pools.name_of(pod), 0)
 
+    def mark_unready(self, pod: Item) -> None:
+        """Do what the node controller does to the pods of a node that has stopped reporting."""
+        unready = {"status": "False", "lastTransitionTime": objects.now()}
+        conditions = [
+            each | unready if each["type"] == "Ready" else each for each in pod["status"].get("conditions", ())
+        ]
+        self.beside(pod).patch("pods", node_pools.name_of(pod), {"status": {"conditions": conditions}}, "status")
+
     def compact(self) -> None:
         """Drop Events and old versions, as an API server does."""
         for event in self.cluster.of("events"):

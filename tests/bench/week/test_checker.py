@@ -6,7 +6,7 @@ from benchmarks.week.checker import causes, estimates, observers
 from benchmarks.week.checker.complaints import Rule
 from scheduler.common.apiserver import timestamps
 from tests.scenarios.differential import node_pools
-from tests.support import operator_manifests
+from tests.support import mock_clusters, operator_manifests
 
 
 def named(key, **more):
@@ -180,6 +180,26 @@ def a_lower_priority_runs(s, wrong):
 def one_pod_is_missing(s, wrong):
     s.job("x/it", "a0 a1")
     s.evict("x/it", "EvictionByEvictionAPI", only=1) if wrong else s.succeed("x/it", 0)
+    s.wait(16)
+
+
+@plants(Rule.HANGS)
+def no_pod_replaces_the_one_on_a_dead_node(s, wrong):
+    for key, nodes in (("x/own", "a0 a1"), ("y/own", "b0"), ("x/it", "b1")):
+        s.job(key, nodes)
+    s.node("b1", taints=[mock_clusters.UNREACHABLE])
+    s.wait(14)
+    if not wrong:
+        s.evict("x/it", "NodeUnreachable")
+    s.wait(60)
+
+
+@plants(Rule.HANGS)
+def the_lost_pod_is_removed_and_the_job_stays_suspended(s, wrong):
+    for key, nodes in (("x/own", "a0 a1"), ("y/own", "b0"), ("x/it", "b1")):
+        s.job(key, nodes)
+    s.node("b1", taints=[mock_clusters.UNREACHABLE if wrong else mock_clusters.CORDONED])
+    s.put("pods", s.pods["x/it"][0], deleted=True)
     s.wait(16)
 
 
@@ -365,6 +385,21 @@ def test_an_estimate_jumps_if_the_remaining_wait_doubles_or_halves_without_a_new
     meanwhile(s)
     s.expect("x/it", 5, minutes, 90)
     assert s.observer.estimates.counts[estimates.JUMPS] == jumps
+
+
+def test_a_job_waits_from_the_taint_of_its_dead_node_until_it_runs_again():
+    s = Script()
+    s.job("x/it", "a0")
+    s.job("y/elsewhere", "b0")
+    s.wait(60)
+    s.node("a0", taints=[mock_clusters.UNREACHABLE])
+    s.wait(3)
+    s.evict("x/it", "NodeUnreachable")
+    s.wait(2)
+    s.bind("x/it", "a1")
+    assert s.observer.finish(s.now + 3600) == []
+    assert (s.observer.recoveries_s, s.observer.histories["x/it"].wait_s) == ([300], 300)
+    assert s.observer.wait_hours[causes.DEAD] == 3 / 60
 
 
 def test_each_gpu_and_each_wait_has_one_cause():

@@ -19,7 +19,7 @@ from tests.simulator import command_line
 
 
 def without_faults(week):
-    return replace(week, node_outages=(), api_outages=(), new_leaders_s=(), failed_write_share=0)
+    return replace(week, node_outages=(), deaths=(), api_outages=(), new_leaders_s=(), failed_write_share=0)
 
 
 def record(week, folder, monkeypatch):

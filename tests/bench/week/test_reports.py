@@ -33,7 +33,7 @@ def result_of(run):
     complaints = [Complaint(rule, "vision/train", 0) for rule in (Rule.FITS, Rule.FAILS, Rule.FAILS)] * ours
     waits_s = [60 * (1 + ours) * minutes for minutes in range(50 * run.draw + 1, 50 * run.draw + 51)]
     return runs.Result(
-        found | {measures.JOBS: 500, measures.UNFINISHED: 0}, complaints, {"working": 1}, {}, [], 0, waits_s
+        found | {measures.JOBS: 500, measures.UNFINISHED: 0}, complaints, {"working": 1}, {}, [], 0, waits_s, {}, []
     )
 
 

@@ -11,7 +11,15 @@ from benchmarks.week.demand import HOUR_S, Job
 from benchmarks.week.lived import weeks
 from benchmarks.week.schedulers import CONFIGURED, MUSTER, PLAIN
 
-NEVER = {Rule.HELD_STARTS, Rule.COVERED, Rule.UNSAVED, Rule.STRANDED, Rule.BELOW_BUDGET, Rule.NOTEBOOK_EVICTED}
+NEVER = {
+    Rule.HANGS,
+    Rule.HELD_STARTS,
+    Rule.COVERED,
+    Rule.UNSAVED,
+    Rule.STRANDED,
+    Rule.BELOW_BUDGET,
+    Rule.NOTEBOOK_EVICTED,
+}
 POD_TIMES_S = 100
 """What starting, stopping and recreating pods may add in a lived week."""
 
@@ -67,6 +75,19 @@ def test_large_memory_requests_keep_a_job_from_free_gpus(way, peer, memory_facto
     jobs = Job("wide", "speech", 0, 5000, 14), *small, Job("node", "speech", 60, 500)
     *_, last = fates(way, peer, demand.Week(clusters.STREAM, HOUR_S, jobs))
     assert last.wait_s == pytest.approx(waits_s, abs=POD_TIMES_S)
+
+
+@pytest.mark.parametrize("retries", ["by index", "by job", "plain"])
+@pytest.mark.parametrize("peer", [PLAIN, CONFIGURED, pytest.param("", marks=pytest.mark.slow)])
+def test_a_job_on_a_dead_node_runs_again_or_hangs_until_the_node_returns(peer, retries):
+    jobs = (Job("wide", "vision", 0, 5000, 15, retries=retries),)
+    deaths = (demand.NodeOutage("n07", demand.Span(1000, HOUR_S), drained=False),)
+    lived = weeks.run(demand.Week(clusters.SIXTEEN, HOUR_S, jobs, deaths=deaths), peer, checked=True)
+    # Kubernetes evicts the pod after 300 s, and only a Job without a failure policy replaces a terminating pod.
+    removed_s = 30 if not peer else 300 if retries == "plain" else {PLAIN: HOUR_S - 50, CONFIGURED: 390}[peer]
+    [recovery_s] = lived.observer.recoveries_s
+    assert removed_s < recovery_s < removed_s + 40 and lived.fates[0].finished
+    assert {each.rule for each in lived.complaints} == ({Rule.HANGS, Rule.HALF} if removed_s > 900 else set())
 
 
 OFFERED = [demand.Arrival(300 * n, 600 + n * 977 % 40_000, (1, 8, 12, 32, 128)[n % 5]) for n in range(2000)]
