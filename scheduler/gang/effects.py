@@ -42,15 +42,17 @@ class Eviction(Enum):
     RECLAIMED = (
         "QuotaReclaimed",
         EvictionRule(
-            "another tenant reclaimed the quota that it had borrowed",
-            because="it ran on borrowed GPUs, which their owner has reclaimed",
+            "another tenant reclaimed the GPUs that its tenant had borrowed",
+            because="its tenant had borrowed GPUs, which their owner has reclaimed",
             caps_grace=True,
             chosen=True,
             preempts=True,
             for_capacity=True,
         ),
     )
-    """The gang ran on borrowed GPUs, and the tenant that owns the quota needed them back.
+    """The gang's tenant had borrowed GPUs, and the tenant that owns the quota needed them back. Usually the gang itself
+    was borrowing. A small job within the quota can be evicted instead if it is on a node that the owner needs; another
+    small job of the same tenant then takes its place in the quota.
 
     Remedy: Raise the `nominal` quota of the gang's tenant if its gangs must not depend on borrowing.
     """
@@ -429,8 +431,9 @@ class Evict:
         GPU-seconds since the last checkpoint, if the victim was chosen by cost. Otherwise 0.
     spared : str
         Why gangs with less to lose were not chosen, or "" if there were none. They have a higher priority
-        (``priority``), have a disruption budget (``budget``), cannot start elsewhere (``resident``), or hold no
-        suitable devices (``place``). Only gangs with quota or nodes that the preemptor can use are compared.
+        (``priority``), have a disruption budget (``budget``), cannot start elsewhere (``resident``), would not
+        restart (``final``), or hold no suitable devices (``place``). Only gangs with quota or nodes that the preemptor
+        can use are compared.
     requested : bool
         Whether this answers `events.EvictionRequested`. Such a gang backs off before it is requeued. So does a gang at
         its time limit, which the caller cancels meanwhile unless it is a service.

@@ -136,6 +136,7 @@ RULES = {
     "TerminatingCounted": Rule(),
     "NextPodHasQuota": Rule({Reason.QUOTA}, "wait, or add nodes"),
     "QuotaLent": Rule(OF_USE, remedy=None),
+    "CoveredInTheWay": Rule(OF_USE, "wait for them to end"),
     "MustBorrow": Rule({Reason.GPUS, Reason.QUOTA}, remedy=None),
     "NodesReserved": Rule(OF_CAPACITY),
     "QuotaReserved": Rule({Reason.QUOTA}, remedy=None),

@@ -23,6 +23,7 @@ SPARED = {
     "budget": "cheaper victims are protected by a PodDisruptionBudget or an annotation",
     "priority": "cheaper victims have a higher priority",
     "resident": "cheaper victims are DaemonSet pods, which are preempted last, or would not help",
+    "final": "cheaper victims would not restart, so they are preempted last, or would not help",
     "place": "cheaper victims would not free enough capacity",
 }
 """Explanations of why this victim was chosen over others, by `effects.Evict.spared`."""

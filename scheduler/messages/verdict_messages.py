@@ -80,6 +80,9 @@ wording.define(
         f"tenant {tenant} has the quota for it, but {_tenants(borrowers)} {'have' if borrowers[1:] else 'has'} "
         "borrowed GPUs"
     ),
+    CoveredInTheWay=lambda tenant: (
+        f"tenant {tenant} has the quota for it, but other tenants' workloads run on the nodes within their own quotas"
+    ),
     QuotaAndCapacity="more quota alone would not start it: it does not fit on the free capacity either",
     WaitForEnds="wait for running workloads to end",
     WaitForGangs=lambda gangs: f"wait for {some(gangs, NAMED)} to end",

@@ -5,7 +5,7 @@ The machine stops at the first limit that a gang exceeds, and the life cycle act
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 
@@ -13,6 +13,7 @@ from scheduler.gang import decision_machine, effects
 from scheduler.gang.constraints import separate_roles
 from scheduler.gang.diagnosis import blockers, diagnoses, preemptible_gangs, probes
 from scheduler.gang.parts import holdings
+from scheduler.gang.preemption import rights
 from scheduler.gang.queries import demands, exclusions, placing, wait_reasons
 from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import accounts, quotas
@@ -150,16 +151,17 @@ class _Check:
 
     def of_capacity(self, shortage: Rejection) -> Verdict:
         """Add to a shortage of GPUs why the tenant's quota does not end it."""
-        machine, gang, ledger = self.machine, self.gang, self.machine.ledger
+        gang, ledger = self.gang, self.machine.ledger
         if shortage.reason not in OF_GPUS or shortage.ends_soon or self.grows or gang.tenant not in ledger.quotas:
             return Verdict(shortage)
         if not ledger.entitled(gang):
             return Verdict(shortage, further=tuple(self._must_borrow()))
         loans = self._loans()
-        if not loans or blockers.Check(machine, gang).without(loans) is None:
-            return Verdict(shortage, loans=tuple(grant for each in loans for grant in each.grants))
+        if not (reclaimable := self._enough_to_reclaim(loans)):
+            grants = tuple(grant for each in loans for grant in each.grants)
+            return Verdict(shortage, further=tuple(self._others_in_the_way()), loans=grants)
         lent = Cause.of("QuotaLent", tenant=gang.tenant, borrowers=_tenants(loans))
-        return Verdict(shortage, (WAIT, *self._reclaim(loans)), (lent,))
+        return Verdict(shortage, (WAIT, *self._reclaim(reclaimable)), (lent,))
 
     def of_unlent(self, refusal: Rejection) -> Verdict:
         """Add the remedies for a gang that lacks only GPUs which other tenants do not lend."""
@@ -279,6 +281,30 @@ class _Check:
             for each in loans
             if ledger.is_borrowed(each.gang, self.gang.tenant)
         ]
+
+    def _enough_to_reclaim(self, loans: Sequence[blockers.Holder]) -> Sequence[blockers.Holder]:
+        """Return borrowers without which the gang fits, if necessary with covered jobs in exchange, or else none."""
+        machine = self.machine
+        if not loans or blockers.Check(machine, self.gang).without(loans):
+            return loans
+        own = preemptible_gangs.rights_of(machine, self.gang)
+        covered = {each.gang.name for each, right in own.every() if right.ground is rights.Ground.EXCHANGE}
+        among = covered.union(each.gang.name for each in loans)
+        if not covered or (found := blockers.find(machine, self.gang, among)) is None:
+            return ()
+        victims = [own.context.running(each.gang) for each in found.holders]
+        return () if own.exchanges.overdrawn(victims, covered) else found.holders
+
+    def _others_in_the_way(self) -> Iterator[Cause]:
+        """Yield a cause if a gang within its quota would fit without the gangs of other tenants."""
+        tenant = self.gang.tenant
+        others = [
+            blockers.Holder(each.counted(), each.placement.grants)
+            for each in self.machine.held
+            if each.gang.tenant != tenant
+        ]
+        if others and blockers.Check(self.machine, self.gang).without(others):
+            yield Cause.of("CoveredInTheWay", tenant=tenant)
 
     # Capacity.
 

@@ -135,13 +135,15 @@ class Holding:
         """The sort key for choosing preemption victims, lowest first.
 
         Terminating gangs come first, then gangs past their idle and then their soft time limit, then the rest by
-        priority. A gang that cannot start elsewhere comes last within its priority.
+        priority. Within a priority, a gang that an eviction would end for good comes after those that restart, and one
+        that cannot start elsewhere comes last.
         """
         if self.ending:
             return -math.inf
         return (
             self.gang.priority
             + self.gang.resident / 2
+            + (not self.restarts) / 4
             - BELOW_ALL * (self.past_soft_or_idle_limit + self.past_idle_limit)
         )
 

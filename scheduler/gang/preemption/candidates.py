@@ -36,8 +36,9 @@ def victim_sets(
     """Yield sets of the gangs that `gang` has a right to preempt, each with its eviction reason, in the order to try them.
 
     Gangs past a time limit and backfillers come first, then placeholders. A gang that needs the quota of lower
-    priorities in its own tenant takes it from them. Borrowers follow, one priority at a time, and then the tenant's
-    other lower priorities. Much longer resumable jobs come last. The victims from a set must pass `is_fair`.
+    priorities in its own tenant takes it from them. Borrowers follow, one priority at a time, then the small
+    covered jobs that can be exchanged for them, and then the tenant's other lower priorities. Much longer resumable
+    jobs come last. The victims from a set must pass `is_fair`.
 
     With `shrink`, a candidate may have only some of the grants of a gang that must keep running. `only_first` is for a
     cluster without preemption.
@@ -62,11 +63,15 @@ def victim_sets(
             effects.Eviction.FAIR_SHARE,
             [each for each in able.of(Ground.BACKFILL) if each.gang.tenant != gang.tenant] + some,
         )
-    reclaimed = able.of(Ground.RECLAIM)
+    reclaimed, exchanged = able.of(Ground.RECLAIM), able.of(Ground.EXCHANGE)
+    if exchanged:
+        yield effects.Eviction.RECLAIMED, first + leaving + reclaimed + exchanged
     if reclaimed and len(lower) > len(leaving):
         yield effects.Eviction.RECLAIMED, first + lower + reclaimed
     if len(lower) > len(early):
         yield effects.Eviction.PREEMPTED, first + lower
+    if exchanged and len(lower) > len(leaving):
+        yield effects.Eviction.RECLAIMED, first + lower + reclaimed + exchanged
     if covered := able.in_shortage():
         every = {each.gang.name: each for each in first + lower + reclaimed + covered}
         yield effects.Eviction.SHORTAGE, list(every.values())
@@ -128,10 +133,10 @@ class _Candidates:
         """Yield growing sets of gangs whose tenants borrow more than their fair share."""
         holders = self._holders
 
-        def weakest_first(each: holdings.Holding) -> tuple[bool, bool, int, bool, float, int]:
+        def weakest_first(each: holdings.Holding) -> tuple[bool, bool, int, bool, bool, float, int]:
             gang = each.gang
             protected = each.user_protected, bool(holders.broken.get(gang.name))
-            return *protected, gang.priority, gang.serves, -each.started_at, -each.number
+            return *protected, gang.priority, not each.restarts, gang.serves, -each.started_at, -each.number
 
         if able := sorted(self._by_ground[Ground.FAIR_SHARE], key=weakest_first):
             claim = borrowers.Claim(holders.ledger, self._gang, holders.now, holders.has_waited)
@@ -141,7 +146,8 @@ class _Candidates:
     def in_shortage(self) -> Candidates:
         """Return the gangs whose covered pods a service may preempt, since the cluster cannot honour all quotas."""
         partly = (each for each in self._by_ground[Ground.RECLAIM] if self._keeps[each.gang.name])
-        further = (self._describe(each, right.keeps) for each in partly if (right := self._rights.in_shortage(each)))
+        limited = (*partly, *self._by_ground[Ground.EXCHANGE])
+        further = (self._describe(each, right.keeps) for each in limited if (right := self._rights.in_shortage(each)))
         return [*self.of(Ground.SHORTAGE), *filter(None, further)]
 
     def longer(self) -> Candidates:
@@ -171,8 +177,9 @@ class _Candidates:
 def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders: EvictionContext) -> bool:
     """Return whether `gang` may preempt some of its candidates together.
 
-    They must free the quota that it lacks. Only a department's last victim may bring it below its quota. If `gang` has
-    no claim on its own quota, the other tenants have to keep their fair share.
+    They must free the quota that it lacks. Only a department's last victim may bring it below its quota. A tenant that
+    loses covered jobs must keep all of its quota in use. If `gang` has no claim on its own quota, the other tenants
+    have to keep their fair share.
     """
     if not holders.ledger.quotas:
         return True
@@ -184,6 +191,8 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders:
     ]
     if not lent:
         return True
+    if own.exchanges.overdrawn(victims, own.exchanged(lent)):
+        return False
     ledger = holders.ledger_without(each for each in victims if not holders.is_others_work(each, gang))
     others = sorted(map(holders.parted, lent), key=lambda other: ledger.need(other[0]) * (other[1] is None))
     if any(held[other.name].expires == math.inf for other, _ in others):  # A plan makes no running gang a borrower.

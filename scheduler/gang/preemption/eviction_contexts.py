@@ -50,6 +50,8 @@ class EvictionContext:
         The resumable gangs that use the nodes which are reserved for the preemptor.
     is_longer : callable
         Returns whether a resumable job yields to the preemptor because it has much longer to run; see `longer_jobs`.
+    node_gpus : callable
+        Returns the number of GPUs of the node in a row.
     """
 
     held: holdings.Holdings
@@ -70,6 +72,7 @@ class EvictionContext:
     has_waited: bool = True
     backfillers: frozenset[str] = frozenset()
     is_longer: Callable[[holdings.Holding], bool] = field(default=lambda _: False)
+    node_gpus: Callable[[int], int] = field(default=lambda _: 0)
     scope: accounts.Excess = field(init=False, default=accounts.NONE)
     _pool_lacks: int = field(init=False, default=0)
 

@@ -140,8 +140,8 @@ def spared(
 ) -> str:
     """Return a keyword for why `victim` was preempted instead of cheaper gangs; "" if there were none.
 
-    Those gangs have a disruption budget (``budget``), cannot start elsewhere (``resident``), hold no suitable devices
-    (``place``), or have a higher priority (``priority``).
+    Those gangs have a disruption budget (``budget``), cannot start elsewhere (``resident``), would not restart
+    (``final``), hold no suitable devices (``place``), or have a higher priority (``priority``).
     """
     lost, own = holders.cost_gpu_s(victim), holders.held[victim].gang
     cheaper = [
@@ -152,9 +152,13 @@ def spared(
     if any(broken > holders.broken.get(victim, 0) and other.priority <= own.priority for other, broken in cheaper):
         return "budget"
     rivals = [other for other, _ in cheaper if other.priority <= own.priority]
+    equals = [other for other in rivals if other.priority == own.priority]
+    if not own.resident and any(other.resident for other in equals):
+        return "resident"
+    if holders.held[victim].restarts and not all(holders.held[other.name].restarts for other in equals):
+        return "final"
     if rivals:
-        last = not own.resident and any(other.resident and other.priority == own.priority for other in rivals)
-        return "resident" if last else "place"
+        return "place"
     return "priority" if cheaper else ""
 
 

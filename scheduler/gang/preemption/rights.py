@@ -6,17 +6,18 @@ whether preemption is enabled.
 
 import enum
 import math
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import NamedTuple
 
 from scheduler.gang.constraints import pool_replicas
 from scheduler.gang.parts import holdings, run_limits
-from scheduler.gang.preemption import borrowers, kueue_policies, standings
+from scheduler.gang.preemption import borrowers, exchanges, kueue_policies, standings
 from scheduler.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
+from scheduler.placement.evictions import victim_search
 
 
 class Ground(enum.Enum):
@@ -32,6 +33,8 @@ class Ground(enum.Enum):
     """It has a lower priority and, with quotas, the preemptor's tenant."""
     RECLAIM = enum.auto()
     """It borrows, and the preemptor has a claim on its own tenant's quota."""
+    EXCHANGE = enum.auto()
+    """It is a small covered job, and a borrower of its tenant takes its place in the quota; see `exchanges`."""
     FAIR_SHARE = enum.auto()
     """It borrows more than its fair share; see `borrowers`."""
     SHORTAGE = enum.auto()
@@ -40,7 +43,17 @@ class Ground(enum.Enum):
     """It is resumable, and has much longer to run than the preemptor; see `longer_jobs`."""
 
 
-BOUNDED = {"TIME_LIMIT", "BACKFILL", "PLACEHOLDER", "PRIORITY", "RECLAIM", "FAIR_SHARE", "SHORTAGE", "LONGER"}
+BOUNDED = {
+    "TIME_LIMIT",
+    "BACKFILL",
+    "PLACEHOLDER",
+    "PRIORITY",
+    "RECLAIM",
+    "EXCHANGE",
+    "FAIR_SHARE",
+    "SHORTAGE",
+    "LONGER",
+}
 """The grounds that `prospects` and the other shortcuts allow for. Any further ground turns those shortcuts off."""
 
 
@@ -69,6 +82,7 @@ class Rights:
     def __post_init__(self) -> None:
         self.standing = standings.Standing(self.gang, self.context)
         self.cover = self.standing.cover
+        self.exchanges = exchanges.Exchanges(self.gang, self.context, self.cover)
 
     def over(self, victim: holdings.Holding) -> Right | None:
         """Return the gang's right to preempt a running gang, or None."""
@@ -90,7 +104,7 @@ class Rights:
         elif victim.may_leave and ledger.is_placeholder_for(other, self.gang):
             right = Right(Ground.PLACEHOLDER)
         else:
-            right = self._as_borrower(victim) or self.in_shortage(victim)
+            right = self._as_borrower(victim) or self._in_exchange(victim) or self.in_shortage(victim)
         right = right or (Right(Ground.LONGER) if self.context.is_longer(victim) else None)
         return right and self._limited(victim, right)
 
@@ -106,7 +120,10 @@ class Rights:
         )
 
     def in_shortage(self, victim: holdings.Holding) -> Right | None:
-        """Return the one exception to a quota's cover. It can reach further than another right over the same gang."""
+        """Return a service's right over a covered job while the quotas exceed the usable GPUs.
+
+        It can reach further than another right over the same gang.
+        """
         if victim.gang.serves or not self.standing.is_short_service:
             return None
         right = self._by_priority(victim, Ground.SHORTAGE)
@@ -121,6 +138,12 @@ class Rights:
         tenants.update([each.gang.tenant for each in resumable if self.context.is_longer(each)])
         able = (each for each in held if each.gang.tenant in tenants or each.past_soft_or_idle_limit)
         return ((each, right) for each in able if (right := self.over(each)))
+
+    def exchanged(self, victims: Iterable[victim_search.Running]) -> set[str]:
+        """Return the names of those victims that the gang may preempt only in exchange for borrowers."""
+        every = (self.context.held[each.gang.name] for each in victims)
+        covered = (each for each in every if each.gang.tenant != self.gang.tenant and self.cover.pods(each.gang))
+        return {each.gang.name for each in covered if (right := self.over(each)) and right.ground is Ground.EXCHANGE}
 
     def may_move(self, victim: holdings.Holding) -> bool:
         """Return whether a running gang may be restarted elsewhere for the gang.
@@ -220,6 +243,12 @@ class Rights:
         if self.standing.share is not None and self.standing.share.may_take(*self.least_loss(victim)):
             return Right(Ground.FAIR_SHARE, covered)
         return None
+
+    def _in_exchange(self, victim: holdings.Holding) -> Right | None:
+        ledger, standing = self.context.ledger, self.standing
+        if not (standing.is_covered and ledger.is_borrowed(victim.gang, self.gang.tenant, standing.claims)):
+            return None
+        return Right(Ground.EXCHANGE) if self.exchanges.allows(victim) else None
 
     def _covered_pods(self, other: gangs.Gang) -> int:
         """In a shortage, an owner lacks GPUs that are missing. It takes no large gang for a loan of less than a pod."""

@@ -47,8 +47,8 @@ def may_claim_from(gang: gangs.Gang, running: gangs.Gang, firsts: Container[str]
 
 
 def can_borrow_instead(gang: gangs.Gang) -> bool:
-    """Return whether a gang leaves its cover to a much larger one."""
-    return gang.preemptible and not (gang.serves or gang.guaranteed)
+    """Return whether a gang leaves its cover to a much larger one. A gang that a reclaim would end for good does not."""
+    return gang.preemptible and gang.movable and not (gang.serves or gang.guaranteed)
 
 
 class Demand(NamedTuple):

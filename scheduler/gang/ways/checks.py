@@ -10,7 +10,7 @@ from typing import NamedTuple
 from scheduler.gang import effects
 from scheduler.gang.constraints import followed_gangs, mixed_gangs, one_model, separate_roles
 from scheduler.gang.parts import queues
-from scheduler.gang.preemption import candidates
+from scheduler.gang.preemption import candidates, rights
 from scheduler.gang.queries import added_nodes, competing_pods, demands, exclusions, placing, preferences
 from scheduler.gang.queries.trials import Trial
 from scheduler.gang.reservations import endless_gangs, node_choice
@@ -51,7 +51,11 @@ def _quota(trial: Trial, proposal: Proposal) -> Objection | None:
     holders = demands.eviction_context(state, demand)
     if proposal.reason is not effects.Eviction.YIELDED:  # The victims must be fair for the reason that they are given.
         holders = replace(holders, is_longer=lambda _: False)
-    return None if candidates.is_fair(proposal.request, proposal.victims, holders) else Objection("quota")
+    if candidates.is_fair(proposal.request, proposal.victims, holders):
+        return None
+    own = rights.Rights(proposal.request, holders, shrink=True)
+    rows = own.exchanges.nodes_to_avoid(proposal.victims, own.exchanged(proposal.victims), proposal.candidates)
+    return Objection("quota", {state.scoring.topology.nodes[row].name for row in rows})
 
 
 def _one_model(trial: Trial, proposal: Proposal) -> Objection | None:

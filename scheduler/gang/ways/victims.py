@@ -8,7 +8,7 @@ from scheduler.gang import effects
 from scheduler.gang.constraints import blocking_gangs, one_model, replacements, spread_placement
 from scheduler.gang.constraints.label_values import Answer
 from scheduler.gang.parts import holdings
-from scheduler.gang.preemption import candidates, eviction_search, partial_victims
+from scheduler.gang.preemption import candidates, eviction_search, partial_victims, rights
 from scheduler.gang.queries import added_nodes, competing_pods, demands, placing, preferences
 from scheduler.gang.queries.demands import Demand
 from scheduler.gang.queries.trials import Trial
@@ -51,6 +51,11 @@ class VictimSearch:
             if found := self._best_among(reason, weaker):
                 return self._beside_unlent(found, reason) if self.lacks_unlent else self._beside_larger_victims(found)
         return None
+
+    def takes_covered_jobs(self, proposal: Proposal) -> bool:
+        """Return whether a proposal exchanges covered jobs for borrowers. Moves that suffice go before that."""
+        is_reclaim = proposal.reason is effects.Eviction.RECLAIMED and not self.only_ending
+        return is_reclaim and bool(rights.Rights(self.request, self.holders, shrink=True).exchanged(proposal.victims))
 
     def _best_among(self, reason: effects.Eviction, weaker: Candidates) -> Proposal | None:
         found = drafts.on_accepted_models(self.state, self.request, partial(self._as_preferred, reason, weaker))

@@ -111,14 +111,39 @@ class Model:
                     and is_lower
                     and not other.serves
                     and "shortage"
-                )
+                ) or (is_covered and other.size < new.size and self.can_exchange([other]) and "exchange")
         return {other: rule for other, rule in found.items() if rule}
+
+    def can_exchange(self, jobs, further=()):
+        """Return whether small borrowers of no lower priority replace covered jobs, if `further` gangs go too."""
+        for team in {each.tenant for each in jobs}:
+            own, lost = self.of(team), [each for each in jobs if each.tenant == team]
+            staying = [each for each in own if each not in (*jobs, *further)]
+            small = [each for each in staying if each.size < GPUS and each not in covered(own, self.nominal[team])]
+            if size(staying) < self.nominal[team] or any(each.serves or each.size >= GPUS for each in lost):
+                return False
+            for least in {each.priority for each in lost}:
+                if size(each for each in lost if each.priority >= least) > size(
+                    each for each in small if each.priority >= least
+                ):
+                    return False
+        return True
 
     def check(self, new, victims, started):
         """Return the rules that the victims fell under."""
         allowed = self.allowed(new)
         assert set(victims) <= allowed.keys(), "a covered gang, or one of the same tenant and priority, was evicted"
-        assert started == self.fits(new, allowed)
+
+        def suffices(some):
+            return self.fits(new, some) and self.can_exchange(
+                [each for each in some if allowed[each] == "exchange"], some
+            )
+
+        def fits_by(*rules):
+            return self.fits(new, [each for each in allowed if allowed[each] in rules])
+
+        assert started == (fits_by("priority", "reclaim", "shortage") or any(map(suffices, subsets(list(allowed)))))
+        assert not started or suffices(victims), "a tenant has lost more than it had borrowed"
         assert not any(self.fits(new, set(victims) - {each}) for each in victims), "a victim could have stayed"
 
         def work(some):
@@ -129,14 +154,15 @@ class Model:
 
         for other in subsets(list(allowed)) if victims else ():
             # Priority comes before cost, so another set must not shift the loss to a higher one.
-            if work(other) < MUCH_LESS * work(victims) and self.fits(new, other):
+            if work(other) < MUCH_LESS * work(victims) and suffices(other):
                 assert any(work_from(other, each) > work_from(victims, each) for each in other), (victims, other)
         rules = {allowed[each] for each in victims}
-        assert "shortage" not in rules or not self.fits(new, [each for each in allowed if allowed[each] != "shortage"])
+        assert "shortage" not in rules or not fits_by("priority", "reclaim")
+        assert "exchange" not in rules or not fits_by("reclaim")
         return rules
 
 
-def play(seed):
+def play(seed, shapes=SHAPES):
     """Only one gang waits at a time, so the order of the queue and fair share take no part."""
     dice, seen, now = random.Random(seed), Counter(), 0.0
     model = Model(
@@ -152,7 +178,7 @@ def play(seed):
             model.cordoned.add(node := dice.choice(NAMES))
             machine.handle(events.NodeCordoned(node), now)
         new = Job(
-            f"g{number}", dice.choice("abc"), *dice.choice(SHAPES), dice.choice((0, 0, 1, 2)), dice.random() < 0.25, now
+            f"g{number}", dice.choice("abc"), *dice.choice(shapes), dice.choice((0, 0, 1, 2)), dice.random() < 0.25, now
         )
         asked = gang(new.name, new.pods, new.gpus, tenant=new.tenant, priority=new.priority, serves=new.serves)
         decided = machine.handle(events.GangSubmitted(asked), now)
@@ -170,6 +196,13 @@ def play(seed):
 @pytest.mark.regression
 def test_no_victim_is_needless():
     assert sum(map(play, range(300, 312)), Counter()).keys() == {"priority", "reclaim", "shortage"}
+
+
+@pytest.mark.slow
+@pytest.mark.regression
+def test_no_victim_is_needless_among_small_jobs():
+    shapes = [(1, 1), (1, 1), (1, 2), (1, 2), (1, 3), (1, 4), (2, 4)]
+    assert "exchange" in sum((play(seed, shapes) for seed in range(30)), Counter())
 
 
 @pytest.mark.slow
