@@ -282,7 +282,7 @@ SECTIONS = {
 
 HEADLINES = {
     "Jobs that fail after evictions": ("week", "fails after evictions"),
-    "Jobs with a complaint": ("week", "any complaint"),
+    "Jobs with a complaint": ("week", "any complaint: 16-nodes"),
     "Fewer unallocated GPUs than FGD": ("openb", "learned mix, held-out workloads @ 100"),
     "Large gangs that never start": ("time", "large gangs that never start, largest gang 80 and 100 %"),
     "Mean wait beside such gangs": ("time", "mean wait, largest gang 80 and 100 %: undeclared"),
