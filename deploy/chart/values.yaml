@@ -207,7 +207,8 @@ gate: webhook
 bindPods: false
 
 # Whether Muster's evictions cost Jobs and JobSets no retries (docs/reference/workloads.md). This lets the scheduler patch
-# them in all namespaces; an admission policy limits that to `spec.suspend`. With `false`, it evicts as a drain does.
+# them in all namespaces; an admission policy limits that to `spec.suspend` and `spec.podReplacementPolicy`. With
+# `false`, it evicts as a drain does.
 suspendJobs: true
 
 # Whether to refuse GPU pods of managed namespaces that bypass the queue, for example with `nodeName` or by losing their

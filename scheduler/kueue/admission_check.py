@@ -51,6 +51,8 @@ Remedy: Remove `spec.parameters`.
 ANSWER_S = 30.0
 """The timeout for the planner's answer. After it, the check is set to Retry so that other Workloads can use the quota."""
 
+SOON_S = 1.0
+"""The interval between the requests for a Workload that waits only for its own terminating pods."""
 
 PROVISIONING = "kueue.x-k8s.io/provisioning-request"
 """The controller name of Kueue's ProvisioningRequest checks, which create nodes."""
@@ -112,6 +114,14 @@ class FreeQuota:
 
 
 @dataclass(frozen=True, slots=True)
+class Requeue:
+    """A write that evicts an admitted Workload for Muster's `reason`, conditional on its resourceVersion."""
+
+    workload: kueue.Workload
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
 class Activate:
     """A write of an AdmissionCheck's Active condition."""
 
@@ -121,7 +131,7 @@ class Activate:
     message: str
 
 
-Write = Report | Reset | FreeQuota | Activate
+Write = Report | Reset | FreeQuota | Requeue | Activate
 Effect = Reserve | Cancel | Write
 
 
@@ -176,6 +186,7 @@ class CheckedWorkloads:
         self._cases: dict[str, _Case] = {}
         self._without_quota: set[str] = set()
         self._lost: dict[str, str] = {}  # by UID, the Pending message of Workloads that lost their quota
+        self._requeues: dict[str, str] = {}  # by UID, the reason of an eviction that the Workload does not show yet
         self._releases = quota_releases.QuotaReleases(self.checks)
 
     @property
@@ -207,13 +218,17 @@ class CheckedWorkloads:
     def changed(self, workload: kueue.Workload, now: float) -> list[Effect]:
         """Handle an added or updated Workload: request, renew or cancel its reservation, and update its check."""
         uid, states = workload.uid, self._states(workload)
-        self.workloads[uid] = workload
+        before, self.workloads[uid] = self.workloads.get(uid), workload
+        if not (before and workload.admitted and workload.quota.since == before.quota.since):
+            self._requeues.pop(uid, None)  # a new list may have skipped the versions in between
         self._releases.changed(workload)
         case = self._cases.get(uid)
         self._track_lost_quota(workload, case)
         if not states or not workload.reserved:
             is_stranded = states and quota_releases.is_stranded(workload)
             return [*self._close(uid, _ended(workload)), *([FreeQuota(workload)] if is_stranded else [])]
+        if uid in self._requeues:
+            return [Requeue(workload, self._requeues[uid])]
         if case is None:
             return self._open(workload, now) if states & {"Pending", "Ready"} else []
         return self._update_case(case, workload, states, now)
@@ -310,6 +325,18 @@ class CheckedWorkloads:
         case.answer, case.reworded = replace(case.answer, message=message), True
         return self._report(case, now)
 
+    def may_requeue(self, uid: str) -> bool:
+        """Return whether Muster's check has admitted a Workload, and so could hold it back after an eviction."""
+        workload = self.workloads.get(uid)
+        return workload is not None and workload.admitted and workload.reserved and self._states(workload) == {"Ready"}
+
+    def requeue(self, uid: str, reason: str) -> list[Effect]:
+        """Evict an admitted Workload. The write is repeated for each new version of the Workload that lacks it."""
+        if uid in self._requeues:
+            return []
+        self._requeues[uid] = reason
+        return [Requeue(self.workloads[uid], reason)]
+
     def admits_waiting(self, uid: str) -> bool:
         """Return whether the checks of a Workload whose pods exist or come anyway let them wait for capacity."""
         workload = self.workloads.get(uid)
@@ -375,6 +402,7 @@ class CheckedWorkloads:
 
     def _close(self, uid: str, because: str) -> list[Effect]:
         case = self._cases.pop(uid, None)
+        self._requeues.pop(uid, None)
         return [] if case is None else [Cancel(uid, case.workload.key, because)]
 
     def _overdue(self, uid: str, case: _Case, now: float) -> list[Effect]:
@@ -396,7 +424,7 @@ class CheckedWorkloads:
     def _queue(self, case: _Case, answer: reservation_answer.Queued, now: float) -> list[Effect]:
         """Keep the check Pending for a gang in Muster's queue, or set it back to Pending if the gang has lost its devices."""
         case.answer, case.queued, case.pending, case.noted = None, True, answer.message, False
-        case.again_at = waiting_workloads.next_review(case.workload, now)
+        case.again_at = now + SOON_S if answer.soon else waiting_workloads.next_review(case.workload, now)
         return self._stay_pending(case, now)
 
     def _take(self, case: _Case, answer: reservation_answer.Answer, now: float) -> list[Effect]:

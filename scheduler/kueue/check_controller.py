@@ -90,6 +90,10 @@ class Controller:
         """Update the message of a Workload's Ready check, to report what happened to its reserved devices."""
         self._do(self.workloads.reworded(uid, message, self.clock()))
 
+    def requeue(self, uid: str, reason: str) -> None:
+        """Have Kueue suspend and requeue the job of an admitted Workload. `reason` is that of Muster's eviction."""
+        self._do(self.workloads.requeue(uid, reason))
+
     def pods_came(self, uid: str) -> None:
         """Record that all of a Workload's pods exist, so that its reservation no longer times out."""
         self.workloads.pods_came(uid)
@@ -122,6 +126,8 @@ class Controller:
                     self.planner.cancel(effect.uid)
                 case admission_check.Report() | admission_check.Reset() | admission_check.FreeQuota():
                     self._queue(f"workload {effect.workload.key}", effect)
+                case admission_check.Requeue():
+                    self._queue(f"eviction of workload {effect.workload.key}", effect)
                 case admission_check.Activate():
                     self._queue(f"check {effect.check.name}", effect)
 
@@ -141,7 +147,10 @@ class Controller:
             if isinstance(effect, admission_check.Report | admission_check.Reset):
                 await self._report(effect, version)
             elif isinstance(effect, admission_check.FreeQuota):
-                await self._free_quota(effect.workload, version)
+                await self._patch(effect.workload, version, quota_releases.without_quota(effect.workload, self.clock()))
+            elif isinstance(effect, admission_check.Requeue):
+                status = quota_releases.as_preempted(effect.workload, effect.reason, self.clock())
+                await self._patch(effect.workload, version, status)
             else:
                 await self._activate(effect, version)
         except (errors.Conflict, errors.NotFound):  # the mirror's next update triggers a new write
@@ -174,8 +183,7 @@ class Controller:
         await self.api.apply(path, body, kueue.FIELD_MANAGER)
         faultpoint.reach("check-answered")
 
-    async def _free_quota(self, workload: kueue.Workload, version: str) -> None:
-        status = quota_releases.without_quota(workload, self.clock())
+    async def _patch(self, workload: kueue.Workload, version: str, status: Mapping[str, Any]) -> None:
         path = paths.of(version, kueue.WORKLOADS, workload.namespace, workload.name, "status")
         await self.api.patch(path, {"metadata": {"resourceVersion": workload.version}, "status": status})
 

@@ -193,6 +193,19 @@ def without_quota(workload: kueue.Workload, now: float) -> dict[str, Any]:
     return {"admission": None, "conditions": conditions}
 
 
+def as_preempted(workload: kueue.Workload, reason: str, now: float) -> dict[str, Any]:
+    """Return the merge patch of the status that evicts an admitted Workload. `reason` is that of Muster's eviction.
+
+    After a check's Retry, Kueue orders a Workload by the time of its eviction, behind all later ones. So this is what
+    Kueue's own preemption writes. Kueue then queues the Workload at once by its creation time, and counts no requeuing.
+    """
+    since = {"lastTransitionTime": timestamp(now)}
+    evicted = {"type": "Evicted", "status": "True", "reason": "Preempted", "message": f"{kueue.BY_MUSTER} ({reason})"}
+    others = (each for each in workload.conditions if each["type"] != "Evicted")
+    checks = [{"name": each.name, "state": "Pending", "message": kueue.BY_MUSTER, **since} for each in workload.checks]
+    return {"conditions": [*others, evicted | since], "admissionChecks": checks, "unhealthyNodes": None}
+
+
 def _gives_up_requeued(workload: kueue.Workload) -> bool:
     """Return whether the next write must omit the Requeued condition, so that Muster stops being its field manager.
 

@@ -9,7 +9,7 @@ from typing import Protocol
 
 from scheduler.claims import needs
 from scheduler.cluster import caches, fleet, gaps, mirror
-from scheduler.kueue import check_controller, waiting_workloads, workload_gang
+from scheduler.kueue import check_controller, requeues, waiting_workloads, workload_gang
 from scheduler.lifecycle import patience, tracked_gangs
 from scheduler.lifecycle.views import gang_views
 from scheduler.messages import reservation_answer, step_messages
@@ -52,6 +52,8 @@ class Planner(Protocol):
 
     def queued_at(self, key: str) -> float: ...
 
+    def keep_position(self, key: str, since_s: float) -> None: ...
+
     def cancel(self, reserver: str) -> None: ...
 
 
@@ -73,6 +75,7 @@ class Reservations:
     loop: Planner | None = None
     make_check: Callable[[check_controller.Planner], check_controller.Controller] = field(kw_only=True)
     check: check_controller.Controller = field(init=False)
+    _requeues: requeues.Requeues | None = field(default=None, init=False)
     _looks: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
     _asked: dict[str, gangs.Gang | None] = field(default_factory=dict)
     _renewal: asyncio.TimerHandle | None = None
@@ -80,6 +83,14 @@ class Reservations:
 
     def __post_init__(self) -> None:
         self.check = self.make_check(self)
+
+    @property
+    def requeuer(self) -> requeues.Requeues:
+        """The part that sends Muster's evictions through Kueue."""
+        assert self.loop is not None
+        if self._requeues is None:
+            self._requeues = requeues.Requeues(self.loop.view, self.loop.tracked, self.check, self._others_lack_quota)
+        return self._requeues
 
     def start(self) -> None:
         """Feed all cached Kueue objects to the check controller, and then subscribe it to further changes.
@@ -92,12 +103,18 @@ class Reservations:
         present = self.cache.present(kueue.WORKLOADS)
         for change in sorted(present, key=lambda change: self._turn(change.after)):
             self.check.changed(change)
+        for pod in self.cache.store["pods"].values() if present else ():
+            self.requeuer.follow(pod)
         self.cache.listen(self._changed)
 
     def _turn(self, workload: kueue.Workload) -> tuple[bool, int, float]:
         assert self.loop is not None
         queued_at = self.loop.queued_at(workload_gang.key(workload, self.loop.view))
-        return not workload_gang.is_promised(workload, self.cache), -workload.priority, queued_at
+        return (
+            not workload_gang.is_promised(workload, self.cache),
+            -workload.priority,
+            min(queued_at, workload.requeued_since_s),
+        )
 
     def reserve(self, workload: kueue.Workload) -> None:
         """Start reserving devices for a Workload. The check controller gets exactly one answer.
@@ -105,7 +122,17 @@ class Reservations:
         Rejected deactivates a Workload permanently, so it is only used for self-contradictory specs. Anything else
         might fit future nodes or DeviceClasses.
         """
+        self.requeuer.has_quota(workload.uid)
         self._look(workload, asyncio.get_running_loop().time() + NOT_YET_S)
+
+    def answer(self, uid: str, answer: reservation_answer.Answer) -> None:
+        """Pass the control loop's answer on, but keep the check of a requeued Workload Pending until its old pods end."""
+        workload = self.check.workloads.workloads.get(uid)
+        is_requeued = workload is not None and workload.requeued_since_s < math.inf and not workload.admitted
+        starts = isinstance(answer, reservation_answer.Start)
+        if workload and is_requeued and starts and self.requeuer.awaits_old_pods(workload):
+            answer = reservation_answer.Queued(reservation_answer.OLD_PODS, soon=True)
+        self.check.answer(uid, answer)
 
     def may_wait(self, uid: str, needs_nodes: bool) -> bool:
         """Return whether to admit a job with pods that does not fit. `needs_nodes`: it would not on empty nodes either."""
@@ -198,6 +225,8 @@ class Reservations:
             self._looks[workload.uid] = running.call_later(LOOK_S, self._look, workload, until)
             return
         self._asked[workload.uid] = gang.gang
+        if workload.requeued_since_s < math.inf:
+            self.loop.keep_position(gang.identity.key, workload.requeued_since_s)
         self.loop.reserve(gang, workload.uid)
 
     def _without_devices(self, workload: kueue.Workload, problem: needs.RequestError) -> reservation_answer.Answer:
@@ -243,6 +272,8 @@ class Reservations:
     def cancel(self, uid: str) -> None:
         """Stop planning a Workload, and free the devices reserved for its pods that do not exist yet."""
         assert self.loop is not None
+        if uid in self.requeuer.moving:
+            return
         if uid in self._looks:
             self._looks.pop(uid).cancel()
         self._asked.pop(uid, None)
@@ -251,7 +282,9 @@ class Reservations:
     def _changed(self, change: mirror.Change) -> None:
         if change.kind == kueue.WORKLOADS and _was_blocked_and_left(change.before, change.after):
             self._blocked_at = self.check.clock()
-        if change.kind in OF_KUEUE:
+        if change.kind == "pods" and (pod := change.after or change.before).evicted:
+            self.requeuer.follow(pod)
+        elif change.kind in OF_KUEUE:
             self.check.changed(change)
         elif change.kind in GROUNDS and self._asked and self._renewal is None:
             self._renewal = asyncio.get_running_loop().call_later(RENEW_S, self._renew)

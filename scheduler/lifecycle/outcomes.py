@@ -232,12 +232,14 @@ def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -
     if gang.plan is None and not displaced:
         gang.waits()  # its pods have nothing yet, and go on waiting
         yield Requeue(gang)
+        yield Report(gang, Topic.PREEMPTED_BEFORE_START)
         return
     only_replacements = bool(gang.pods) and not any(pod.place or pod.uid in gang.ranked for pod in gang.pods)
     ends_anyway = replacements.of_terminating(gang.workload, ctx.objects) is interfaces.Replacement.UNKNOWN
     yield from _mark_evicted(ctx, gang, now)
     if ends_anyway or (only_replacements and not displaced):
         yield Requeue(gang)
+        yield Report(gang, Topic.PREEMPTED_BEFORE_START)
     else:
         stopped_jobs.note(ctx, gang, effect)
         ctx.note_evicted(retry_limits.victims(ctx, gang, effect.reason))

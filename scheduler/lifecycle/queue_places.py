@@ -197,6 +197,11 @@ class QueuePlaces:
         if key in self._taken:
             self._kept[key] = _Kept(self._taken[key], until, deadline_percent=self._percents.get(key))
 
+    def keep_or_backdate(self, key: str, since_s: float, now: float, until: float) -> None:
+        """Save a gang's position until `until`, unless one is saved. Without any, it gets the Unix time `since_s`."""
+        if key not in self._kept or now >= self._kept[key].until:
+            self._kept[key] = _Kept(self._taken.get(key) or round(since_s * MICROS), until)
+
     def expire(self, now: float, exists: Callable[[str], bool]) -> None:
         """Drop the expired saved queue positions of gangs that no longer exist."""
         self._kept = {key: kept for key, kept in self._kept.items() if now < kept.until < math.inf or exists(key)}

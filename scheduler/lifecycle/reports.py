@@ -29,6 +29,7 @@ class Topic(Enum):
     RESERVED_FOR_KUEUE = auto()
     RESERVATION_EXPIRED = auto()
     EVICTED = auto()
+    PREEMPTED_BEFORE_START = auto()
 
     # Writing or adopting a plan.
     WRITE_FAILED = auto()

@@ -34,6 +34,7 @@ NO_AUTOSCALER = (
     "; Muster knows of no node autoscaler, so it lets no pods be created for one: if there is one, have an "
     "administrator set --node-autoscaler"
 )
+OLD_PODS = "the evicted pods are still terminating; Kueue starts the job again when they have ended"
 UNCHECKED = "the job has started without this check, so no devices are reserved for it"
 
 KEEPS_QUOTA = (
@@ -105,9 +106,13 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class Queued:
-    """The admission check stays Pending: the gang waits in Muster's queue, and a `Start` follows when it gets devices."""
+    """The admission check stays Pending: the gang waits in Muster's queue, and a `Start` follows when it gets devices.
+
+    `soon` means that only terminating pods are in the way, so that the request is repeated after a moment.
+    """
 
     message: str
+    soon: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -89,6 +89,7 @@ WRITTEN = (
     names.FIRST_START,
     names.BACKFILLS_FOR,
     names.SUSPENDED_FOR,
+    names.REPLACEMENT_DELAYED,
     names.QUEUED_AT,
     names.PLANNED_NODE,
     names.PLANNED_GROUP,

@@ -516,6 +516,16 @@ Set by: Muster
 Values: an eviction reason such as `PreemptedByPriority`
 """
 
+REPLACEMENT_DELAYED = "muster.dev/replacement-delayed"
+"""Shows that Muster has set `podReplacementPolicy: Failed` on this Job, which has no retries, so that an evicted pod and
+its replacement do not overlap. Muster restores the policy and removes the annotation when the evicted pods have ended.
+
+Kind: annotation
+Object: Job
+Set by: Muster
+Values: the time of the eviction
+"""
+
 LATE_POD = "muster.dev/late-pod"
 """Marks a gang admitted by Kueue that has one pod beyond `muster.dev/gang-size`, which may be created late or never.
 

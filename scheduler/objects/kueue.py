@@ -4,6 +4,7 @@ Both API versions are supported. v1beta1 stores a topology assignment as a plain
 it.
 """
 
+import math
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
@@ -41,6 +42,9 @@ ORIGIN = f"{GROUP}/multikueue-origin"
 
 BLOCKED = "waiting for all admitted workloads to be in PodsReady condition"
 """The message of QuotaReserved on the Workload at which ``waitForPodsReady.blockAdmission`` has stopped Kueue."""
+
+BY_MUSTER = "Muster has evicted the gang, and the Workload keeps its position in the queue"
+"""The message of Evicted after an eviction by Muster. Kueue keeps it in the condition when it reserves quota again."""
 
 _OF_A_JOB = frozenset((f"{GROUP}/job-uid", ORIGIN))
 """Labels showing that an ownerless Workload once had a job, or is a MultiKueue copy of one that does."""
@@ -195,7 +199,9 @@ class Workload:
     refusal : str
         The message of QuotaReserved while it is False.
     conditions : tuple of Mapping
-        All conditions as they are stored, but only while it is evicted.
+        All conditions as they are stored, but only while it is admitted or evicted.
+    requeued_since_s : float
+        The Unix time of its creation if its last eviction was Muster's, or else infinity.
     """
 
     namespace: str
@@ -223,6 +229,7 @@ class Workload:
     refusal: str = ""
     quota: HeldQuota = field(default_factory=HeldQuota)
     conditions: tuple[JsonObject, ...] = ()
+    requeued_since_s: float = math.inf
 
     @property
     def key(self) -> str:
@@ -333,8 +340,14 @@ def read_workload(item: JsonObject) -> Workload:
         judged=bool(quota),
         refusal=next((each.get("message") or "" for each in quota if each["status"] == "False"), ""),
         quota=HeldQuota() if "Finished" in true else _held_quota(item, true.get("QuotaReserved", {}), done),
-        conditions=tuple(status["conditions"]) if "Evicted" in true else (),
+        conditions=tuple(status["conditions"]) if true.keys() & {"Admitted", "Evicted"} else (),
+        requeued_since_s=timestamps.seconds(metadata["creationTimestamp"]) if _is_requeued(status) else math.inf,
     )
+
+
+def _is_requeued(status: JsonObject) -> bool:
+    evictions = (each for each in status.get("conditions") or () if each["type"] == "Evicted")
+    return any(BY_MUSTER in (each.get("message") or "") for each in evictions)
 
 
 def _held_quota(item: JsonObject, reserved: JsonObject, done: Mapping[str, int]) -> HeldQuota:

@@ -73,6 +73,7 @@ class Evictor:
     record: Record = field(default=lambda _subject, _reason, _note: None, kw_only=True)
     max_grace_s: int = field(default=0, kw_only=True)
     may_suspend: Callable[[], bool] = field(default=lambda: False, kw_only=True)
+    delay_replacements: Callable[[list[pods.Pod]], Awaitable[None]] | None = field(default=None, kw_only=True)
     _refusals: dict[str, str] = field(default_factory=dict, init=False)
 
     async def evict(  # noqa: PLR0913
@@ -170,8 +171,11 @@ class Evictor:
                     await self.api.all(self._unmark(pod, mark) for pod in members)
                     return
                 await self.api.all(self._mark(pod, mark) for pod in members if not pod.evicted)
+                if self.delay_replacements and self._is_uncounted(mark):
+                    await self.delay_replacements(members)
                 if suspend and not any(self._grace_s(pod, mark) for pod in members):
-                    if len({pod.owner for pod in members}) > 1:  # A JobSet stops its Jobs one after another.
+                    # A JobSet stops its Jobs one after another.
+                    if self._is_uncounted(mark) and len({pod.owner for pod in members}) > 1:
                         await self.api.all(self._track(pod, False) for pod in members if pod.tracked)
                     members, suspend = await suspend(members), None
                 if politely and members:
@@ -190,6 +194,9 @@ class Evictor:
         if await self._reaches(pod, self.api.patch(f"{_path(pod)}/status", change, client.STRATEGIC)):
             faultpoint.reach("pod-marked")
 
+    def _is_uncounted(self, mark: Condition) -> bool:
+        return self.may_suspend() and mark["reason"] not in FAILING
+
     async def _uncounted(
         self, remove: Callable[[pods.Pod, Condition], Awaitable[None]], some: list[pods.Pod], mark: Condition
     ) -> None:
@@ -197,7 +204,7 @@ class Evictor:
 
         A Job must see the end of a pod that stays, and so tracks that again.
         """
-        tracked = [pod for pod in some if pod.tracked] if self.may_suspend() and mark["reason"] not in FAILING else []
+        tracked = [pod for pod in some if pod.tracked] if self._is_uncounted(mark) else []
         try:
             await self.api.all(self._track(pod, False) for pod in tracked)
             await self.api.all(remove(pod, mark) for pod in some)

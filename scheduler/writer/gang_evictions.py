@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from scheduler.cluster import caches
 from scheduler.gang import effects
 from scheduler.lifecycle import tracked_gangs
+from scheduler.lifecycle.views.eviction import disruption_budgets
 from scheduler.lifecycle.views.planning import plan_members
 from scheduler.messages import (
     eviction_messages,
@@ -38,6 +39,7 @@ class GangEvictions:
     evictor: evictors.Evictor
     reports: gang_reports.GangReports
     tasks: background_writes.BackgroundWrites
+    kueue: job_suspender.Kueue | None = None
 
     def evict_gang(self, facts: EvictionFacts, may_stay: Callable[[], bool] = lambda: False) -> None:
         """Evict all pods of a gang. While no pod could be deleted, this is cancelled as soon as `may_stay` returns True."""
@@ -53,10 +55,7 @@ class GangEvictions:
         text = eviction_messages.of_gang(replace(facts, stopped=facts.stopped or bool(jobs), lookup=self._workload))
         is_free = rule.requeues and self.cache.admission.may_suspend
         victims = job_suspender.with_leaders(self.cache, gang.workload, facts.pods) if is_free else facts.pods
-        whole = job_suspender.job_of(self.cache, gang.workload, victims) if is_free else None
-        suspend = whole and functools.partial(
-            job_suspender.suspend, self.evictor.api, self.cache, whole, facts.reason.value
-        )
+        suspend = self._suspension(gang.workload, victims, facts.reason.value) if rule.requeues else None
 
         async def evict() -> None:
             await self.evictor.evict(
@@ -67,6 +66,20 @@ class GangEvictions:
 
         self._report(gang, rule.gang_event, rule.status, text)
         self.tasks.later(f"evict {gang.key}", evict())
+
+    def _suspension(
+        self, workload: observed_gangs.ObservedGang, victims: Sequence[pods.Pod], reason: str
+    ) -> evictors.Suspend | None:
+        """Return how the `victims` can be evicted by a suspension of their job, or None.
+
+        The job's controller would ignore a PodDisruptionBudget, so such pods are evicted one by one.
+        """
+        if disruption_budgets.select_any(self.cache.store["budgets"], victims):
+            return None
+        if self.kueue and self.kueue.can_requeue(victims):
+            return functools.partial(job_suspender.suspend_by_kueue, self.kueue, self.cache, reason)
+        job = job_suspender.job_of(self.cache, workload, victims) if self.cache.admission.may_suspend else None
+        return job and functools.partial(job_suspender.suspend, self.evictor.api, self.cache, job, reason)
 
     def report_notice(self, gang: tracked_gangs.TrackedGang, notice: effects.Notice) -> None:
         """Record the Event that announces an eviction."""

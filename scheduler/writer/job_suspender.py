@@ -7,19 +7,19 @@ scheduler this is an eviction like any other (ADR 19).
 import asyncio
 import functools
 import time
-from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from collections.abc import Sequence
+from typing import Protocol
 
 import structlog
 
-from scheduler.cluster import caches, mirror, suspended_owners
+from scheduler.cluster import caches, suspended_owners
 from scheduler.common import faultpoint
-from scheduler.common.apiserver import errors, paths
-from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
-from scheduler.lifecycle.views.eviction import disruption_budgets
+from scheduler.common.apiserver import errors
+from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.objects import job_suspensions, pods
-from scheduler.workloads import identities, observed_gangs, operators, outlines, watched_kinds
-from scheduler.writer import background_writes, fenced_client
+from scheduler.workloads import identities, observed_gangs, operators, outlines
+from scheduler.writer import annotated_jobs, background_writes, fenced_client
+from scheduler.writer.annotated_jobs import Job
 
 CONTROLLER_S = 10.0
 """How long the controller gets to act on a suspension. Muster then deletes the remaining pods itself, and resumes."""
@@ -29,14 +29,12 @@ LOOK_S = 0.2
 log = structlog.get_logger()
 
 
-class Job(NamedTuple):
-    path: str
-    uid: str
+class Kueue(Protocol):
+    """The part of the admission check that has Kueue suspend a job. `Requeues` documents the members."""
 
+    def can_requeue(self, victims: Sequence[pods.Pod]) -> bool: ...
 
-def _job(item: JsonObject, kind: watched_kinds.WatchedKind[JsonDict]) -> Job:
-    metadata = item["metadata"]
-    return Job(paths.of(kind.api_version, kind.plural, metadata["namespace"], metadata["name"]), metadata["uid"])
+    def requeue(self, victims: Sequence[pods.Pod], reason: str) -> bool: ...
 
 
 def with_leaders(
@@ -53,10 +51,7 @@ def with_leaders(
 def job_of(
     cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, victims: Sequence[pods.Pod]
 ) -> Job | None:
-    """Return the job whose suspension would evict the `victims` and no other running pod, unless others own that field.
-
-    The controller would ignore a PodDisruptionBudget, so such pods are evicted one by one.
-    """
+    """Return the job whose suspension would evict the `victims` and no other running pod, unless others own that field."""
     identity = identities.base(workload.identity)
     kind = operators.registry().kinds.get(identity.kind)
     if not (kind and kind.suspends and any(pod.tracked for pod in victims)):
@@ -66,9 +61,9 @@ def job_of(
         return None
     leaving = {pod.uid for pod in victims}
     running = (pod for pod in cache.gangs.members(identity.key) if pod.node and not (pod.gone or pod.deleting))
-    if any(pod.uid not in leaving for pod in running) or disruption_budgets.select_any(cache.store["budgets"], victims):
+    if any(pod.uid not in leaving for pod in running):
         return None
-    return _job(item, kind)
+    return annotated_jobs.of(item, kind)
 
 
 def _is_suspended_by_others(cache: caches.ClusterCache, item: JsonObject) -> bool:
@@ -81,14 +76,24 @@ async def suspend(
     api: fenced_client.FencedClient, cache: caches.ClusterCache, job: Job, reason: str, victims: Sequence[pods.Pod]
 ) -> list[pods.Pod]:
     """Suspend a job, wait for its controller, and return the `victims` that the controller has not deleted."""
-    left = list(victims)
     try:
         if await api.amend(job.path, job.uid, functools.partial(job_suspensions.suspension, reason)):
             faultpoint.reach("job-suspended")
     except (*errors.FAILED, fenced_client.Contended) as error:
         log.warning("job not suspended; its pods are evicted one by one", job=job.path, problem=str(error))
-        return left
-    end = time.monotonic() + CONTROLLER_S
+        return list(victims)
+    return await _await_controller(cache, victims)
+
+
+async def suspend_by_kueue(
+    kueue: Kueue, cache: caches.ClusterCache, reason: str, victims: Sequence[pods.Pod]
+) -> list[pods.Pod]:
+    """Have Kueue suspend a job, wait for its controller, and return the `victims` that the controller has not deleted."""
+    return await _await_controller(cache, victims) if kueue.requeue(victims, reason) else list(victims)
+
+
+async def _await_controller(cache: caches.ClusterCache, victims: Sequence[pods.Pod]) -> list[pods.Pod]:
+    left, end = list(victims), time.monotonic() + CONTROLLER_S
     while (left := [pod for pod in left if _runs(cache.pod_of(pod.uid))]) and time.monotonic() < end:
         await asyncio.sleep(LOOK_S)
     return left
@@ -100,33 +105,13 @@ def _runs(pod: pods.Pod | None) -> bool:
 
 async def resume_all(api: fenced_client.FencedClient, cache: caches.ClusterCache) -> None:
     """Resume every job that this or an earlier leader has suspended, until cancelled."""
-    kinds = {store: kind for store, kind in operators.registry().stores.items() if kind.suspends}
-    found, under_way = asyncio.Queue[tuple[Job, str, mirror.Key]](), set[Job]()
-
-    def notice(store: str, key: mirror.Key, item: JsonDict | None) -> None:
-        if store in kinds and item is not None and job_suspensions.is_annotated(item):
-            found.put_nowait((_job(item, kinds[store]), store, key))
-
-    async def resume(job: Job, store: str, key: mirror.Key) -> None:
-        await _resume(api, job, lambda: cache.store[store].get(key))
-        under_way.remove(job)
-
-    cache.listen_in_task(lambda change: notice(change.kind, change.key, change.after))
-    for store in kinds:
-        for key, item in cache.store[store].items():
-            notice(store, key, item)
-    async with asyncio.TaskGroup() as group:
-        while True:
-            job, store, key = await found.get()
-            if job not in under_way:
-                under_way.add(job)
-                group.create_task(resume(job, store, key))
+    await annotated_jobs.follow(cache, job_suspensions.is_annotated, functools.partial(_resume, api))
 
 
-async def _resume(api: fenced_client.FencedClient, job: Job, mirrored: Callable[[], JsonDict | None]) -> None:
+async def _resume(api: fenced_client.FencedClient, job: Job, mirrored: annotated_jobs.Mirrored) -> None:
     """Resume a job once its suspension has taken effect, and return when the mirror shows that."""
     end = time.monotonic() + CONTROLLER_S
-    while (item := mirrored()) and item["metadata"]["uid"] == job.uid and job_suspensions.is_annotated(item):
+    while item := mirrored():
         pause_s = LOOK_S
         if job_suspensions.has_taken_effect(item) or time.monotonic() >= end:
             try:

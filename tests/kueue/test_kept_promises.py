@@ -246,7 +246,6 @@ async def test_an_eviction_is_reported_although_a_pod_has_succeeded(
     await home.start()
     await admit(home, "ring", 3)
     await state(home, "ring", "Ready")
-    await admitted(home)
     await come(home, owner, 3, resourceClaims=claims)
     host = (await home.bound("ring-0", "ring-1", "ring-2"))["ring-0"]
     pods = paths.of("v1", "pods", "default")

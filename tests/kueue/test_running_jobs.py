@@ -7,6 +7,7 @@ import pytest
 from scheduler.common.apiserver import client, paths
 from scheduler.messages import reservation_answer
 from scheduler.model import names
+from scheduler.objects import kueue
 from scheduler.workloads import well_known
 from scheduler.writer import devices_free
 from tests.kueue.deadlines import check_time
@@ -151,14 +152,14 @@ async def test_a_run_that_was_suspended_says_nothing_of_later_ones(home: live.Cl
     assert machine.runs.expected_s(gang) is None
 
 
-async def test_the_next_leader_says_in_the_check_that_an_evicted_gang_has_no_devices(home: live.Cluster) -> None:
+async def test_the_next_leader_requeues_the_workload_of_a_gang_that_it_evicts(home: live.Cluster) -> None:
     await home.start()
     await runs(home, "ring", 1)
     await home.stop()
     await home.start(preempt="execute")
     await fake_kueue.job(home, "urgent", 4, 1000)
     await fake_kueue.admit(home, "urgent", 4)
-    assert await fake_kueue.says(home, "ring", "no devices are reserved") == "Ready"
+    assert await fake_kueue.says(home, "ring", kueue.BY_MUSTER) == "Pending"
 
 
 @pytest.mark.parametrize("end", ["smaller", "finished", "deleted"])

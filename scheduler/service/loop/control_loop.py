@@ -454,6 +454,11 @@ class ControlLoop:
         """Return the Unix time that is a gang's position in the queue, or infinity if it has none."""
         return self.core.places.since_s(key)
 
+    def keep_position(self, key: str, since_s: float) -> None:
+        """Save a gang's position for its next submission. If it has none, it counts as queued at the Unix time `since_s`."""
+        now = self.clock()
+        self.core.places.keep_or_backdate(key, since_s, now, now + patience.OWNER_S)
+
     def runs_for(self, key: str, reserver: str) -> None:
         """Link a gang that a previous leader placed to its Kueue Workload, so that the admission check stays up to date."""
         if key in self.tracked:

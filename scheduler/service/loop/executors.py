@@ -85,6 +85,8 @@ class Executor:
         Notifies the admission check that a Workload's pods exist.
     reword : callable
         Changes the message of an admission check that stays Ready.
+    displaced : callable
+        Notifies the admission check that a Workload's gang was preempted before its pods started.
     deadline : callable
         Returns the Unix time at which a Workload's reservation expires, or None if it has none.
     may_wait : callable
@@ -122,6 +124,7 @@ class Executor:
     late: set[str] = field(default_factory=set)
     _done: list[WriteResult] = field(default_factory=list)
     reword: Callable[[str, str], None] = field(default=lambda _uid, _message: None)
+    displaced: Callable[[str], None] = field(default=lambda _: None)
     deadline: Callable[[str], float | None] = field(default=lambda _: None)
     course: Callable[[str, waiting_workloads.Shortage], waiting_workloads.Course] = field(
         default=lambda *_: waiting_workloads.Course.REFUSE

@@ -44,6 +44,7 @@ ROWS: dict[Topic, Row] = {
         lambda to, report, _: to.answer(report.gang, reservation_answer.Wait(reservation_answer.EXPIRED))
     ),
     Topic.EVICTED: Row(lambda to, report, _: to.executor.reword(report.gang.promised, reservation_answer.EVICTED)),
+    Topic.PREEMPTED_BEFORE_START: Row(lambda to, report, _: to.executor.displaced(report.gang.promised)),
     # Writing or adopting a plan.
     Topic.WRITE_FAILED: Row(lambda to, report, text: to.report_failed(report.gang, text)),
     Topic.UNGATED: Row(lambda to, report, _: to.report_ungated(report.gang)),

@@ -57,6 +57,7 @@ from scheduler.writer import (
     plan_writer,
     pod_binder,
     recovery,
+    replacement_delays,
 )
 
 LEFT_OUT_NAMED = 8
@@ -219,12 +220,14 @@ class Term:
                 record=recorder.record,
                 max_grace_s=self.config.max_grace_s,
                 may_suspend=self.cache.gangs.objects.may_suspend,
+                delay_replacements=functools.partial(replacement_delays.begin, writer.fenced, self.cache),
             ),
-            lambda uid, answer: check.answer(uid, answer),
+            lambda uid, answer: planner.answer(uid, answer),
             lambda uid: check.pods_came(uid),
             self.observer,
             plan_index=self.cache.plans,
             reword=lambda uid, message: check.reword(uid, message),
+            displaced=lambda uid: planner.requeuer.displaced(uid),
             deadline=lambda uid: check.workloads.kept_until(uid),
             may_wait=lambda uid, needs_nodes: planner.may_wait(uid, needs_nodes),
             course=lambda uid, shortage: planner.course(uid, shortage),
@@ -252,7 +255,7 @@ class Term:
         paused = await pauses.restore(hasty, self.config.namespace, loop) if monitors else {}
         make_check = functools.partial(check_controller.Controller, hasty, self.cache.store.served)
         planner = reservations.Reservations(self.cache, loop, make_check=make_check)
-        check = planner.check
+        check, executor.evictions.kueue = planner.check, planner.requeuer
         await loop.begin_in_steps(runs)
         if self.number:
             planner.start()
@@ -276,6 +279,7 @@ class Term:
             jobs |= {
                 "kueue": check.run,
                 "suspended jobs": lambda: job_suspender.resume_all(hasty, cache),
+                "delayed replacements": lambda: replacement_delays.end_all(hasty, cache),
                 "document statuses": lambda: statuses.keep(hasty, loop, self.documents),
                 "orphaned overrides": lambda: orphaned_overrides.collect(hasty, cache, self.documents),
                 "lost records": lambda: _after_intake(loop, lost_records.keep),

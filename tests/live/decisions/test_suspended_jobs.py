@@ -1,5 +1,6 @@
 """The real Job and JobSet controllers count none of the pods that Muster evicts."""
 
+import asyncio
 import contextlib
 
 import pytest
@@ -72,7 +73,11 @@ async def uncounted(team):
     jobs = await team.list(work.BATCH, "jobs")
     assert [(job["status"].get("failed"), job["status"].get("succeeded")) for job in jobs] == [(None, None)] * len(jobs)
     assert not any(job["spec"]["suspend"] for job in jobs)
-    return {job["metadata"]["name"]: (job["metadata"]["generation"] - 1) // 2 for job in jobs}
+    events = [each for each in await team.list("v1", "events") if each["reason"] == "Suspended"]
+    counts = {job["metadata"]["name"]: 0 for job in jobs}
+    for each in (each for each in events if each["involvedObject"]["kind"] == "Job"):
+        counts[each["involvedObject"]["name"]] += each.get("count") or 1
+    return counts
 
 
 @pytest.mark.proof
@@ -98,6 +103,37 @@ async def test_a_job_without_retries_is_reclaimed_three_times_and_completes(team
             path = team.path("v1", "pods", pod["metadata"]["name"], "status")
             await team.api.patch(path, {"status": {"phase": "Succeeded"}})
         team.kubectl("wait", "--for=condition=Complete", "job/train", "--timeout=60s")
+
+
+@pytest.mark.parametrize("policy", ["TerminatingOrFailed", "Failed"])
+async def test_a_job_without_retries_replaces_a_pod_only_when_it_has_ended(team, policy):
+    spec = without_retries(team, work.job_spec(1), podReplacementPolicy=policy)
+    async with sharing(team, 8) as owner:
+        await team.apply(work.job("train", 1) | {"spec": spec})
+        [old] = await running(team, "train", 1)
+        path = team.path("v1", "pods", old["metadata"]["name"])
+
+        async def has(**wanted):
+            job = await team.get(work.BATCH, "jobs", "train")
+            return wanted.items() <= (job["spec"] | job["status"]).items()
+
+        async with slow_to_end(team, path):
+            await team.create([work.pod("owner", labels=owner)])
+            await team.until(lambda: has(terminating=1, suspend=False))
+            await asyncio.sleep(3)
+            assert {pod["metadata"]["name"] for pod in await team.pods()} == {"owner", old["metadata"]["name"]}
+        await team.until(lambda: has(active=1, podReplacementPolicy=policy), doomed.PATIENCE_S)
+        assert await uncounted(team) == {"train": 1}
+
+
+@contextlib.asynccontextmanager
+async def slow_to_end(team, path):
+    """Keep a pod in the API during the block, once it is deleted."""
+    await team.api.patch(path, {"metadata": {"finalizers": ["example.com/slow"]}}, client.STRATEGIC)
+    try:
+        yield
+    finally:
+        await team.api.patch(path, {"metadata": {"finalizers": None}})
 
 
 def jobset(team, shape):
@@ -170,6 +206,7 @@ async def test_the_scheduler_may_only_suspend_and_resume_its_own(team):
     refused = [
         ("plain", {"spec": {"parallelism": 5}}, "no field"),
         ("plain", {"spec": {"activeDeadlineSeconds": 5}}, "no field"),
+        ("plain", {"spec": {"podReplacementPolicy": "Failed"}}, "no field"),
         ("paused", {"spec": {"suspend": False}}, "resume only"),
         ("paused", annotated, "resume only"),
     ]

@@ -1,7 +1,7 @@
 """Every job that finishes under the real Kueue alone also finishes behind it with Muster.
 
 Both get the same drawn jobs at the same time, each in a namespace with its own three nodes. The test plays the kubelets:
-a job succeeds once all its pods have run together for its run time.
+a job succeeds once all its pods have run together for its run time, and continues from there after an eviction.
 """
 
 from __future__ import annotations
@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import random
 import time
+from collections import Counter
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pytest
 
@@ -28,10 +29,13 @@ SIDECAR = "example.com/sidecar"
 INJECTOR = {"apiVersion": "admissionregistration.k8s.io/v1", "metadata": {"name": "sidecar"}}
 SLACK_S = 12
 """How much of its execution limit a job can lose."""
+HIGH = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "high"}, "value": 1000}
 
 
 @dataclass(frozen=True)
 class Job:
+    """An urgent job has a higher priority, and is submitted when Muster runs another."""
+
     name: str
     pods: int
     gpus: int
@@ -39,17 +43,22 @@ class Job:
     is_limited: bool = False
     has_sidecar: bool = False
     node: int | None = None
+    is_urgent: bool = False
 
 
 @dataclass(frozen=True)
 class Case:
-    """`ready_s` is the timeout of ``waitForPodsReady``, which deactivates a Workload the second time."""
+    """`ready_s` is the timeout of ``waitForPodsReady``, which deactivates a Workload the second time.
+
+    Muster must evict the first job of `order`, and complete these jobs in that order.
+    """
 
     jobs: tuple[Job, ...]
     quota: int = 24
     strategy: str = "BestEffortFIFO"
     is_cordoned: bool = True
     ready_s: int = 1800
+    order: tuple[str, ...] = ()
 
 
 BESIDE_IDLE_GPUS = (
@@ -59,6 +68,11 @@ BESIDE_IDLE_GPUS = (
     Job("small", 1, 2, 2, is_limited=True),
 )
 """A gang waits for the only two nodes, on whose free GPUs a job with a limit fits."""
+
+URGENT = Job("urgent", 2, 8, 25 + patient(SLACK_S), is_urgent=True)
+"""It runs for longer than any other job's execution limit."""
+
+PREEMPTED = (Job("low", 2, 8, 20, is_limited=True), URGENT, Job("later", 2, 8, 2))
 
 
 def drawn(seed: int) -> Case:
@@ -72,10 +86,19 @@ def drawn(seed: int) -> Case:
     return Case(tuple(jobs), rng.choice((24, 48)), strategy, rng.random() < 0.5, rng.choice((15, 30)))
 
 
+def with_evictions(seed: int) -> Case:
+    """Draw long jobs with execution limits, an urgent one that needs all nodes, and enough quota to leave it to Muster."""
+    case = drawn(seed)
+    first = (replace(job, pods=min(job.pods, 2), run_s=20, is_limited=True) for job in case.jobs[:3])
+    return replace(case, jobs=(*first, replace(URGENT, pods=2 if case.is_cordoned else 3), *case.jobs[3:5]), quota=96)
+
+
 CASES = {
     "beside idle GPUs": Case(BESIDE_IDLE_GPUS),
     "beside idle GPUs, in order": Case(BESIDE_IDLE_GPUS, strategy="StrictFIFO", ready_s=15),
     **{f"seed {seed}": drawn(seed) for seed in (1, 2, 3)},
+    "preempted with a limit": Case(PREEMPTED, quota=32, ready_s=15, order=("low", "later")),
+    **{f"evictions {seed}": with_evictions(seed) for seed in (4, 5)},
 }
 
 
@@ -83,7 +106,7 @@ CASES = {
 def site(set_up_cluster: clusters.Cluster) -> Iterator[sites.Site]:
     with sites.temporary(set_up_cluster, FLEET) as made:
         queues.start_kueue(made, frameworks=("batch/job",))
-        made.start(())
+        made.start((), "--preempt=execute")
         yield made
         print(audit.replayed(made.audit))
 
@@ -121,18 +144,20 @@ class Side:
     team: teams.Team
     nodes: list[presets.Member]
     outcomes: dict[str, str] = field(default_factory=dict)
-    _whole_since: dict[frozenset[str], float] = field(default_factory=dict)
+    worked_s: Counter[str] = field(default_factory=Counter)
+    _seen_at: dict[frozenset[str], float] = field(default_factory=dict)
 
     async def create_queue(self, case: Case, check: str) -> None:
         name = self.team.name
         queue = kueue.cluster_queue_of(name, {queues.GPU: case.quota}, check)
-        queue["spec"]["queueingStrategy"] = case.strategy
+        queue["spec"] |= {"queueingStrategy": case.strategy, "preemption": {"withinClusterQueue": "LowerPriority"}}
         flavor = kueue.flavor(name) | {"spec": {"nodeLabels": {work.RACK: self.nodes[0].rack}}}
         await manifests.apply(self.team.api, [flavor, queue, kueue.local_queue(name, queues.QUEUE, name)])
 
     async def submit(self, job: Job) -> None:
         selector = {} if job.node is None else {"kubernetes.io/hostname": self.nodes[job.node].name}
-        spec = queued_jobs.job_spec(job.pods, job.gpus, nodeSelector=selector)
+        priority = {"priorityClassName": "high"} if job.is_urgent else {}
+        spec = queued_jobs.job_spec(job.pods, job.gpus, nodeSelector=selector, **priority) | {"backoffLimit": 0}
         spec["template"]["metadata"]["labels"] = {SIDECAR: str(job.has_sidecar).lower()}
         limit = (
             {"kueue.x-k8s.io/max-exec-time-seconds": f"{job.run_s + patient(SLACK_S):.0f}"} if job.is_limited else {}
@@ -153,9 +178,16 @@ class Side:
         pods = await queued_jobs.running(self.team, job.name)
         if len(pods) == job.pods:
             assert all(len(pod["spec"]["containers"]) == 1 + job.has_sidecar for pod in pods)
-            since = self._whole_since.setdefault(frozenset(pod["metadata"]["uid"] for pod in pods), time.monotonic())
-            if time.monotonic() >= since + job.run_s:
+            uids, now = frozenset(pod["metadata"]["uid"] for pod in pods), time.monotonic()
+            self.worked_s[job.name] += now - self._seen_at.get(uids, now)
+            self._seen_at[uids] = now
+            if self.worked_s[job.name] >= job.run_s:
                 await errors.ignore_not_found(queued_jobs.succeed(self.team, pods))
+
+    async def evicted(self) -> set[str]:
+        """Return the jobs that Muster has evicted."""
+        events = (each for each in await self.team.list("v1", "events") if each["reason"] == "GangEvicted")
+        return {each["involvedObject"]["name"] for each in events if each["involvedObject"]["kind"] == "Job"}
 
     @property
     def succeeded(self) -> set[str]:
@@ -165,7 +197,7 @@ class Side:
 async def test_every_job_that_finishes_under_kueue_alone_finishes_with_muster(
     site: sites.Site, case: Case, api: client.Client
 ) -> None:
-    await manifests.apply(api, injector())
+    await manifests.apply(api, [*injector(), HIGH])
     async with teams.Team.open(site, api, managed=False) as unmanaged, teams.Team.open(site, api) as managed:
         alone, muster = sides = Side(unmanaged, MEMBERS[:3]), Side(managed, MEMBERS[3:])
         await alone.create_queue(case, "")
@@ -173,13 +205,21 @@ async def test_every_job_that_finishes_under_kueue_alone_finishes_with_muster(
         await asyncio.sleep(2)
         due, submitted, deadline = list(case.jobs), list[Job](), time.monotonic() + patient(240)
         while time.monotonic() < deadline:
-            if due:
+            if due and (muster.worked_s or not due[0].is_urgent):
                 submitted.append(due.pop(0))
                 await asyncio.gather(*(each.submit(submitted[-1]) for each in sides))
             await asyncio.sleep(1)
             await asyncio.gather(*(each.advance(submitted) for each in sides))
-            if len(alone.outcomes) == len(case.jobs) and alone.succeeded <= muster.outcomes.keys():
+            evicted = await muster.evicted()
+            if len(alone.outcomes) == len(case.jobs) and alone.succeeded.union(evicted, case.order) <= {
+                *muster.outcomes
+            }:
                 break
         print(f"Kueue alone: {alone.outcomes}; with Muster: {muster.outcomes}")
         assert alone.succeeded and alone.succeeded <= muster.succeeded, await managed.story()
         assert set(muster.outcomes.values()) == {"Succeeded"}
+        assert evicted <= muster.succeeded and bool(evicted) == any(job.is_urgent for job in case.jobs)
+        assert evicted >= set(case.order[:1])
+        assert tuple(name for name in muster.outcomes if name in case.order) == case.order
+        workloads = await queued_jobs.workloads(managed)
+        assert not any(workloads[name]["status"].get("requeueState") for name in evicted)

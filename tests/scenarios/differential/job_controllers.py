@@ -100,7 +100,8 @@ class Job:
 
     def _has_ended(self, pod: Item) -> bool:
         grace_s = pod["metadata"].get("deletionGracePeriodSeconds")
-        deleted = grace_s == 0 if "podFailurePolicy" in self._spec else grace_s is not None
+        policy = (self._cluster.get("jobs.batch", self.name) or self._item)["spec"].get("podReplacementPolicy")
+        deleted = grace_s == 0 if "podFailurePolicy" in self._spec or policy == "Failed" else grace_s is not None
         return deleted or pod["status"]["phase"] in DONE
 
     def _count(self, ended: list[Item], now: float) -> None:

@@ -180,6 +180,37 @@ def test_a_job_that_cannot_be_suspended_loses_no_retry_either(obstacle):
     run(play, max_grace_s=5 if obstacle == "capped grace" else 0)
 
 
+@pytest.mark.parametrize("way", ["suspension", "single pod", "capped grace", "new leader"])
+def test_a_job_without_retries_never_has_an_old_and_a_new_pod(way):
+    """Snakemake crashes if it finds both."""
+
+    async def play(site):
+        job = await borrower(site, annotations={names.MIN_MEMBER: "1"} if way == "single pod" else {})
+        smoke = owner(site, pods=1 if way == "single pod" else 2)
+        for step in range(45):
+            await site.wait(2)
+            assert len(site.cluster.pods("train")) <= 2
+            if way == "new leader" and step == 2:
+                await site.cluster.restart()
+        item = site.cluster.get(JOBS, "train")
+        assert (smoke.end, len(job.running())) == ("Completed", 2)
+        assert item["spec"]["podReplacementPolicy"] == "TerminatingOrFailed"
+        assert not item["metadata"].get("annotations", {}).keys() & {names.REPLACEMENT_DELAYED, names.SUSPENDED_FOR}
+
+    run(play, max_grace_s=5 if way == "capped grace" else 0)
+
+
+@pytest.mark.parametrize("spec", [{"backoffLimit": 6}, {"podReplacementPolicy": "Failed"}], ids=["retries", "own"])
+def test_other_jobs_keep_their_replacement_policy(spec):
+    async def play(site):
+        await borrower(site)
+        site.cluster.patch(JOBS, "train", {"spec": spec})
+        await reclaim(site)
+        assert site.cluster.get(JOBS, "train")["spec"].get("podReplacementPolicy") == spec.get("podReplacementPolicy")
+
+    run(play)
+
+
 def test_a_pod_that_cannot_be_deleted_stays_tracked_by_its_job():
     async def play(site):
         job = await borrower(site, annotations={names.MIN_MEMBER: "1"}, run_s=200)
@@ -237,6 +268,7 @@ def test_the_ways_out_finish_the_step_and_leave_other_suspensions(command):
         else:
             await removal.leave(site.cluster.home.api, "muster-scheduler", changes.append)
         assert "ended Muster's suspension of Job default/train" in changes
+        assert site.cluster.get(JOBS, "train")["spec"]["podReplacementPolicy"] == "TerminatingOrFailed"
         assert [site.cluster.get(JOBS, name)["spec"]["suspend"] for name in ("train", "smoke")] == [False, True]
 
     run(play)

@@ -42,11 +42,16 @@ spec:
       expression: oldObject.metadata.?annotations['muster.dev/suspended-for'].hasValue()
     - name: isAnnotated
       expression: object.metadata.?annotations['muster.dev/suspended-for'].hasValue()
+    - name: isDelayed
+      expression: >-
+        object.metadata.?annotations['muster.dev/replacement-delayed'].hasValue()
+        || oldObject.metadata.?annotations['muster.dev/replacement-delayed'].hasValue()
   validations:
     - expression: >-
         [dyn(object.spec), dyn(oldObject.spec)].all(spec, spec.all(field, field == 'suspend'
+        || (field == 'podReplacementPolicy' && variables.isDelayed)
         || dyn(object.spec)[?field] == dyn(oldObject.spec)[?field]))
-      message: Muster may change no field of a job's spec but suspend
+      message: Muster may change no field of a job's spec but suspend, and podReplacementPolicy during an eviction
     - expression: >-
         variables.wasAnnotated || !oldObject.spec.?suspend.orValue(false)
         || (object.spec.?suspend.orValue(false) && !variables.isAnnotated)

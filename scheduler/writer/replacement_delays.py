@@ -1,0 +1,77 @@
+"""Has a Job without retries wait for its evicted pods before it replaces them, through its ``podReplacementPolicy``.
+
+Unlike a longer suspension, this works for single pods and beside Kueue, leaves ``spec.suspend`` to the user, and holds
+nothing up if Muster stops (ADR 19).
+"""
+
+import asyncio
+import functools
+from collections.abc import Sequence
+
+import structlog
+
+from scheduler.cluster import caches
+from scheduler.common.apiserver import errors, timestamps
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.objects import job_replacements, pods
+from scheduler.workloads import operators
+from scheduler.writer import annotated_jobs, devices_free, fenced_client
+
+MIRROR_S = 10.0
+"""How long the conditions that were written before the delay may take to reach the mirror."""
+
+LOOK_S = 1.0
+
+log = structlog.get_logger()
+
+
+async def begin(api: fenced_client.FencedClient, cache: caches.ClusterCache, victims: Sequence[pods.Pod]) -> None:
+    """Delay the replacements of `victims` that are marked for eviction, where their Jobs rule out an overlap."""
+
+    async def delay(job: annotated_jobs.Job) -> None:
+        try:
+            await api.amend(job.path, job.uid, functools.partial(job_replacements.delay, timestamps.timestamp()))
+        except (*errors.FAILED, fenced_client.Contended) as error:
+            log.warning("the job may replace its pods while they terminate", job=job.path, problem=str(error))
+
+    jobs = []
+    for namespace, owner in {(pod.namespace, pod.owner) for pod in victims if pod.node and pod.tracked}:
+        kind = operators.registry().kinds.get(owner.kind)
+        item = cache.store[kind.store].get((namespace, owner.name)) if kind and kind.suspends else None
+        if kind and item and item["metadata"]["uid"] == owner.uid and job_replacements.needs_delay(item):
+            jobs.append(annotated_jobs.of(item, kind))
+    await api.all(map(delay, sorted(jobs)))
+
+
+async def end_all(api: fenced_client.FencedClient, cache: caches.ClusterCache) -> None:
+    """Give each Job its own policy back once its evicted pods have ended or are overdue, until cancelled."""
+    await annotated_jobs.follow(cache, job_replacements.delayed_since, functools.partial(_end, api, cache))
+
+
+async def _end(
+    api: fenced_client.FencedClient,
+    cache: caches.ClusterCache,
+    job: annotated_jobs.Job,
+    mirrored: annotated_jobs.Mirrored,
+) -> None:
+    while item := mirrored():
+        since = job_replacements.delayed_since(item)
+        await asyncio.sleep(MIRROR_S)
+        for uid in [pod.uid for pod in cache.store["pods"].values() if pod.owner.uid == job.uid and _is_leaving(pod)]:
+            while _is_leaving(cache.pod_of(uid)):
+                await asyncio.sleep(LOOK_S)
+        try:
+            await api.amend(job.path, job.uid, functools.partial(_restoration, since))
+        except (*errors.FAILED, fenced_client.Contended) as error:
+            log.error("podReplacementPolicy not restored yet", job=job.path, problem=fenced_client.in_words(error))
+
+
+def _restoration(since: str, item: JsonDict) -> JsonDict | None:
+    """Return no patch if another eviction has renewed the delay."""
+    return job_replacements.restoration(item) if job_replacements.delayed_since(item) == since else None
+
+
+def _is_leaving(pod: pods.Pod | None) -> bool:
+    if pod is None or pod.finished or not pod.node:
+        return False
+    return devices_free.left_s(pod) > 0 if pod.deleting else bool(pod.disrupted)
