@@ -27,7 +27,7 @@ MAIN_PATH = (
 )
 INDEX = "docs/README.md"
 FIRST = (
-    *(f"docs/guides/{name}.md" for name in ("researchers", "install", "small-cluster", "operate", "upgrade")),
+    *(f"docs/guides/{name}.md" for name in ("researchers", "tools", "install", "small-cluster", "operate", "upgrade")),
     *(f"docs/guides/{name}.md" for name in ("devices", "topology", "teams", "kueue", "multikueue")),
     *(f"docs/reference/{name}.md" for name in ("README", *pages.TITLES)),
     "docs/contributing/architecture.md",
