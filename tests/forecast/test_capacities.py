@@ -96,7 +96,11 @@ def test_those_that_are_reported_to_leave_do_and_without_those_that_could_the_ne
     data: strategies.DataObject, executes: bool
 ) -> None:
     machine = busy(
-        data, **({"preempt": True, "defragment": True} if executes else {"offers": ("preempt", "defragment")})
+        data,
+        preempt=executes,
+        defragment=executes,
+        offers=() if executes else ("preempt", "defragment"),
+        move_after_s=0.0,
     )
     (pods, gpus), level = data.draw(SIZES), data.draw(LEVELS)
     asked = gang("more", pods, gpus, level, priority=1)
@@ -164,9 +168,9 @@ def test_a_gang_that_would_give_up_some_of_its_pods_is_part_of_the_answer() -> N
 
 def test_who_would_have_to_leave_is_part_of_the_answer() -> None:
     for config, now, evicted, without in (
-        ({}, 0, (), ()),
-        ({"offers": ("preempt",)}, 0, (), ("weak",)),
-        ({"preempt": True}, 3, ("weak",), ()),
+        ({"preempt": False}, 0, (), ()),
+        ({"preempt": False, "offers": ("preempt",)}, 0, (), ("weak",)),
+        ({}, 3, ("weak",), ()),
     ):
         machine = core(**config)
         for name, priority in (("strong", 9), ("weak", 0)):

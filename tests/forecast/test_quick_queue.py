@@ -25,7 +25,7 @@ def submit(machine: decision_machine.Machine, now: float, *asked: gangs.Gang) ->
 
 
 def test_who_ends_soon_goes_first_whatever_came_first():
-    machine = core(mode="quick")
+    machine = core(mode="quick", preempt=False)
     submit(machine, 0, gang("all", 6, expected_s=10.0))
     several = [gang(f"h{hours}", 6, expected_s=hours * HOUR) for hours in (5, 1, 3)]
     submit(machine, 1, *several, gang("urgent", 6, expected_s=9 * HOUR, priority=1))
@@ -188,7 +188,7 @@ def test_lower_priorities_overtake_an_undeclared_gang_for_hours_and_only_its_equ
 
 
 def test_nodes_that_are_reserved_against_lower_priorities_close_to_equals_at_the_later_deadline():
-    machine = core(mode="quick")
+    machine = core(mode="quick", preempt=False)
     submit(machine, 0, gang("runs", 3, expected_s=500 * HOUR), gang("large", 4, priority=1))
     assert machine.ages_at(0) == 336 * HOUR
     submit(machine, 1, gang("low", 6, expected_s=900 * HOUR))
@@ -207,7 +207,7 @@ QUOTAS = queue_config.Quota("a", 12, 12), queue_config.Quota("b", 12, 12)
 @pytest.mark.parametrize("mode", ["fifo", "skip", "easy", "quick"])
 def test_nobody_borrows_what_its_owner_waits_for(mode: str):
     """Whoever came first: else a tenant with a long queue keeps another one out until all of it has run."""
-    machine = core(mode=mode, quotas=QUOTAS)
+    machine = core(mode=mode, quotas=QUOTAS, preempt=False)
     first = submit(machine, 0, *(gang(f"a{number}", 1, tenant="a") for number in range(12)))
     assert len(first) == 6
     assert submit(machine, 1, *(gang(f"b{number}", 1, tenant="b") for number in range(6))) == []
@@ -216,7 +216,7 @@ def test_nobody_borrows_what_its_owner_waits_for(mode: str):
 
 
 def test_an_elastic_gang_borrows_nothing_while_owners_wait():
-    machine = core(mode="quick", quotas=QUOTAS)
+    machine = core(mode="quick", quotas=QUOTAS, preempt=False)
     submit(machine, 0, gang("all", 6, tenant="a"))
     submit(machine, 1, gang("elastic", 6, tenant="a", min_member=1, expected_s=60.0), gang("b", 2, tenant="b"))
     assert starts(machine.handle(events.GangFinished("all"), 2)) == ["elastic", "b"]

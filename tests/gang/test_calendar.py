@@ -70,7 +70,7 @@ def refusal(days, name):
 
 @given(GANGS, WANTED, GANGS, strategies.sampled_from(["fifo", "skip", "easy", "quick"]), strategies.booleans())
 def test_a_reservation_is_free_at_its_start(before, wanted, after, mode, evicts):
-    days = Days(core(mode=mode, preempt=evicts, defragment=evicts))
+    days = Days(core(mode=mode, preempt=evicts, defragment=evicts, move_after_s=0.0))
     numbers, booked_at = itertools.count(), INF
     for arrivals in (before, after):
         for after_s, lasts_s, fields in arrivals:
@@ -289,7 +289,7 @@ def test_maintenance_keeps_the_nodes_that_are_cordoned_for_it():
 
 
 def test_no_move_to_reserved_nodes_is_offered():
-    days = Days(core(offers=("defragment",)))
+    days = Days(core(offers=("defragment",), move_after_s=0.0))
     days.send(events.NodeCordoned(R1[0]))
     days.send(events.NodeCordoned(R1[1]))
     days.send(events.NodeCordoned(R1[2]))

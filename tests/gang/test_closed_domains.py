@@ -42,7 +42,9 @@ def test_gangs_that_start_in_one_pass_stay_apart() -> None:
 @settings(max_examples=50, deadline=None)
 @given(data=strategies.data())
 def test_gangs_of_one_group_never_share_a_rack(data: strategies.DataObject) -> None:
-    machine = core(preempt=data.draw(strategies.booleans()), defragment=data.draw(strategies.booleans()))
+    machine = core(
+        preempt=data.draw(strategies.booleans()), defragment=data.draw(strategies.booleans()), move_after_s=0.0
+    )
     for step in range(25):
         name = f"g{data.draw(strategies.integers(0, 5))}"
         apart = data.draw(strategies.sampled_from((None, ALONE, gangs.Apart("node", "replicas"))))

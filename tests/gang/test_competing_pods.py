@@ -15,7 +15,7 @@ from scheduler.gang.parts.disruption_limits import Competitor
 from scheduler.model import requests
 from scheduler.placement import scorings
 from tests.placement import fleets
-from tests.support import small_core
+from tests.support import installed, small_core
 from tests.support.small_core import gang, nodes_of
 
 NODES, GPUS = ("n0", "n1", "n2", "n3"), 8
@@ -41,7 +41,7 @@ def scoring() -> scorings.Scoring:
 def full_cluster(dice: random.Random) -> tuple[decision_machine.Machine, dict[str, Counter[str]]]:
     """Return a machine, and the GPUs of its borrowers on usable nodes. The tenant `safe` stays within its quota."""
     quotas = tuple(queue_config.Quota(*each) for each in (("lent", 0, 32), ("safe", 16, 0), ("owner", 16, 0)))
-    machine = decision_machine.Machine(scoring(), queue_config.QueueConfig(preempt=True, quotas=quotas))
+    machine = decision_machine.Machine(scoring(), installed.queue(preempt=True, quotas=quotas))
     closed, lent = dice.choice([*NODES, *[""] * 8]), {}
     while machine.snapshot.free_gpus:
         name, gpus, tenant = f"g{dice.random()}", dice.choice([2, 4, 8, 8]), dice.choice(["lent"] * 3 + ["safe"])

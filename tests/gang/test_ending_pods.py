@@ -5,12 +5,13 @@ import random
 import pytest
 
 from scheduler import policies
-from scheduler.gang import decision_machine, events, queue_config
+from scheduler.gang import decision_machine, events
 from scheduler.gang.parts import gang_endings
 from scheduler.model import gangs
 from scheduler.placement import scorings
 from tests.gang.tenants import teams
 from tests.placement import fleets
+from tests.support import installed
 from tests.support.small_core import gang
 
 NODES = {f"{rack}{number}": ("block", rack) for rack in "abcd" for number in range(4)}
@@ -21,7 +22,7 @@ TENANTS = (teams.tenant("default", teams.quota(64)), teams.tenant("web", teams.q
 
 
 def crowded(sizes, **settings):
-    machine = decision_machine.Machine(SCORING, queue_config.QueueConfig(**{"mode": "quick"} | settings))
+    machine = decision_machine.Machine(SCORING, installed.queue(**settings))
     machine.handle(events.GangSubmitted(gang("large", 16, 8)), 0)
     for number, pods in enumerate(sizes):
         machine.handle(events.GangSubmitted(gang(f"g{number}", pods, 8, expected_s=3600.0 - 60 * number)), 1 + number)

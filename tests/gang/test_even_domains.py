@@ -81,7 +81,7 @@ def asked_gangs(draw: strategies.DrawFn) -> gangs.Gang:
 @settings(max_examples=100, deadline=None)
 @given(wanted=strategies.lists(asked_gangs(), min_size=1, max_size=4), evicts=strategies.booleans())
 def test_a_gang_starts_exactly_if_kube_scheduler_can_bind_all_its_pods(wanted: list[gangs.Gang], evicts: bool) -> None:
-    machine, free = core(preempt=evicts, defragment=evicts), dict.fromkeys(NAMES, GPUS)
+    machine, free = core(preempt=evicts, defragment=evicts, move_after_s=0.0), dict.fromkeys(NAMES, GPUS)
     there = {level: Counter(dict.fromkeys((domain(name, level) for name in NAMES), 0)) for level in ("rack", "node")}
     for number, each in enumerate(wanted):
         asked = replace(each, name=f"g{number}")

@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from scheduler.gang import events
+from scheduler.gang import decision_machine, events
 from scheduler.gang.handlers import commits
 from scheduler.gang.parts.disruption_limits import Competitor
 from scheduler.gang.ways.proposals import Way
@@ -313,7 +313,7 @@ def test_a_lost_pod_that_is_tied_to_the_others_evicts_only_in_their_rack(tie):
 
 
 def test_a_reservation_whose_pod_gets_a_sidecar_has_no_second_victim():
-    site = Site(reservation_s=120.0, awaits_pods=True)
+    site = Site(decision_machine.Machine)
     site.fill(B + C, 8)
     for node in A:
         site.run(gang(node, 1, 5, priority=LOW), [node])

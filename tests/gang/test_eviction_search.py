@@ -10,14 +10,14 @@ from scheduler.gang.preemption import eviction_offers, move_search
 from scheduler.placement.evictions import victim_search
 from scheduler.snapshot import snapshots
 from tests.placement import fleets
-from tests.support import small_core
+from tests.support import installed, small_core
 
 OFFERS = ("preempt", "defragment")
 
 
 def spread(**fields: Any) -> decision_machine.Machine:
     """Hold every second node of both racks: full gangs went, and those of one GPU stayed on their nodes."""
-    core = small_core.core(**fields)
+    core = small_core.core(**{"move_after_s": 0.0} | fields)
     for node in small_core.NAMES:
         row = core.scoring.topology.row[node]
         gang = small_core.gang(f"s-{node}", 1, 1)
@@ -39,7 +39,7 @@ def test_gangs_move_together_so_that_one_of_whole_nodes_fits() -> None:
 
 @pytest.mark.parametrize("fields", [{"preemptible": False}, {"movable": False}, {"priority": 1}])
 def test_some_gangs_never_move(fields: dict[str, Any]) -> None:
-    core = small_core.core(defragment=True)
+    core = small_core.core(defragment=True, move_after_s=0.0)
     for node in small_core.NAMES:
         row = core.scoring.topology.row[node]
         grant = snapshots.Grant(row, 1, small_core.FULL, 1000)
@@ -81,7 +81,7 @@ def test_nothing_moves_where_strangers_wait_for_what_others_hold() -> None:
 
 
 def test_an_offer_names_the_weaker_first_and_changes_nothing() -> None:
-    core = spread(offers=OFFERS)
+    core = spread(preempt=False, offers=OFFERS)
     core.handle(events.GangSubmitted(small_core.gang("high", 2, priority=5)), 1)
     core.handle(events.GangSubmitted(small_core.gang("equal", 2)), 1)
     version = core.snapshot.version
@@ -90,7 +90,7 @@ def test_an_offer_names_the_weaker_first_and_changes_nothing() -> None:
     assert other is not None and other.way == "defragment" and len(other.moves) == len(other.gone) == 2
     assert core.snapshot.version == version and core.offer("nobody", 2) is None
     assert small_core.core().offer("high", 2) is None
-    none = spread()
+    none = spread(preempt=False)
     none.handle(events.GangSubmitted(small_core.gang("high", 2, priority=5)), 1)
     assert none.offer("high", 2) is None
 
@@ -101,7 +101,7 @@ def test_an_offer_names_the_weaker_first_and_changes_nothing() -> None:
 )
 def test_settings_that_make_no_sense_are_refused(fields: dict[str, Any], problem: str) -> None:
     with pytest.raises(ValueError, match=problem):
-        queue_config.QueueConfig(**fields)
+        installed.queue(**fields)
 
 
 def test_a_search_ends_when_it_has_asked_often_enough(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -142,7 +142,7 @@ def carry_out(core: decision_machine.Machine, offer: eviction_offers.Offer) -> N
     preempts=strategies.booleans(),
 )
 def test_whoever_moves_runs_on_and_offers_can_be_carried_out(script: list[Any], preempts: bool) -> None:
-    core = small_core.core(defragment=True, preempt=preempts, offers=OFFERS)
+    core = small_core.core(defragment=True, preempt=preempts, offers=OFFERS, move_after_s=0.0)
     for turn, (word, pods, gpus, priority, required, free, pick) in enumerate(script):
         running = sorted(holder.gang.name for holder in core.held)
         match word:

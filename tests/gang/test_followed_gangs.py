@@ -268,7 +268,7 @@ def staged(name: str, pods: int, *later: int, **fields: str) -> list[gangs.Gang]
 @pytest.mark.parametrize("priority", [0, 1])
 @pytest.mark.parametrize("mode", ["fifo", "skip", "easy", "quick"])
 def test_a_later_stage_does_not_wait_behind_a_gang_that_waits_for_the_first(mode: str, priority: int) -> None:
-    machine, (first, launcher) = core(mode=mode, patience_s=5), staged("a", 3, 4)
+    machine, (first, launcher) = core(mode=mode, patience_s=5, preempt=False), staged("a", 3, 4)
     machine.handle(events.GangSubmitted(first), 0)
     machine.handle(events.GangSubmitted(gang("large", 6, 4, priority=priority), waited_s=1e6), 1)
     machine.handle(events.GangSubmitted(gang("next", 6, 4)), 20)
@@ -301,7 +301,7 @@ def test_later_roles_are_in_the_decision_log() -> None:
 
 
 def test_a_borrower_s_later_stage_starts_although_an_owner_waits_for_the_first() -> None:
-    machine = core(quotas=(queue_config.Quota("ml", 0, 24), queue_config.Quota("web", 24)))
+    machine = core(quotas=(queue_config.Quota("ml", 0, 24), queue_config.Quota("web", 24)), preempt=False)
     first, launcher = staged("a", 3, 4, tenant="ml")
     for now, each in enumerate((first, gang("owner", 6, 4, tenant="web"), launcher)):
         machine.handle(events.GangSubmitted(each), now)

@@ -52,6 +52,8 @@ def test_it_preempts_again_after_its_pause():
     days = with_idle(preempt=True)
     days.submit(gang("train", 6))
     days.until(200)
+    days.send(events.GangChanged(days.machine.queue.waiting["idle"].gang))
+    assert "train" in days.running
     days.send(events.PreemptionPaused("idle", ""))
     assert days.history()[1] == ("train", 100, 200, Eviction.PREEMPTED)
 

@@ -26,7 +26,7 @@ def short_job(name="short", pods=1, gpus=4, **fields):
 
 def running(*jobs, nodes=0, **settings):
     """Return a machine with nodes of four GPUs, and one job on each from the time 0 on."""
-    core = machine(nodes or len(jobs), **{"preempt": True, "patience_s": 0.0} | settings)
+    core = machine(nodes or len(jobs), **{"patience_s": 0.0} | settings)
     for node, job in enumerate(jobs):
         run_on(core, node, job)
     return core

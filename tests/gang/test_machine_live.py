@@ -153,7 +153,7 @@ def full_of_pods(priority: int, **fields: Any) -> decision_machine.Machine:
 def test_pods_without_devices_keep_no_more_important_gang_off() -> None:
     """kube-scheduler has them leave when the gang's pods come, on the nodes where they come."""
     request = requests.PodRequest(gpus=4, cpu_milli=2000)
-    for fields in ({}, {"mode": "easy"}, {"mode": "quick"}, {"preempt": True}):
+    for fields in ({}, *({"mode": mode, "preempt": False} for mode in ("skip", "easy", "quick"))):
         for priority, preempts, starts in ((-10, True, True), (-10, False, False), (0, True, False)):
             machine = full_of_pods(priority, **fields)
             asked = gangs.Gang("train", (gangs.Role("w", 2, request),), preempts=preempts)
@@ -444,7 +444,7 @@ def test_devices_that_are_kept_for_pods_to_come_are_free_when_these_need_more_th
 def test_an_elastic_gang_takes_back_no_more_than_is_its_own() -> None:
     """Else the two would evict each other in turn."""
     quotas = tuple(queue_config.Quota(tenant, 12, 12) for tenant in ("ml", "web"))
-    machine = core(quotas=quotas, preempt=True)
+    machine = core(quotas=quotas, preempt=True, shrink=False)
     first = only(machine.handle(events.GangSubmitted(elastic("w", 6, tenant="web")), 0), effects.Start)
     assert len(first.placement.grants) == 6
     answer = machine.handle(events.GangSubmitted(elastic("m", 6)), 1)
@@ -459,9 +459,9 @@ def test_an_elastic_gang_takes_back_no_more_than_is_its_own() -> None:
     machine.check_invariants()
 
 
-def short_of_a_pod(priority: int = 0) -> tuple[decision_machine.Machine, gangs.Gang]:
+def short_of_a_pod(priority: int = 0, **settings: Any) -> tuple[decision_machine.Machine, gangs.Gang]:
     """A fleet that is full, with a node cordoned; a new leader has met five pods of a gang, and asked for the sixth."""
-    machine, whole = core(), gang("g", 6, priority=priority)
+    machine, whole = core(**settings), gang("g", 6, priority=priority)
     machine.handle(events.NodeCordoned("r1n2"), 0)
     grants = tuple(snapshots.Grant(row, 0b1111, FULL, 1000) for row in range(5))
     machine.handle(events.Adopted(gang("g", 5, priority=priority), grants), 0)
@@ -480,10 +480,10 @@ def test_a_running_gang_that_lacks_a_pod_comes_before_new_work_of_its_priority()
 
 
 def test_work_of_higher_priority_comes_before_a_running_gang_that_lacks_a_pod() -> None:
-    machine, _ = short_of_a_pod()
+    machine, _ = short_of_a_pod(preempt=False)
     machine.handle(events.NodeUncordoned("r1n2"), 3)
     only(machine.handle(events.GangSubmitted(gang("urgent", 1, priority=1)), 4), effects.Start)
-    machine, _ = short_of_a_pod(priority=-1)
+    machine, _ = short_of_a_pod(priority=-1, preempt=False)
     assert only(machine.handle(events.NodeUncordoned("r1n2"), 3), effects.Start).gang.name == "filler"
 
 

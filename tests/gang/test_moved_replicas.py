@@ -5,10 +5,11 @@ from collections import Counter
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang import decision_machine, effects, events
 from scheduler.model import gangs, node_constraints
 from tests.gang.tenants import teams
 from tests.gang.time_model import Days
+from tests.support import installed
 from tests.support.small_core import gang
 
 NODES = [f"l{number}" for number in range(5)]
@@ -24,7 +25,7 @@ def named(service):
 def scattered(replicas):
     """Start each replica on its node, if it fits there. Its name begins with that of its service."""
     tenants = teams.tenant("web", teams.quota(20)), teams.tenant("ml", teams.quota(12))
-    config = queue_config.QueueConfig("quick", preempt=True, tenants=tenants, move_after_s=300.0)
+    config = installed.queue(tenants=tenants)
     days, used = Days(decision_machine.Machine(teams.cluster(len(NODES), 0), config)), Counter()
     for node in NODES:
         days.send(events.NodeCordoned(node))

@@ -6,8 +6,9 @@ from collections import Counter
 
 import pytest
 
-from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.preemption.eviction_contexts import RESTART_GPU_S
+from tests.support import installed
 from tests.support.small_core import NAMES, compiled, gang
 
 NODES, GPUS = 4, 4
@@ -24,7 +25,7 @@ def losses(holding):
 def ratio(seed):
     """Return the least cost of any victims, divided by that of Muster's."""
     dice, now = random.Random(seed), 0.0
-    config = queue_config.QueueConfig("skip", preempt=True, shrink=True, awaits_pods=True)
+    config = installed.queue()
     machine = decision_machine.Machine(compiled(NAMES[:NODES]), config)
     for name in "abcdef":
         pods = dice.randint(1, 5)

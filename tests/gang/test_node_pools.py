@@ -9,7 +9,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from scheduler.forecast import futures
-from scheduler.gang import decision_machine, events, queue_config
+from scheduler.gang import decision_machine, events
 from scheduler.gang.reservations import idle_budget, reserved_nodes
 from scheduler.messages import reservation_advice, unavailable_nodes
 from scheduler.model import gangs, requests
@@ -18,7 +18,7 @@ from scheduler.service.replica import debt_records
 from tests.gang.tenants import teams
 from tests.gang.tenants.teams import B200, L40S
 from tests.gang.time_model import AgingDays
-from tests.support import small_core
+from tests.support import installed, small_core
 
 pytestmark = pytest.mark.regression
 
@@ -40,7 +40,7 @@ class Pools(AgingDays):
 
 
 def pools(l40s=2, b200=2, **config):
-    config = queue_config.QueueConfig(**{"mode": "quick", "patience_s": HOUR, **config})
+    config = installed.queue(**{"patience_s": HOUR, **config})
     return Pools(decision_machine.Machine(teams.cluster(l40s, b200), config))
 
 

@@ -21,7 +21,7 @@ class Noted(Days):
 
     def __init__(self, **config):
         super().__init__(self)
-        self.core, self.since, self.given, self.warned_s = core(**{"preempt": True} | config), {}, [], {}
+        self.core, self.since, self.given, self.warned_s = core(**config), {}, [], {}
 
     def __getattr__(self, name):
         return getattr(self.core, name)
@@ -207,7 +207,7 @@ def test_a_reservation_at_short_notice_gives_what_is_left_and_its_deletion_withd
 
 
 def test_a_move_has_notice_too():
-    machine = core(defragment=True)
+    machine = core(defragment=True, move_after_s=0.0)
     for node in range(6):
         machine.handle(events.Adopted(gang(f"g{node}", 1, 1, cpu=0, notice_s=60), (gpus(1).on(node),)), 0)
     *_, notice = machine.handle(events.GangSubmitted(gang("whole", 1)), 100)
@@ -219,7 +219,7 @@ def test_a_move_has_notice_too():
 @pytest.mark.parametrize("seed", range(12))
 def test_under_random_load_everything_ends_and_no_notice_remains(seed):
     draw, quotas = random.Random(seed), (Quota("a", 12, 12), Quota("b", 12, 12))
-    days = Noted(mode=MODES[seed % 4], quotas=quotas if seed % 3 else (), defragment=seed > 7)
+    days = Noted(mode=MODES[seed % 4], quotas=quotas if seed % 3 else (), defragment=seed > 7, move_after_s=0.0)
     for n in range(25):
         own = {"priority": draw.randrange(3), "tenant": draw.choice("ab"), "notice_s": draw.choice([0, 50, 9000])}
         days.submit(gang(f"g{n}", draw.randint(1, 4), draw.choice([1, 2, 4]), **own), draw.randrange(100, 1500))

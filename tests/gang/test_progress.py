@@ -8,6 +8,7 @@ from scheduler.model import gangs
 from scheduler.model.advance_reservations import AdvanceReservation
 from tests.gang.tenants.teams import quota, tenant
 from tests.gang.time_model import AgingDays
+from tests.support import installed
 from tests.support.small_core import NAMES, compiled, gang, gpus, led
 
 pytestmark = pytest.mark.regression
@@ -16,7 +17,7 @@ HOUR, DAY = 3600.0, 86_400.0
 
 
 def cluster(nodes, mode="quick", **settings):
-    config = queue_config.QueueConfig(mode, patience_s=100.0, **settings)
+    config = installed.queue(mode=mode, patience_s=100.0, **settings)
     return AgingDays(decision_machine.Machine(compiled(NAMES[:nodes]), config))
 
 
@@ -130,7 +131,7 @@ def test_a_service_that_grows_ends_the_reservation_that_it_makes_futile():
 
 
 def test_a_service_that_takes_the_quota_elsewhere_ends_the_reservation():
-    days = cluster(2, quotas=(queue_config.Quota("ml", 4, 4), queue_config.Quota("web", 4, 0)))
+    days = cluster(2, quotas=(queue_config.Quota("ml", 4, 4), queue_config.Quota("web", 4, 0)), preempt=False)
     days.submit(gang("chat", 1, 2, serves=True, tenant="ml"))
     days.job("runs", 1, DAY, tenant="ml")
     days.job("large", 1, HOUR, tenant="web")
@@ -207,7 +208,7 @@ def test_no_quota_is_reserved_for_a_gang_that_lacks_nodes(closes, opens):
 
 
 def test_an_owner_that_overtakes_a_starving_borrower_does_not_get_its_priority():
-    days = cluster(3, tenants=(tenant("owner", quota(4)),))
+    days = cluster(3, tenants=(tenant("owner", quota(4)),), preempt=False)
     days.submit(led("leader", 1))
     days.job("borrower", 3, HOUR, priority=1)
     days.until(200)

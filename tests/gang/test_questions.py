@@ -9,18 +9,18 @@ import pytest
 from scheduler.gang import events, queue_config
 from scheduler.model import reasons
 from scheduler.snapshot import snapshots
-from tests.support import small_core
+from tests.support import installed, small_core
 
 MODES = [
-    queue_config.QueueConfig(offers=("preempt", "defragment")),
-    queue_config.QueueConfig(preempt=True),
-    queue_config.QueueConfig(preempt=True, defragment=True, move_after_s=0.0),
-    queue_config.QueueConfig(mode="fifo", preempt=True),
-    queue_config.QueueConfig(mode="easy"),
-    queue_config.QueueConfig(mode="easy", easy_depth=1),
-    queue_config.QueueConfig(mode="quick", patience_s=5.0),
-    queue_config.QueueConfig(mode="quick", patience_s=5.0, least_bandwidth=50),
-    queue_config.QueueConfig(mode="quick", patience_s=5.0, preempt=True, offers=("defragment",)),
+    installed.queue(),
+    installed.queue(mode="skip", preempt=False, offers=("preempt", "defragment"), move_after_s=0.0),
+    installed.queue(mode="skip", defragment=True, move_after_s=0.0),
+    installed.queue(mode="fifo"),
+    installed.queue(mode="easy", preempt=False),
+    installed.queue(mode="easy", preempt=False, easy_depth=1),
+    installed.queue(patience_s=5.0, preempt=False, least_bandwidth=0),
+    installed.queue(patience_s=5.0, preempt=False),
+    installed.queue(patience_s=5.0, offers=("defragment",), move_after_s=0.0),
 ]
 
 

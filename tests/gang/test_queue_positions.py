@@ -65,7 +65,7 @@ def test_gangs_start_in_the_order_of_their_positions(mode, quotas):
 
 @pytest.mark.parametrize("lend", [None, 0])
 def test_a_sweep_alternates_with_another_tenant(lend):
-    teams = Teams.of(tenant("a"), tenant("b"), tenant("c", quota(4, lend=lend)), nodes=(8, 0))
+    teams = Teams.of(tenant("a"), tenant("b"), tenant("c", quota(4, lend=lend)), nodes=(8, 0), mode="skip")
     blocker = teams.submit("d", pods=8 if lend is None else 7)
     teams.submit("a", 4)
     last = teams.submit("b", 2)

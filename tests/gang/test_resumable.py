@@ -6,23 +6,23 @@ from unittest import mock
 
 import pytest
 
-from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.preemption import covered_gangs, move_search
 from scheduler.model import node_constraints, time_limits
 from scheduler.snapshot import snapshots
 from tests.gang.tenants import teams
-from tests.support import small_core
+from tests.support import installed, small_core
 from tests.support.small_core import gang
 
 MOVED, BACKFILL = effects.Eviction.MOVED, effects.Eviction.BACKFILL
 DAY_S = 86_400.0
 LOANS = (teams.tenant("default", teams.quota(0)), teams.tenant("web", teams.quota(0)))
-SETTINGS = [{}, {"preempt": True}, {"mode": "skip"}, {"tenants": LOANS}, {"tenants": LOANS, "preempt": True}]
+SETTINGS = [{}, {"preempt": False}, {"mode": "skip"}, {"tenants": LOANS}, {"tenants": LOANS, "preempt": False}]
 
 
 def machine(nodes=2, **settings):
-    config = queue_config.QueueConfig(**{"mode": "quick", "move_after_s": 300.0, "patience_s": 1000.0} | settings)
-    return decision_machine.Machine(small_core.compiled(small_core.NAMES[:nodes]), config)
+    config = installed.queue(**{"patience_s": 1000.0} | settings)
+    return installed.HealthyMachine(small_core.compiled(small_core.NAMES[:nodes]), config)
 
 
 def run_on(core, node, job, first_gpu=0, now=0.0):
@@ -39,7 +39,7 @@ def submit(core, job, now):
 
 
 def under_new_leader(core, now, failed=()):
-    other = decision_machine.Machine(core.scoring, core.config)
+    other = installed.HealthyMachine(core.scoring, core.config)
     for node in failed:
         other.handle(events.NodeFailed(node), now)
     other.handle(events.DrainsRestored(tuple(core.drains)), now)
@@ -81,7 +81,6 @@ def test_a_gang_moves_after_its_minimum_time_and_its_notice(settings):
         ({"serves": True}, {}),
         ({"priority": 1}, {}),
         ({}, {"evicts_resumable": False}),
-        ({}, {"awaits_pods": True}),
         ({}, {"limits": time_limits.TimeLimits(DAY_S)}),
     ],
 )
@@ -91,6 +90,14 @@ def test_some_gangs_neither_move_nor_backfill(fields, settings):
     submit(core, guest(**fields), 2000)
     assert ("guest" in core.held) == ("priority" in fields)
     assert not evicted(core.handle(events.GangFinished("blocker"), 3000))
+
+
+def test_a_gang_moves_only_once_its_job_is_known_to_outlive_that():
+    core = decision_machine.Machine(small_core.compiled(small_core.NAMES[:2]), installed.queue())
+    run_on(core, 0, gang("small", 1, 1, resumable=True))
+    run_on(core, 1, gang("fixed", 1, 1))
+    assert not submit(core, gang("node", 1), 400)
+    assert evicted(core.handle(events.RestartChecked("small"), 401)) == [("small", MOVED)]
 
 
 @pytest.mark.parametrize(
@@ -123,7 +130,7 @@ def test_gangs_do_not_break_a_shared_budget_together():
 
 
 def test_nothing_is_searched_if_too_few_gpus_are_free_or_the_pods_are_no_larger():
-    core = scattered()
+    core = scattered(preempt=False)
     with mock.patch.object(move_search, "find_moves") as search:
         submit(core, gang("too-many", 2), 400)
         submit(core, gang("small-pods", 4, 1, "node"), 400)
@@ -250,14 +257,14 @@ def test_nobody_backfills_where_the_starving_gang_could_not_evict(fields):
 
 @pytest.mark.parametrize("nominal", [0, 4])
 def test_another_tenant_evicts_a_backfiller_even_if_that_has_got_cover(nominal):
-    core = reserved(tenants=LOANS)
+    core = reserved(tenants=LOANS, preempt=False)
     submit(core, guest(tenant="web"), 2000)
     core.handle(events.TenantsChanged((LOANS[0], teams.tenant("web", teams.quota(nominal)))), 2500)
     assert "guest" in core.held and evicted(core.handle(events.GangFinished("blocker"), 3000)) == [("guest", BACKFILL)]
 
 
 def test_a_borrower_that_could_get_cover_backfills_for_another_tenant():
-    core = reserved(blocker={"tenant": "web"}, tenants=(LOANS[0], teams.tenant("web", teams.quota(4))))
+    core = reserved(blocker={"tenant": "web"}, tenants=(LOANS[0], teams.tenant("web", teams.quota(4))), preempt=False)
     submit(core, guest(tenant="web"), 2000)
     assert "guest" in core.held
     assert evicted(core.handle(events.GangFinished("blocker"), 3000)) == [("guest", BACKFILL)]

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler import policies
-from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang import effects, events
 from scheduler.messages import gang_messages, refusal_messages
 from scheduler.model import fabrics, gangs, node_constraints, reasons, requests
 from scheduler.model.machine_models import catalog
@@ -14,10 +14,11 @@ from scheduler.placement import scoring_policies, scorings, slowdowns
 from scheduler.snapshot import snapshots, topologies
 from simulator.fleet import build
 from tests.gang.tenants import teams
+from tests.support import installed
 
 DAY = 86_400.0
 LEAVES, TRAYS, MODELS = ("hgx-h100",) * 2, ("gb200-nvl72",) * 2, ("hgx-b200", "hgx-h100")
-QUEUE = queue_config.QueueConfig("quick", least_bandwidth=60)
+QUEUE = installed.queue()
 
 
 def cluster(kinds, queue=QUEUE, **stated):
@@ -31,7 +32,7 @@ def cluster(kinds, queue=QUEUE, **stated):
         nodes = {name: build.in_nvlink_domain(node, name[0]) for name, node in nodes.items()}
     fleet = topologies.compile_topology(fabrics.from_paths(nodes, {name: (name[0],) for name in nodes}, ("rack",)))
     policy = scoring_policies.stating(policies.load("muster"), scoring_policies.RunTime(**stated))
-    return decision_machine.Machine(scorings.compile_scoring(policy, fleet), queue)
+    return installed.HealthyMachine(scorings.compile_scoring(policy, fleet), queue)
 
 
 def submit(machine, name, *counts, expected_s=DAY, waited_s=0.0, **fields):
@@ -145,7 +146,7 @@ def test_a_preemptor_takes_one_model_and_no_other_victim():
 
 
 def test_a_starving_gang_reserves_the_model_that_is_free_first():
-    machine = cluster(MODELS)
+    machine = cluster(MODELS, replace(QUEUE, preempt=False))
     submit(machine, "a", 3, within="a")
     submit(machine, "b", 3, within="b", expected_s=3600.0)
     submit(machine, "train", 2, waited_s=5 * 3600.0, expected_s=0.0, priority=1)
@@ -209,7 +210,7 @@ def test_an_owner_reclaims_one_model_from_a_long_borrower():
 
 @pytest.mark.parametrize("pods", [2, 3])
 def test_an_offer_names_victims_whose_end_starts_the_gang(pods):
-    machine = cluster(MODELS, replace(QUEUE, offers=("preempt",)))
+    machine = cluster(MODELS, replace(QUEUE, preempt=False, offers=("preempt",)))
     submit(machine, "fixed", 2, within="a", preemptible=False)
     submit(machine, "cheap", 1, within="a", priority=-1)
     submit(machine, "b", 3, within="b")
@@ -231,7 +232,7 @@ def test_a_resumable_gang_does_not_backfill_on_a_mix():
 
 
 def test_replicas_move_for_one_model():
-    machine = shared(preempt=True)
+    machine = shared(preempt=True, move_after_s=0.0)
     submit(machine, "a", 3, within="a", tenant="theirs", expected_s=600.0)
     submit(machine, "b", 1, within="b", tenant="ours", expected_s=600.0)
     for name, gpus in zip("xyz", (1, 1, 2), strict=True):

@@ -9,6 +9,7 @@ from scheduler.model.advance_reservations import AdvanceReservation
 from scheduler.service.metrics import reservations
 from tests.gang.time_model import AgingDays
 from tests.placement import fleets
+from tests.support import installed
 from tests.support.small_core import NAMES, compiled, core, gang, gpus
 
 pytestmark = pytest.mark.regression
@@ -84,7 +85,7 @@ def test_a_gang_keeps_its_reservation_until_it_starts(event):
 
 
 def test_a_reservation_continues_after_that_of_a_higher_priority():
-    days = draining()
+    days = draining(preempt=False)
     days.job("urgent", 6, 50.0, priority=1)
     days.job("long", 1, DAY)
     days.until(900)
@@ -204,9 +205,7 @@ def test_the_cluster_is_the_nodes_that_a_gang_can_use():
     """Only two of the six nodes take pods of 8 GPUs. The other four have many CPUs."""
     machines = {name: fleets.machine(name, *((8, 16) if name in NAMES[:2] else (4, 64))) for name in NAMES}
     fleet = fleets.fleet({name: ("b0", name[:2]) for name in NAMES}, machines)
-    days = AgingDays(
-        decision_machine.Machine(fleets.compiled(fleet), queue_config.QueueConfig("quick", patience_s=100.0))
-    )
+    days = AgingDays(decision_machine.Machine(fleets.compiled(fleet), installed.queue(mode="quick", patience_s=100.0)))
     days.job("runs", 1, 1000.0, gpus=8)
     days.job("first", 2, HOUR, gpus=8)
     days.until(1000)
@@ -276,7 +275,9 @@ def test_a_service_that_can_be_preempted_takes_no_prospect_away():
 
 
 def test_behind_a_service_an_owner_lends_to_jobs_only_and_to_nobody_once_it_is_gone():
-    days = AgingDays(core(mode="quick", quotas=(queue_config.Quota("owner", 24), queue_config.Quota("guest", 0, 24))))
+    days = AgingDays(
+        core(mode="quick", quotas=(queue_config.Quota("owner", 24), queue_config.Quota("guest", 0, 24)), preempt=False)
+    )
     days.submit(gang("chat", 1, 1, serves=True, tenant="guest"), 100.0)
     days.job("train", 6, HOUR, tenant="owner")
     days.submit(gang("further", 1, serves=True, tenant="guest"))
@@ -289,7 +290,7 @@ def test_behind_a_service_an_owner_lends_to_jobs_only_and_to_nobody_once_it_is_g
 
 
 def test_a_move_takes_no_reserved_node():
-    days = AgingDays(core(mode="quick", patience_s=50.0, defragment=True))
+    days = AgingDays(core(mode="quick", patience_s=50.0, defragment=True, move_after_s=0.0))
     for number in range(3):
         days.job(f"long{number}", 1, 10_000.0)
     days.job("pair", 2, 1000.0)

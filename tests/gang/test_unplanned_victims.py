@@ -6,11 +6,11 @@ from typing import NamedTuple
 
 import pytest
 
-from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang import decision_machine, effects, events
 from scheduler.model import gangs
 from scheduler.placement import scorings
 from tests.placement import fleets
-from tests.support import small_core
+from tests.support import installed, small_core
 from tests.support.small_core import gang, nodes_of
 
 NODES, GPUS = ("n0", "n1", "n2"), 8
@@ -29,7 +29,7 @@ class Pod(NamedTuple):
 def cluster(*pods: Pod, preempt: bool = True, **more) -> decision_machine.Machine:
     built = fleets.fleet(dict.fromkeys(NODES, ("b", "r")), {n: fleets.machine(n, GPUS, 64, 0, MODEL) for n in NODES})
     scoring = scorings.compile_scoring(small_core.compiled().policy, built)
-    machine = decision_machine.Machine(scoring, queue_config.QueueConfig(preempt=preempt, **more))
+    machine = decision_machine.Machine(scoring, installed.queue(preempt=preempt, **more))
     for pod in pods:
         machine.handle(occupied(pod), 0)
     return machine

@@ -182,7 +182,14 @@ def test_a_victim_that_a_budget_protects_leaves_only_where_the_others_do_not_suf
         assert set(evicted(machine.handle(events.GangSubmitted(gang("high", size, priority=9)), 1))) == leave
 
 
-@pytest.mark.parametrize("fields", [{"preempt": True}, {"defragment": True}, {"offers": ("preempt", "defragment")}])
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {},
+        {"preempt": False, "defragment": True, "move_after_s": 0.0},
+        {"preempt": False, "offers": ("preempt", "defragment"), "move_after_s": 0.0},
+    ],
+)
 def test_nobody_leaves_or_moves_for_a_gang_that_does_not_preempt(fields: dict[str, object]) -> None:
     for preempts in (True, False):
         machine = core(**fields)
@@ -301,7 +308,9 @@ def test_a_gang_stays_that_would_borrow_its_own_devices_at_once() -> None:
 
 
 def test_who_would_leave_for_quota_is_offered() -> None:
-    machine = core(quotas=(queue_config.Quota("ours", 8), queue_config.Quota("theirs", 16)), offers=("preempt",))
+    machine = core(
+        quotas=(queue_config.Quota("ours", 8), queue_config.Quota("theirs", 16)), offers=("preempt",), preempt=False
+    )
     for number in range(2):
         machine.handle(events.GangSubmitted(gang(f"b{number}", 1, tenant="ours", priority=number)), 0)
     for priority, leaves in ((0, []), (5, ["b0"])):
@@ -354,7 +363,7 @@ def test_nobody_leaves_a_node_that_other_pods_keep_closed() -> None:
 
 
 def test_who_would_have_to_leave_is_offered() -> None:
-    machine, there = crowded(ALONE, offers=("preempt",))
+    machine, there = crowded(ALONE, offers=("preempt",), preempt=False)
     only(machine.handle(events.GangSubmitted(kept_off(there)), 1), effects.Wait)
     offer = machine.offer("high", 1)
     assert offer is not None and [holding.gang.name for holding in offer.gone] == ["b0"]

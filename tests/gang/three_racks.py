@@ -4,11 +4,12 @@ import functools
 from dataclasses import replace
 
 from scheduler import policies
-from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang import effects, events
 from scheduler.placement import scorings
 from scheduler.snapshot import snapshots
 from tests.gang.tenants import teams
 from tests.placement import fleets
+from tests.support import installed
 from tests.support.small_core import gang
 
 LOW, MID, HIGH = 10, 100, 1000
@@ -28,9 +29,9 @@ def scoring(nodes=(), apart="", **fields):
 
 
 class Site:
-    def __init__(self, **config):
-        settings = queue_config.QueueConfig(**{"preempt": True, "shrink": True, "least_bandwidth": 50} | config)
-        self.machine, self.now, self.evicted = decision_machine.Machine(scoring(), settings), 1000.0, set()
+    def __init__(self, machine=installed.HealthyMachine, **config):
+        settings = replace(installed.QUEUE, **config)
+        self.machine, self.now, self.evicted = machine(scoring(), settings), 1000.0, set()
 
     def send(self, event):
         self.now += 1

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
 
 def test_nodes_and_quota_of_a_starving_gang() -> None:
-    machine = core(patience_s=5, quotas=(queue_config.Quota("default", 99),))
+    machine = core(patience_s=5, quotas=(queue_config.Quota("default", 99),), mode="skip")
     for now, asked in ((0, gang("runs", 1)), (1, gang("large", 6)), (10, gang("late", 1))):
         machine.handle(events.GangSubmitted(asked), now)
     large, late = machine.queue.waiting.values()

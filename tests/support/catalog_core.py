@@ -1,12 +1,13 @@
 """A decision machine with machines from the catalog."""
 
 from scheduler import policies
-from scheduler.gang import decision_machine, queue_config
+from scheduler.gang import decision_machine
 from scheduler.model import fabrics
 from scheduler.model.machine_models import catalog
 from scheduler.placement import scorings
 from scheduler.placement.pricing import targets
 from scheduler.snapshot import topologies
+from tests.support import installed
 
 
 def compiled(kinds: list[str]) -> topologies.Topology:
@@ -21,4 +22,4 @@ def core(
     kinds: list[str], wanted: targets.TargetWorkload | None = None, **settings: object
 ) -> decision_machine.Machine:
     scoring = scorings.compile_scoring(policies.load("muster"), compiled(kinds), wanted)
-    return decision_machine.Machine(scoring, queue_config.QueueConfig(**settings))
+    return decision_machine.Machine(scoring, installed.queue(**settings))

@@ -4,11 +4,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from scheduler.gang import decision_machine, effects, queue_config
+from scheduler.gang import decision_machine, effects
 from scheduler.model import gangs, requests
 from scheduler.placement import placements, scoring_policies, scorings
 from scheduler.snapshot import snapshots
 from tests.placement import fleets
+from tests.support import installed
 
 NAMES = tuple(f"r{r}n{i}" for r in range(2) for i in range(3))
 FULL = snapshots.FULL
@@ -25,7 +26,7 @@ def compiled(names: Sequence[str] = NAMES) -> scorings.Scoring:
 
 
 def core(**fields: Any) -> decision_machine.Machine:
-    return decision_machine.Machine(compiled(), queue_config.QueueConfig(**fields))
+    return decision_machine.Machine(compiled(), installed.queue(**fields))
 
 
 def gang(name: str, pods: int, gpus: int = 4, required: str = "", cpu: int = 1000, **fields: Any) -> gangs.Gang:

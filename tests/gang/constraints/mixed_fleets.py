@@ -1,16 +1,17 @@
 """A decision machine with nodes of several kinds."""
 
-from scheduler.gang import decision_machine, events, queue_config
+from scheduler.gang import decision_machine, events
 from scheduler.model.machine_models import catalog
 from scheduler.snapshot import snapshots
 from tests.placement import fleets
+from tests.support import installed
 
 
 def machine(**kinds: str) -> decision_machine.Machine:
     """Return a machine with nodes of some kinds; the name of a node begins with that of its rack."""
     built = {name: catalog.build(kind, name) for name, kind in kinds.items()}
     fleet = fleets.fleet({name: ("b0", name[:2]) for name in built}, built)
-    return decision_machine.Machine(fleets.compiled(fleet), queue_config.QueueConfig())
+    return decision_machine.Machine(fleets.compiled(fleet), installed.queue())
 
 
 def occupy(core: decision_machine.Machine, node: str, mask: int) -> None:

@@ -3,10 +3,11 @@
 from dataclasses import replace
 from typing import Any
 
-from scheduler.gang import decision_machine, queue_config
+from scheduler.gang import decision_machine
 from scheduler.placement import scorings
 from tests.gang.spread_checks import GPUS
 from tests.placement import fleets
+from tests.support import installed
 from tests.support.small_core import NAMES, compiled, nodes_of
 
 POOL = dict(zip(NAMES, "aabbca", strict=True))
@@ -16,7 +17,7 @@ def core(**fields: Any) -> decision_machine.Machine:
     machines = {name: replace(fleets.machine(name, GPUS, 16), labels=(("pool", POOL[name]),)) for name in NAMES}
     fleet = fleets.fleet({name: ("b0", name[:2]) for name in NAMES}, machines)
     scoring = scorings.compile_scoring(compiled().policy, fleet)
-    return decision_machine.Machine(scoring, queue_config.QueueConfig(**fields))
+    return decision_machine.Machine(scoring, installed.queue(**fields))
 
 
 def pools(machine: decision_machine.Machine, name: str) -> str:

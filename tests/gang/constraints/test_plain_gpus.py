@@ -4,11 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import decision_machine, events, queue_config
+from scheduler.gang import decision_machine, events
 from scheduler.model import gangs, node_constraints, requests
 from scheduler.model.machine_models import catalog
 from scheduler.snapshot import snapshots
 from tests.placement import fleets
+from tests.support import installed
 
 
 def machine(*cut: int) -> decision_machine.Machine:
@@ -18,7 +19,7 @@ def machine(*cut: int) -> decision_machine.Machine:
         node = catalog.build("hgx-h100", f"n{number}")
         built[node.name] = replace(node, gpus=tuple(replace(gpu, mig_enabled=gpu.index < count) for gpu in node.gpus))
     fleet = fleets.fleet(dict.fromkeys(built, ("b0", "r0")), built)
-    return decision_machine.Machine(fleets.compiled(fleet), queue_config.QueueConfig())
+    return decision_machine.Machine(fleets.compiled(fleet), installed.queue())
 
 
 def submit(core: decision_machine.Machine, name: str, count: int, pod: requests.PodRequest) -> gangs.Gang:

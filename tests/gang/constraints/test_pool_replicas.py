@@ -147,7 +147,7 @@ def test_a_gang_that_is_no_replica_is_placed_as_before() -> None:
 
 
 def test_as_many_replicas_stay_as_their_pool_keeps_warm() -> None:
-    machine = core(preempt=True, defragment=True)
+    machine = core(defragment=True, move_after_s=0.0)
     for number in range(len(NAMES)):
         gang = replica(f"r{number}", 4)
         assert gang.replica

@@ -5,10 +5,11 @@ import random
 
 import pytest
 
-from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang import decision_machine, effects, events
 from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.snapshot import snapshots
 from tests.gang.constraints.mixed_fleets import machine, occupy
+from tests.support import installed
 
 ONE, TWO, EIGHT = (requests.PodRequest(gpus=gpus) for gpus in (1, 2, 8))
 
@@ -105,7 +106,7 @@ def test_a_gang_is_not_evicted_for_a_place_that_its_spread_forbids() -> None:
 
 def test_a_gang_that_chooses_again_goes_before_one_that_is_due_sooner() -> None:
     core = machine(r0n0="hgx-h100")
-    core = decision_machine.Machine(core.scoring, queue_config.QueueConfig(mode="quick"))
+    core = decision_machine.Machine(core.scoring, installed.queue(mode="quick"))
     for name, gpus, lasts_s in (("big", 8, 86400.0), ("small", 2, 60.0)):
         gang = gangs.Gang(name, (gangs.Role("w", 1, requests.PodRequest(gpus=gpus)),), expected_s=lasts_s)
         core.handle(events.GangSubmitted(gang), 0)
@@ -135,7 +136,7 @@ def test_a_wish_of_a_successor_breaks_no_spread() -> None:
 
 def test_a_victim_does_not_count_for_the_rule_of_the_gang_that_takes_its_place() -> None:
     core = machine(**dict.fromkeys(("r0n0", "r0n1", "r0n2", "r0n3"), "hgx-h100"))
-    core = decision_machine.Machine(core.scoring, queue_config.QueueConfig(preempt=True))
+    core = decision_machine.Machine(core.scoring, installed.queue(preempt=True))
     rule, roles = (gangs.Balance("node", "app", most=1),), (gangs.Role("w", 2, EIGHT),)
     gang = gangs.Gang("g", roles, priority=100, balances=rule)
     adopt(core, gang, (0, 255), (1, 255))

@@ -3,11 +3,12 @@
 from collections import Counter
 from dataclasses import dataclass, field
 
-from scheduler.gang import decision_machine, effects, events, queue_config, tenant_specs
+from scheduler.gang import decision_machine, effects, events, tenant_specs
 from scheduler.model import gangs, requests
 from scheduler.model.machine_models import gpu_models
 from scheduler.placement import scoring_policies, scorings
 from tests.placement import fleets
+from tests.support import installed
 
 L40S, B200 = gpu_models.L40S.name, gpu_models.B200_SXM_180.name
 
@@ -55,7 +56,7 @@ class Teams:
     def of(cls, *tenants, nodes=(3, 3), **config):
         """Fair share preempts at once by default here, so that short histories exercise its rules."""
         config.setdefault("fair_share_after_s", 0.0)
-        return cls(decision_machine.Machine(cluster(*nodes), queue_config.QueueConfig(tenants=tenants, **config)))
+        return cls(decision_machine.Machine(cluster(*nodes), installed.queue(tenants=tenants, **config)))
 
     def handle(self, event, after_s=1.0):
         self.now += after_s

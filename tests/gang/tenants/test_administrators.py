@@ -113,7 +113,9 @@ def test_no_gang_outlasts_a_time_limit_or_enters_a_maintenance_window(parents, n
 @settings(max_examples=15, deadline=None)
 @given(PARENTS, USERS.filter(lambda user: user[0] != "a"), MODES)
 def test_no_borrower_outlasts_its_soft_limit_while_the_owner_waits(parents, user, mode):
-    days = Days(Witness(parents, {"a": 4, "b": 1, "c": 1}, mode=mode, limits=TimeLimits(soft_limit_s=50)))
+    days = Days(
+        Witness(parents, {"a": 4, "b": 1, "c": 1}, mode=mode, limits=TimeLimits(soft_limit_s=50), preempt=False)
+    )
     borrower, owner = submit(days, user, 6, soft_limit_s=10**6), submit(days, ("a", 0, ""), 2)
     days.until(60)
     assert days.history() == [(borrower, 0, 50, Eviction.SOFT_LIMIT), (owner, 50, math.inf, None)]

@@ -6,13 +6,13 @@ import random
 
 import pytest
 
-from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.handlers import withdrawn_starts
 from scheduler.model import reasons
 from tests.gang import time_model
 from tests.gang.tenants.teams import quota, tenant
 from tests.placement import fleets
-from tests.support import small_core
+from tests.support import installed, small_core
 
 HOUR = 3600.0
 SEEDS = [int(each) for each in os.environ.get("MUSTER_SEEDS", "2 6 7 9 37 53 74 88").split()]
@@ -160,7 +160,7 @@ def test_a_placeholder_yields_to_a_borrower_before_its_own_work(lend, priority, 
 
 @pytest.mark.parametrize("overruns", [False, True])
 def test_a_gang_that_waits_for_faster_links_preempts_only_when_that_wait_is_over(overruns):
-    config = queue_config.QueueConfig("quick", preempt=True, least_bandwidth=99)
+    config = installed.queue(mode="quick", preempt=True, least_bandwidth=99)
     days = time_model.AgingDays(decision_machine.Machine(fleets.compiled(fleets.two_trays()), config))
     days.job("long", 1, 100 * HOUR, gpus=3, priority=2)
     days.job("short", 1, 100 * HOUR if overruns else 600, gpus=3, priority=2, expected_s=600)

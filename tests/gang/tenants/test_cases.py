@@ -49,7 +49,9 @@ def test_with_only_the_file_the_earlier_borrower_keeps_everything():
 
 @pytest.mark.parametrize(("days", "half_life_s", "first"), [(0, 3600, "b"), (30, 3600, "a"), (0, 0, "a")])
 def test_past_use_counts_until_it_has_decayed(days, half_life_s, first):
-    teams = Teams.of(tenant("a", half_life_s=half_life_s), tenant("b"), tenant("c", quota(4)), nodes=(1, 0))
+    teams = Teams.of(
+        tenant("a", half_life_s=half_life_s), tenant("b"), tenant("c", quota(4)), nodes=(1, 0), preempt=False
+    )
     ran, other = teams.submit("a"), teams.submit("c")
     teams.finish(ran, 3600)
     teams.submit("a")
@@ -234,7 +236,7 @@ def test_the_decision_log_repeats_past_use_and_keeps_the_limits(tmp_path):
 
 
 def test_a_forecast_in_another_process_follows_the_shares():
-    teams = Teams.of(tenant("a"), tenant("b"), nodes=(2, 0))
+    teams = Teams.of(tenant("a"), tenant("b"), nodes=(2, 0), preempt=False)
     third, later = teams.submit("a", 3), teams.submit("b")
     future = futures.Future(
         pickle.loads(pickle.dumps(teams.machine.copy())), lambda gang, _: 100.0 * int(gang.name[2:])

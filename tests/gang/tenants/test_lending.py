@@ -29,7 +29,9 @@ def why(teams, name):
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("fields", [{}, {"priority": 9}, {"expected_s": 1.0, "priority": 9}, {"min_member": 1}])
 def test_quota_that_comes_back_is_not_lent_again(mode, fields):
-    teams = Teams.of(tenant("owner", quota(32)), tenant("guest"), nodes=(8, 0), mode=mode, patience_s=50.0)
+    teams = Teams.of(
+        tenant("owner", quota(32)), tenant("guest"), nodes=(8, 0), mode=mode, patience_s=50.0, preempt=False
+    )
     teams.submit("guest", 2, pods=4, expected_s=9000.0)
     train = teams.submit("owner", pods=8, priority=1)
     teams.submit("guest", 2, pods=4, **fields)
@@ -40,8 +42,8 @@ def test_quota_that_comes_back_is_not_lent_again(mode, fields):
 
 
 def test_the_quotas_file_and_a_department_are_guarantees_too():
-    file = Teams.of(quotas=(queue_config.Quota("owner", 24), queue_config.Quota("guest", 0, 24)))
-    for teams in (file, Teams.of(tenant("top", quota(24)), tenant("owner", parent="top"))):
+    file = Teams.of(quotas=(queue_config.Quota("owner", 24), queue_config.Quota("guest", 0, 24)), preempt=False)
+    for teams in (file, Teams.of(tenant("top", quota(24)), tenant("owner", parent="top"), preempt=False)):
         teams.submit("guest", 4, pods=3)
         train = teams.submit("owner", pods=6)
         teams.finish("guest-1")
@@ -53,7 +55,7 @@ def test_the_quotas_file_and_a_department_are_guarantees_too():
 @pytest.mark.parametrize("mode", MODES)
 def test_quota_under_a_shared_limit_is_not_lent_again(mode):
     below = tenant("owner", quota(8), parent="top"), tenant("guest", parent="top")
-    teams = Teams.of(tenant("top", quota(8, borrow=0)), *below, mode=mode)
+    teams = Teams.of(tenant("top", quota(8, borrow=0)), *below, mode=mode, preempt=False)
     teams.submit("guest", 3)
     train = teams.submit("owner", pods=2)
     teams.finish("guest-1")
@@ -78,7 +80,7 @@ def test_what_can_be_reclaimed_at_once_is_lent(preempts, min_runtime_s, lent):
 
 @pytest.mark.parametrize(("expected_s", "limit_s", "lent"), [(900, 800, True), (900, 1000, False), (0, 10, False)])
 def test_what_will_be_free_in_time_is_lent(expected_s, limit_s, lent):
-    teams = Teams.of(tenant("owner", quota(24)), mode="quick")
+    teams = Teams.of(tenant("owner", quota(24)), mode="quick", preempt=False)
     teams.submit("guest", pods=3, expected_s=expected_s)
     teams.submit("owner", pods=6)
     assert teams.submit("guest") not in teams.holds
@@ -88,7 +90,7 @@ def test_what_will_be_free_in_time_is_lent(expected_s, limit_s, lent):
 @pytest.mark.parametrize("segments", [False, True])
 @pytest.mark.parametrize("owners", [1, 2])
 def test_each_owner_is_given_one_rack_and_the_rest_is_lent(segments, owners):
-    days = Days(core(tenants=(tenant("owner", quota(24)),), mode="quick"))
+    days = Days(core(tenants=(tenant("owner", quota(24)),), mode="quick", preempt=False))
     for node, lasts_s in zip(NAMES, (30, 900, 900, 10, 20, 100), strict=True):
         days.submit(gang(node, 1, within=node), lasts_s)
     train = gang("train", 3, required="" if segments else "rack", tenant="owner")
@@ -131,7 +133,7 @@ def test_a_gang_does_not_fall_back_on_the_model_that_its_owner_waits_for():
 @pytest.mark.parametrize("min_member", [0, 1])
 @pytest.mark.parametrize(("nominal", "used"), [(0, 4), (8, 8)])
 def test_a_running_gang_does_not_grow_into_what_an_owner_needs(min_member, nominal, used):
-    teams = Teams.of(tenant("owner", quota(24)), tenant("guest", quota(nominal)))
+    teams = Teams.of(tenant("owner", quota(24)), tenant("guest", quota(nominal)), preempt=False)
     running = teams.machine.held[teams.submit("guest", min_member=min_member)].gang
     teams.submit("owner", pods=6)
     teams.handle(events.GangChanged(replace(running, roles=(replace(running.roles[0], count=2),)), (0, -1)))

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import decision_machine, events, queue_config
+from scheduler.gang import decision_machine, events
 from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.reservations import idle_budget
 from scheduler.model.reasons import Reason
@@ -14,6 +14,7 @@ from tests.gang import time_model
 from tests.gang.tenants import teams
 from tests.gang.tenants.teams import quota, tenant
 from tests.gang.three_racks import HIGH, LOW, A, B, C, Site
+from tests.support import installed
 from tests.support.small_core import gang as job
 
 HOUR = 3600
@@ -21,7 +22,7 @@ NOTEBOOKS = tenant("notebooks", quota(4, borrow=0, lend=0))
 
 
 def cluster(nodes, *tenants, mode="quick", preempt=True):
-    config = queue_config.QueueConfig(mode, tenants=tenants, preempt=preempt)
+    config = installed.queue(mode=mode, tenants=tenants, preempt=preempt)
     return time_model.AgingDays(decision_machine.Machine(teams.cluster(nodes, 0), config))
 
 

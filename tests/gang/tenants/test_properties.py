@@ -88,7 +88,7 @@ def check_prospects(machine):
 @settings(max_examples=40, deadline=None)
 @given(trees(), steps, strategies.sampled_from(["fifo", "skip", "easy", "quick"]), strategies.booleans())
 def test_no_limit_is_exceeded_and_evictions_come_to_an_end(tree, steps, mode, evicts):
-    teams = Teams.of(*tree.values(), mode=mode, preempt=evicts, shrink=True, defragment=evicts and mode == "skip")
+    teams = Teams.of(*tree.values(), mode=mode, preempt=evicts, defragment=evicts and mode == "skip", move_after_s=0.0)
     idle = {model: load(teams, tree, "", model) for model in CLUSTER}
     for step in steps:
         if isinstance(step, dict):

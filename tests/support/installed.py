@@ -1,0 +1,64 @@
+"""The settings of the decision machine in the recommended installation, which are the default of the tests' fixtures.
+
+A test names only the settings in which it needs to differ.
+"""
+
+import dataclasses
+import math
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from scheduler.gang import decision_machine, effects, events, queue_config
+from scheduler.gang.queries import resumable_gangs
+from scheduler.service import config, queue_settings
+
+CHART = Path(__file__).parents[2] / "deploy/chart"
+MOST_REPORTS = 200
+
+
+def _settings(file: str) -> dict[str, Any]:
+    values = yaml.load((CHART / file).read_text(), yaml.CSafeLoader)
+    return {flag.replace("-", "_"): value for flag, value in values["scheduler"]["settings"].items()}
+
+
+QUEUE = queue_settings.of(config.Config(**_settings("values.yaml") | _settings("values-recommended.yaml")))
+
+
+def queue(**changes: Any) -> queue_config.QueueConfig:
+    """Return the installed settings with some changes, for a test in which every start is bound at once.
+
+    A test that sends `Bound` itself names `reservation_s`.
+    """
+    return dataclasses.replace(QUEUE, **{"reservation_s": 0.0} | changes)
+
+
+def next_report(machine: decision_machine.Machine) -> events.Event | None:
+    """Return the next event that the control loop sends by itself in a healthy cluster, or None if there is none.
+
+    The pods of every start are bound, those of an evicted gang are recreated, and a resumable job can restart anywhere.
+    """
+    for holding in machine.held:
+        if holding.expires < math.inf:
+            return events.Bound(holding.gang.name)
+    for entry in machine.queue.waiting.values():
+        if entry.absent:
+            return events.GangChanged(entry.gang)
+    for each in (*machine.held, *machine.queue.waiting.values()) if machine.config.awaits_pods else ():
+        if resumable_gangs.is_resumable(machine, each.gang) and machine.records.of(each.gang.name).restarts_on is None:
+            return events.RestartChecked(each.gang.name)
+    return None
+
+
+@dataclasses.dataclass(slots=True, eq=False)
+class HealthyMachine(decision_machine.Machine):
+    """A machine that gets every `next_report` at once, and adds the effects to those of the event that caused it."""
+
+    def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
+        decided = list(decision_machine.Machine.handle(self, event, now))
+        for _ in range(MOST_REPORTS):
+            if (report := next_report(self)) is None:
+                return decided
+            decided += decision_machine.Machine.handle(self, report, now)
+        raise AssertionError(f"gangs keep evicting each other after {event}")
