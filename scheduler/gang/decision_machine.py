@@ -29,6 +29,9 @@ from scheduler.gang.reservations import calendars, idle_budget, nominal_quotas
 from scheduler.gang.ways import moves, preemptions, victims
 from scheduler.model import reasons
 
+BACKLOG_STEP = 100
+"""How many gangs of a backlog one event starts, or explains. The live scheduler answers its probes in between."""
+
 
 class MachineView(state_views.StateView, Protocol):
     """A read-only view of the decision machine, the state machine that decides which gangs start, wait or are evicted.
@@ -38,6 +41,9 @@ class MachineView(state_views.StateView, Protocol):
 
     @property
     def handover(self) -> handovers.Handover | None: ...
+
+    @property
+    def backlog(self) -> list[str] | None: ...
 
     def copy(self, now: float = 0.0) -> "Machine": ...
 
@@ -83,10 +89,18 @@ class Machine(machine_state.MachineState):
             self.queue.unblock(self.snapshot.free_gpus)
         if replica_handovers.defer_pass(self):
             return self.outbox.emitted
+        if self.backlog is not None:
+            self.backlog += self.outbox.queued
+            self.outbox.queued.clear()
+            if not isinstance(event, events.BacklogServed):
+                return self.outbox.emitted
         if freed or self.outbox.queued:
             changed = freed or self.snapshot.version != self._served_version or nominal_quotas.depend_on_queued(self)
             current_pass = scheduling_pass.SchedulingPass(self, now, owners_changed=changed)
-            current_pass.run()
+            if not current_pass.run(math.inf if self.backlog is None else BACKLOG_STEP):
+                assert self.backlog is not None
+                self.backlog += self.outbox.queued
+                return self.outbox.emitted
             self._served_version = self.snapshot.version
             self._move_at = min(current_pass.mover.again_at, longer_jobs.next_review(self))
             self._search_at = min(self._search_at, current_pass.search_again_at)
@@ -95,6 +109,9 @@ class Machine(machine_state.MachineState):
             if notice_periods.may_block_preemptors(self):
                 notice_periods.postpone_next(self, self.copy().skip_notices())
         notice_periods.after_event(self)
+        if self.backlog is not None:
+            self.outbox.queued += self.backlog[:BACKLOG_STEP]
+            self.backlog = self.backlog[BACKLOG_STEP:] or None
         for name in self.outbox.queued:
             self.report_why(name)
         return self.outbox.emitted
@@ -167,6 +184,11 @@ class Machine(machine_state.MachineState):
                 return False
             case events.HandoverEnded():
                 return False
+            case events.BacklogBegan():
+                self.backlog = self.backlog or []
+                return False
+            case events.BacklogServed():
+                return self.backlog is not None
             case events.GangFinished(name):
                 gang_events.learn(self, name, now)
                 return gang_events.forget(self, name)

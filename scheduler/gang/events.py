@@ -58,6 +58,19 @@ class HandoverEnded:
 
 
 @dataclass(frozen=True, slots=True)
+class BacklogBegan:
+    """Several gangs that have been waiting are about to be submitted. No scheduling pass runs until `BacklogServed`."""
+
+
+@dataclass(frozen=True, slots=True)
+class BacklogServed:
+    """All gangs of the backlog are queued, so start or explain the next ones.
+
+    One event handles a limited number. Repeat it while the machine has a `backlog`.
+    """
+
+
+@dataclass(frozen=True, slots=True)
 class GangCancelled:
     """The gang was withdrawn, and is to be removed whether it is waiting or running."""
 
@@ -634,6 +647,8 @@ Event = (
     GangSubmitted
     | HandoverBegan
     | HandoverEnded
+    | BacklogBegan
+    | BacklogServed
     | GangCancelled
     | GangsWithheld
     | GangFinished
@@ -701,6 +716,8 @@ def describe(event: Event) -> str:
             return f"submitted {gang.name}"
         case HandoverBegan() | HandoverEnded():
             return "replicas replaced"
+        case BacklogBegan() | BacklogServed():
+            return "queue resumed"
         case GangFinished(name):
             return f"finished {name}"
         case GangCancelled(name):

@@ -87,7 +87,8 @@ def stages(ctx: Context, identity: Identity, seen: list[ObservedGang], now: floa
         yield from step
         if (gang := tracked.get(workload.identity.key)) is not None and not workload.evicted:
             yield from partial_starts.step(ctx, gang, now)
-            yield from node_shortages.update_conditions(ctx, gang, now)
+            if ctx.machine.backlog is None or gang.key not in ctx.machine.queue.waiting:  # Else its turn is to come.
+                yield from node_shortages.update_conditions(ctx, gang, now)
             for detect in DETECTORS:
                 yield from detect(ctx, gang, now)
     for workload in seen:  # once all stages are up to date

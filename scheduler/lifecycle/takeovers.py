@@ -17,6 +17,7 @@ from scheduler.lifecycle.actions import Decide, Step
 from scheduler.lifecycle.context import Context
 from scheduler.lifecycle.services import replica_positions
 from scheduler.lifecycle.views import expected_gangs
+from scheduler.model import names
 from scheduler.objects import pods
 from scheduler.workloads import identities, operators, replacements, services
 from scheduler.workloads.observed_gangs import Identity, ObservedGang
@@ -81,6 +82,18 @@ def of_evicted(ctx: Context, workload: ObservedGang) -> Iterable[Absent]:
     is_stopped = ctx.stopped.get(workload.identity.key, workload.owner.uid)
     if workload.gang and workload.gang.movable and old and all(pod.deleting for pod in old) and not is_stopped:
         yield Absent(workload, False)
+
+
+def only_waits(ctx: Context, identity: Identity) -> bool:
+    """Return whether a gang was queued under the previous leader, and its pods show that there is nothing to adopt."""
+
+    def is_unplanned(pod: pods.Pod) -> bool:
+        if pod.gates != (names.GATE,) or pod.place or pod.gone or pod.deleting or pod.evicted or pod.group:
+            return False
+        claims = (ctx.cache.claim(pod.namespace, ref.claim) if ref.template else None for ref in pod.claims)
+        return all(claim is not None and claim.rows is None for claim in claims)
+
+    return ctx.places.is_inherited(identity.key) and all(map(is_unplanned, ctx.members(identity.key)))
 
 
 def has_yielded(ctx: Context, identity: Identity) -> bool:

@@ -8,9 +8,8 @@ reconciliation and one scheduling pass are never interrupted.
 A thread writes the decision log (`scheduler/record/write_queues.py`). Each turn waits for it, so a decision is logged
 before it is carried out. After a wait of 0.25 s, no turn waits until the volume has caught up.
 
-A new leader takes in 50 waiting gangs in each batch, in the order of the queue, so the head starts before the tail is
-explained (`scheduler/service/loop/intakes.py`). To find that order, it derives only one of several equal gangs
-(`scheduler/service/loop/equal_waiters.py`). A status that the last leader has written is not written again if it still
+A new leader queues all waiting gangs before it starts any, and so does the end of a stop
+(`scheduler/service/loop/intakes.py`). A status that the last leader has written is not written again if it still
 holds, and plans are written before the statuses of other gangs (`scheduler/writer/write_order.py`).
 
 The owners of state in this package:
@@ -24,8 +23,7 @@ The owners of state in this package:
 - `LateWrites`, `ClaimInheritance` and `SubgroupEvictions`, which `GangSync` holds: searches for other devices,
   inherited claims, subgroups past their grace period. Changed by their own steps. Lifetime: while the write is late,
   the claim is inherited, or the subgroup is below its minimum.
-- `Intake` and `EqualWaiters`, which `GangSync` holds: the rest of a batch, a new leader's backlog. Changed by the loop.
-  Lifetime: until the gang is reconciled.
+- `Intake`, which `GangSync` holds: the rest of a batch. Changed by the loop. Lifetime: until the gang is reconciled.
 - `Executor`: plans being written, deadlines of Kueue reservations. Changed by actions, and its own tasks. Lifetime: as
   long as the write or reservation.
 - `Verdicts`, which `Reporter` holds: verdicts that equal waiting gangs share. Changed by reports. Lifetime: until

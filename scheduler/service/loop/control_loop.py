@@ -373,7 +373,7 @@ class ControlLoop:
             return self.clock() < end
 
         self.core.run(self._closed.step(now), now)
-        if self._gangs.intake.is_under_way:  # new Kueue requests come after the gangs that were already waiting
+        if self._gangs.intake.batch:  # new Kueue requests come after the gangs that were already waiting
             self.cache.pending.wake.set()
         else:
             self._reservations.take(now, has_time)
@@ -589,8 +589,8 @@ class ControlLoop:
         if self._has_yielded():
             await asyncio.sleep(REST_S)
             return
-        # These gangs were requeued late in the last iteration, or postponed by it.
-        if self.leads and (self.cache.pending.gangs or self._gangs.intake.is_under_way):
+        # These gangs were requeued late in the last iteration.
+        if self.leads and self.cache.pending.gangs:
             self.cache.pending.wake.set()
         search = self.offer_search.due(self.machine) if self.leads else math.inf
         due = min(self.machine.next_tick(), search, self.core.registry.next_due(), self._usage.next_due)

@@ -1,28 +1,19 @@
 """Runs the steps of the life cycle, and is the only place that feeds the machine."""
 
-import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.diagnosis import diagnoses
-from scheduler.gang.parts import deadlines
 from scheduler.lifecycle import (
     actions,
     context,
     outcomes,
     patience,
-    queue_places,
-    transitions,
 )
-from scheduler.model import gangs
-from scheduler.objects import pods
 from scheduler.record import journals
 from scheduler.service.loop import budget_updates, executors, interpreter, mix_updates, reporters
-
-TRIED_FIRST_S = 1e9
-"""Subtracted from the deadline of a large gang, so that it sorts before all others of its priority."""
 
 ADDS_CAPACITY = events.ActivityChanged | events.Vacated | events.NodeUncordoned | events.TopologyChanged
 """Events that may free capacity for the unplaced pods of running gangs."""
@@ -76,35 +67,6 @@ class Decisions(context.Context):
         """Return the expected run time that determines a gang's queue deadline, for storing in its GangPlacement."""
         lasts_s = self.machine.records.of(key).lasts_s
         return self.places.lasts_s(key) if lasts_s is None else lasts_s
-
-    def turn_s(self, key: str, now: float, equal: gangs.Gang | None = None) -> float:
-        """Return the sort key among gangs of equal priority: the gang's queue time, or infinity for a new gang.
-
-        For a gang that waited under a previous leader, or was withheld, and is not queued again yet, the key is the
-        time until its starvation deadline. It is negative past the deadline, so that such gangs reserve nodes first.
-        As in the queue, a gang whose reservation has begun goes before all, and then those that need half of the cluster.
-        `equal` is an equivalent gang that substitutes for one that is recorded but not tracked yet.
-        """
-        queued_s, gang, config = self.places.since_s(key), self.registry.gangs.get(key), self.machine.config
-        workload = gang.workload if gang is not None and not self.machine.knows(key) else None
-        if workload is not None:
-            asked, created = workload.gang, pods.newest_created(member.pod for member in workload.members)
-        elif equal and not gang:
-            asked, created = equal, pods.newest_created(self.members(key))
-        else:
-            return queued_s
-        has_waited = self.places.is_inherited(key) or self.places.was_withheld(key)
-        if asked is None or not (has_waited or "" < created < self.places.began):
-            return queued_s
-        if queued_s == math.inf:
-            queued_s = queue_places.by_age_s(created)
-        if any(self.machine.drains.has_begun(round(queued_s * queue_places.MICROS), of) for of in ("", asked.tenant)):
-            return -math.inf
-        lasts_s = transitions.expected_s(self, workload, now) if workload else self.places.lasts_s(key)
-        deadline_s = deadlines.starves_at(queued_s, asked, lasts_s, config, self.places.deadline_percent(key))
-        if self.machine.is_large(asked):
-            deadline_s -= TRIED_FIRST_S
-        return deadline_s - (self.epoch_s + now) if deadline_s < math.inf else queued_s
 
     def decide(self, event: events.Event, now: float) -> None:
         """Send an event to the decision machine and carry out the resulting effects."""

@@ -3,12 +3,14 @@
 import math
 from collections.abc import Callable, Container, Iterable
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from scheduler.cluster import control_targets
 from scheduler.gang import events
 from scheduler.lifecycle import (
     adoptions,
     late_writes,
+    node_shortages,
     outcomes,
     patience,
     queue_places,
@@ -22,10 +24,19 @@ from scheduler.lifecycle.services import replica_positions
 from scheduler.lifecycle.tracked_gangs import TrackedGang
 from scheduler.messages import report_messages, unplanned_devices
 from scheduler.objects import pods
-from scheduler.service.loop import decisions, equal_waiters, executors, intakes, suspensions
+from scheduler.service.loop import decisions, executors, intakes, suspensions
 from scheduler.workloads import identities, observed_gangs, operators, outlines
 from scheduler.workloads.groups import batch_pod_groups
 from scheduler.writer import kubernetes_events
+
+
+class Turn(NamedTuple):
+    """The key that orders the gangs of a batch, smallest first."""
+
+    holds_nothing: bool
+    waits: bool
+    minus_priority: int
+    queued_s: float
 
 
 @dataclass(slots=True, eq=False)
@@ -56,7 +67,6 @@ class GangSync:
     _yielded: set[str] = field(default_factory=set, init=False)
     _inherited: inherited_claims.ClaimInheritance = field(init=False)
     _subgroups: stale_gangs.SubgroupEvictions = field(init=False)
-    _waiters: equal_waiters.EqualWaiters = field(init=False)
     suspended: suspensions.Suspensions = field(init=False)
 
     def __post_init__(self) -> None:
@@ -64,7 +74,6 @@ class GangSync:
         self.core.view.suspension = self.suspended.cause
         self._inherited = inherited_claims.ClaimInheritance(self.core)
         self._subgroups = stale_gangs.SubgroupEvictions(self.core)
-        self._waiters = equal_waiters.EqualWaiters(self.core)
 
     def adopt_running(self, now: float) -> None:
         """Take over at startup the gangs that already have devices, before any other gang is placed."""
@@ -77,7 +86,9 @@ class GangSync:
             if takeovers.has_yielded(core, identity):
                 self._yielded.add(identity.key)
                 core.decide(events.EvictionRestored(identity.key), now)
-            for workload in map(core.priorities.apply, self._waiters.see(identity)):
+            if takeovers.only_waits(core, identity):
+                continue
+            for workload in map(core.priorities.apply, list(core.view.see(identity, core.compiled))):
                 if workload.evicted:
                     self._await(takeovers.of_evicted(core, workload))
                 elif any(not member.pod.gone for member in workload.members):
@@ -85,7 +96,6 @@ class GangSync:
                     gang.see(workload)
                     core.run(adoptions.adopt(core, gang, now), now)
                     core.run(running_gangs.sync_unevictable(core, gang, now), now)
-        self._waiters.drop_examples()
 
     def find_missing(self, now: float) -> None:
         """Derive at startup what owners are about to recreate. Call this once all usage has been counted."""
@@ -128,12 +138,8 @@ class GangSync:
         core.run(self._inherited.count(), now)
         if not self.intake.batch:
             self._begin_batch(now)
-        for identity in self.intake.take(has_time):
-            core.budgets.update(now)  # the gang before may have preempted others
-            self._waiters.underived.pop(identity.key, None)
-            if absent := self._absent.pop(identity.key, None):
-                core.run(takeovers.queue(core, absent, now), now)
-            self._reconcile(identity, now)
+        for item in self.intake.take(has_time):
+            self._take(item, now)
         if self.intake.batch:
             return
         core.run(self._inherited.count(), now)
@@ -144,47 +150,62 @@ class GangSync:
         report_excesses(core, self._inherited)
 
     def _begin_batch(self, now: float) -> None:
+        """Order the changed gangs. Running gangs come first, because they may have been waiting for the free capacity."""
         core = self.core
         changed = core.cache.pending.take_gangs()
         changed = {key: gang for key, gang in changed.items() if not self.suspended.step(gang, now)}
         self._follow_starts(changed, now)
-        held, equals = core.machine.held, self._waiters.underived
-        # Running gangs come first, because they may have waited for the free capacity since before this leader. The
-        # others are sorted in queue order, which a new leader's initial list lacks, because each may start before the
-        # next is reconciled.
-        times = {key: core.turn_s(key, now, equals.get(key)) for key in changed}
-        turn = {key: (key not in held, *_turn(core.members(key), times[key], core.objects)) for key in changed}
+        held, since_s = core.machine.held, core.places.since_s
+        turn = {key: Turn(key not in held, *_turn(core.members(key), since_s(key), core.objects)) for key in changed}
         for key, identity in changed.items():
             if (given := control_targets.priority(core.cache, identity)) is not None:
-                turn[key] = *turn[key][:2], -given, turn[key][3]
+                turn[key] = turn[key]._replace(minus_priority=-given)
         # A gang that only grows beyond its minimum goes first within its priority, but after higher-priority gangs,
         # which would preempt the new pods.
-        for key in [key for key in changed if key in held and self._only_grows(key)]:
-            turn[key] = True, True, turn[key][2], 0.0
+        growing = {key for key in changed if key in held and self._only_grows(key)}
+        for key in sorted(growing):
+            turn[key] = Turn(True, True, turn[key].minus_priority, 0.0)
             # Update its eviction cost before possible preemptors are reconciled.
             core.run(running_gangs.sync_eviction_cost(core, core.registry.gangs[key], now), now)
         for key in changed.keys() & self._absent.keys() if self._absent else ():
             if asked := self._absent[key].workload.gang:
-                turn[key] = True, not self._absent[key].had_devices, -asked.priority, core.turn_s(key, now, asked)
-        for key in self._yielded & changed.keys():
-            turn[key] = *turn[key][:3], math.inf
-            self._yielded.remove(key)
-        is_backlog = not self.intake.done.is_set() or any(map(core.places.was_withheld, changed))
-        first = self._precedence(sorted(changed, key=turn.__getitem__)) if is_backlog else {}
-        placed = {
-            key: (changed[key], intakes.Position(*at[:2], first.get(key, 0), *at[2:])) for key, at in turn.items()
-        }
-        self.intake.next_gangs(placed, core.machine.queue.waiting)
+                turn[key] = Turn(True, not self._absent[key].had_devices, -asked.priority, since_s(key))
+        yielded = self._yielded & changed.keys()
+        self._yielded -= yielded
+        for key in yielded:
+            turn[key] = turn[key]._replace(queued_s=math.inf)
+        ordered = sorted(changed.values(), key=lambda gang: turn[gang.key])
+        waiting = {key for key, each in turn.items() if each.holds_nothing and each.waits}
+        backlog = waiting - growing - yielded
+        if len(backlog) < 2 or (self.intake.done.is_set() and not any(map(self._is_released, backlog))):
+            self.intake.add(ordered)
+            return
+        self.intake.add(gang for gang in ordered if gang.key not in waiting)
+        self.intake.add_backlog([gang for gang in ordered if gang.key in backlog])
+        self.intake.add(gang for gang in ordered if gang.key in waiting and gang.key not in backlog)
 
-    def _precedence(self, keys: Iterable[str]) -> dict[str, int]:
-        """Return `intakes.precedence` for the gangs that a new leader has yet to queue, or that were withheld."""
-        machine, tracked, waiting = self.core.machine, self.core.registry.gangs, {}
-        for key in keys if machine.ledger.quotas else ():
-            gang = tracked[key].workload.gang if key in tracked else self._waiters.underived.get(key)
-            gang = self._absent[key].workload.gang if key in self._absent else gang
-            if gang is not None and not machine.knows(key) and self.core.places.held_at(key) == math.inf:
-                waiting[key] = gang
-        return intakes.precedence(machine.ledger, waiting)
+    def _is_released(self, key: str) -> bool:
+        """Return whether a hold or a stop of a gang has ended, and the gang is not in the queue again yet."""
+        gang = self.core.registry.gangs.get(key)
+        return self.core.places.was_withheld(key) and not (gang and gang.withheld)
+
+    def _take(self, item: intakes.Item, now: float) -> None:
+        """Do the next step of a batch."""
+        core = self.core
+        if isinstance(item, intakes.Served):
+            for gang in core.registry.stages(item.identity.key):
+                if not gang.workload.evicted:
+                    core.run(node_shortages.update_conditions(core, gang, now), now)
+            return
+        core.budgets.update(now)  # the gang before may have preempted others
+        if isinstance(item, observed_gangs.Identity):
+            if absent := self._absent.pop(item.key, None):
+                core.run(takeovers.queue(core, absent, now), now)
+            self._reconcile(item, now)
+            return
+        core.decide(item, now)
+        if isinstance(item, events.BacklogServed) and core.machine.backlog is not None:
+            self.intake.batch.appendleft(item)
 
     def catch_up(self, workload: observed_gangs.ObservedGang, now: float) -> None:
         """Before handling a Kueue request, reconcile any pending changes of its gang and of all running gangs.

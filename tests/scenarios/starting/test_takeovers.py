@@ -8,10 +8,11 @@ import structlog
 
 from scheduler.cluster import mirror
 from scheduler.common.apiserver import paths
+from scheduler.gang import decision_machine
 from scheduler.model import names
 from scheduler.record import journals, replays
 from scheduler.service import app
-from scheduler.service.loop import control_loop, intakes
+from scheduler.service.loop import control_loop
 from scheduler.writer import claim_writer, fenced_client, plan_writer
 from tests.support import live
 from tests.support.direct_binding import both_ways
@@ -163,7 +164,7 @@ async def test_a_standby_that_begins_to_lead_has_the_state_of_a_cold_start(home,
 
 
 async def test_a_start_serves_the_true_head_first_and_leaves_true_statuses_alone(home, monkeypatch):
-    monkeypatch.setattr(intakes, "AT_ONCE", 2)
+    monkeypatch.setattr(decision_machine, "BACKLOG_STEP", 2)
     running = await gang(home, "runs", 4)
     await home.bound(*running)
     queue = [f"default/gang-w{number}" for number in range(12, 0, -1)]  # against the order of lists
@@ -177,19 +178,16 @@ async def test_a_start_serves_the_true_head_first_and_leaves_true_statuses_alone
     for name in running:
         await home.api.delete(f"{PODS}/{name}", grace_s=0)
     await asyncio.sleep(2)
-    taken_in, turn = [], intakes.Intake.next_gangs
-    monkeypatch.setattr(intakes.Intake, "next_gangs", lambda *args: taken_in.append(turn(*args)) or taken_in[-1])
     async with second(home, monkeypatch) as leader:
         await home.bound(*(f"y-{rank}" for rank in range(4)))
         await asyncio.sleep(2)
-        assert [each.key for each in taken_in[0]] == ["default/gang-y", queue[0]]
         assert queued(leader.scheduler.loop.machine) == queue
         written = Counter(path.partition("gangplacements/")[2].partition("/")[0] for _, path in leader.writes())
         assert written["gang-y"] and not any(written[key.removeprefix("default/")] for key in queue)
 
 
-async def test_a_start_derives_one_of_equal_gangs_and_knows_the_order_of_all(home, monkeypatch):
-    monkeypatch.setattr(intakes, "AT_ONCE", 2)
+async def test_a_start_lists_the_gangs_that_it_has_yet_to_queue_and_restores_their_order(home, monkeypatch):
+    monkeypatch.setattr(control_loop, "BUDGET_S", 0.0)
     await home.bound(*await gang(home, "runs", 4))
     for number in range(9, 0, -1):  # large gangs go first, so neither names nor ages give the order
         await gang(home, f"w{number}", *[(4, "eight"), (2, "eight"), (2, "four")][number % 3])
@@ -198,8 +196,7 @@ async def test_a_start_derives_one_of_equal_gangs_and_knows_the_order_of_all(hom
     queue = queued(home.scheduler.loop.machine)
     assert queue == [f"default/gang-w{number}" for number in (9, 7, 6, 4, 3, 1, 8, 5, 2)]
     await home.stop()
-    tracked, listed, taken_in = [], [], []
-    turn, next_gangs = control_loop.ControlLoop.turn, intakes.Intake.next_gangs
+    tracked, listed, turn = [], [], control_loop.ControlLoop.turn
 
     def noted(loop):
         tracked.append(len(loop.tracked))
@@ -207,11 +204,9 @@ async def test_a_start_derives_one_of_equal_gangs_and_knows_the_order_of_all(hom
         listed.append(len(loop.tracked) + len(loop.untracked()))
 
     monkeypatch.setattr(control_loop.ControlLoop, "turn", noted)
-    monkeypatch.setattr(intakes.Intake, "next_gangs", lambda *args: taken_in.append(next_gangs(*args)) or taken_in[-1])
     async with second(home, monkeypatch) as leader:
         await until(home, lambda: queued(leader.scheduler.loop.machine) == queue)
-    assert (tracked[0], set(listed)) == (1 + 3, {1 + 9})
-    assert [*dict.fromkeys(each.key for part in taken_in for each in part)] == ["default/gang-runs", *queue]
+    assert (tracked[0], set(listed)) == (1, {1 + 9})
     as_leader = leader.requests[leader.requests.index(("LIST", paths.of(names.API_VERSION, names.PLURAL))) :]
     assert as_leader.count(("LIST", paths.of("v1", "pods"))) == 1
 
