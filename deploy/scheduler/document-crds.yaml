@@ -414,6 +414,10 @@ spec:
               used:
                 description: The GPUs that the tenant's gangs hold. A parent's figures include its children.
                 type: number
+              blocked:
+                description: The part of used that the tenant's pods do not request, but block with their CPU and
+                  memory. It is counted only with --charge=blocked.
+                type: number
               borrowed:
                 description: The GPUs that the tenant holds beyond its nominal quota.
                 type: number

@@ -195,7 +195,7 @@ class Gang(Value, frozen=True):
     first. A gang that has ended has the state "Ended" and its history, as long as this process remembers it. A job
     without pods can be "Suspended" or "WaitsForKueue". `queue` is null unless the gang is in the queue.
     `blockers` are running gangs whose end gives a waiting one its quota and capacity, and `blockedBy` their
-    workloads, as far as the caller may see them.
+    workloads, as far as the caller may see them. `charge` says why the gang costs more quota than its GPUs, if it does.
     """
 
     by: Replica
@@ -213,6 +213,7 @@ class Gang(Value, frozen=True):
     run_time: RunTime | None = None
     blockers: list[str] = []
     blocked_by: list[str] = []
+    charge: str = ""
 
 
 class NodesByReason(Value, frozen=True):

@@ -24,7 +24,7 @@ from scheduler.gang.parts.reserved_capacity import Purpose
 from scheduler.gang.queries import gang_times
 from scheduler.lifecycle import tracked_gangs
 from scheduler.lifecycle.views import held_devices
-from scheduler.messages import gang_messages, refusal_messages, workload_names
+from scheduler.messages import charge_messages, gang_messages, refusal_messages, workload_names
 from scheduler.model import gangs, names, reasons
 from scheduler.objects import node_selection, nodes, pods
 from scheduler.placement import explanations, placements, scorings
@@ -134,6 +134,7 @@ class Explain:
             history=[_entry(each) for each in self.past.of(gang.key)],
             kept=reserved_nodes(gang.key, self.loop, self.clock().timestamp() - self.loop.clock()),
             run_time=self.run_time(gang),
+            charge=charge_messages.describe(self.loop.machine, asked) if asked else "",
         )
         position = grounds.position(self.loop.machine, gang.key, self.loop.clock())
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 from scheduler.messages import (
     activity_messages,
+    charge_messages,
     companion_advice,
     cpu_holders,
     device_holders,
@@ -42,6 +43,7 @@ REMEDIES: tuple[waits.Finder, ...] = (
     operator_advice.assignment,
     small_domains.too_small,
     gpu_modes.in_mig_mode,
+    charge_messages.of_gang,
 )
 """Finders for constraints that narrow a gang's nodes or enlarge its request, for waiting and rejected gangs."""
 
@@ -65,6 +67,7 @@ WAITING: tuple[waits.Finder, ...] = (
     cpu_holders.beside_free_gpus,
     unplanned_holders.not_preempted,
     unplanned_holders.hold_quota,
+    charge_messages.of_tenant,
     share_advice.rounded_up,
     gpu_modes.shared_otherwise,
     empty_domains.counted,

@@ -65,6 +65,15 @@ def _must_borrow(tenant: str, used: int, nominal: int, need: int, gangs: Sequenc
     )
 
 
+def _blocked_by_requests(tenants: Sequence[str], resources: Sequence[str], is_charged: bool) -> str:
+    what = " and ".join("CPU" if each == "cpu" else each for each in resources)
+    remedy = "have them request less" if is_charged else "have an administrator set --charge=blocked"
+    return (
+        f"pods of {_tenants(tenants)} block free GPUs, because they request more {what} than their GPUs' share of a "
+        f"node; wait for them to end, or {remedy}"
+    )
+
+
 wording.define(
     ", ",
     OverLimit=_over_limit,
@@ -83,6 +92,7 @@ wording.define(
     CoveredInTheWay=lambda tenant: (
         f"tenant {tenant} has the quota for it, but other tenants' workloads run on the nodes within their own quotas"
     ),
+    BlockedByRequests=_blocked_by_requests,
     QuotaAndCapacity="more quota alone would not start it: it does not fit on the free capacity either",
     WaitForEnds="wait for running workloads to end",
     WaitForGangs=lambda gangs: f"wait for {some(gangs, NAMED)} to end",

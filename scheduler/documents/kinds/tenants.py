@@ -37,6 +37,11 @@ class Status(pydantic.BaseModel):
     used: float = pydantic.Field(
         description="The GPUs that the tenant's gangs hold. A parent's figures include its children."
     )
+    blocked: float = pydantic.Field(
+        0,
+        description="The part of used that the tenant's pods do not request, but block with their CPU and memory. It "
+        "is counted only with --charge=blocked.",
+    )
     borrowed: float = pydantic.Field(description="The GPUs that the tenant holds beyond its nominal quota.")
     waiting: int = pydantic.Field(description="The number of the tenant's gangs in the queue.")
     past_use: float = pydantic.Field(
@@ -102,6 +107,7 @@ def status(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> dic
     return {
         "nominal": own.nominal,
         "used": _number(own.used),
+        "blocked": _number(own.blocked),
         "borrowed": _number(own.borrowed),
         "waiting": own.waiting,
         "pastUse": _coarse(own.past),

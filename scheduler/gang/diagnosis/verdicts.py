@@ -4,7 +4,7 @@ The machine stops at the first limit that a gang exceeds, and the life cycle act
 `Verdict`.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -16,7 +16,7 @@ from scheduler.gang.parts import holdings
 from scheduler.gang.preemption import rights
 from scheduler.gang.queries import demands, exclusions, placing, wait_reasons
 from scheduler.gang.tenant_specs import ANY
-from scheduler.gang.tenants import accounts, quotas
+from scheduler.gang.tenants import accounts, blocked_gpus, quotas
 from scheduler.gang.tenants.tenant_trees import ROOT, WHOLE
 from scheduler.model import causes, gangs
 from scheduler.model.causes import Cause
@@ -304,7 +304,31 @@ class _Check:
             if each.gang.tenant != tenant
         ]
         if others and blockers.Check(self.machine, self.gang).without(others):
-            yield Cause.of("CoveredInTheWay", tenant=tenant)
+            yield self._blocked_by_requests() or Cause.of("CoveredInTheWay", tenant=tenant)
+
+    def _blocked_by_requests(self) -> Cause | None:
+        """Return a cause if other tenants block more GPUs than their quotas with CPU or memory, where the gang would fit."""
+        machine, fleet = self.machine, self.machine.scoring.topology
+        uncharged, holders = Counter[str](), dict[str, blockers.Holder]()
+        resources = defaultdict[str, set[str]](set)
+        for each in (each for each in machine.held if each.gang.tenant != self.gang.tenant):
+            for (_, role, _), grant in zip(each.gang.ranks(), each.placement.grants, strict=False):
+                found = blocked_gpus.where_it_runs(role.request, fleet, grant.node)
+                if found and (more := found.milli - quotas.pods_milli(1, role.request)) > 0:
+                    uncharged[each.gang.tenant] += more
+                    resources[each.gang.tenant].add(found.resource)
+                    holders[each.gang.name] = blockers.Holder(each.counted(), each.placement.grants)
+        use = machine.ledger.use
+        over = sorted(name for name, more in uncharged.items() if use.of(name) + more > use.tree[name].limit().nominal)
+        theirs = [each for each in holders.values() if each.gang.tenant in over]
+        if not (theirs and blockers.Check(machine, self.gang).without(theirs)):
+            return None
+        return Cause.of(
+            "BlockedByRequests",
+            tenants=tuple(over),
+            resources=tuple(sorted(set[str]().union(*(resources[name] for name in over)))),
+            is_charged=machine.config.charge_blocked_gpus,
+        )
 
     # Capacity.
 

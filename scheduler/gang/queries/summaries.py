@@ -12,7 +12,7 @@ from scheduler.gang.tenants.tenant_trees import WHOLE
 class Summary:
     """A tenant's quota and usage in GPUs, and its number of waiting gangs.
 
-    `past` and `share` are in weighted GPUs; see `fair_shares`.
+    `past` and `share` are in weighted GPUs; see `fair_shares`. `blocked` is a part of `used`; see `blocked_gpus`.
     """
 
     nominal: int
@@ -21,6 +21,7 @@ class Summary:
     waiting: int
     past: float
     share: float
+    blocked: float = 0.0
 
 
 def of(state: state_views.StateView, tenant: str, now: float) -> Summary:
@@ -33,6 +34,7 @@ def of(state: state_views.StateView, tenant: str, now: float) -> Summary:
         sum(state.queue.of_tenant[name] for name in _below(use.tree, tenant)),
         shares.average(use, tenant, now) / WHOLE,
         shares.share(use, tenant, now) / WHOLE,
+        state.ledger.blocked[tenant] / WHOLE,
     )
 
 

@@ -77,12 +77,26 @@ def of(pod: requests.PodRequest, fleet: topologies.Topology) -> Blocked | None:
     A pod without GPUs is not charged, and neither is one that fits on no node.
     """
     own = quotas.devices_milli(1, pod)
-    cpu_share, memory_share = _smallest_shares(fleet)
-    if not own or (pod.cpu_milli <= own * cpu_share and pod.memory_mib <= own * memory_share):
+    if _is_within_every_share(pod, own, fleet):
         return None
     sizes = _node_sizes(fleet, pod.gpus > 0, pod.gpu_models, pod.accelerators, _as_written(pod.nodes))
     least = min(filter(None, (_on_node(pod, own, size) for size in sizes)), default=None)
     return least if least and least.milli > own else None
+
+
+def where_it_runs(pod: requests.PodRequest, fleet: topologies.Topology, row: int) -> Blocked | None:
+    """Return what a pod blocks on its node, or None if that is no more than it requests. It may be charged less."""
+    own = quotas.devices_milli(1, pod)
+    if _is_within_every_share(pod, own, fleet):
+        return None
+    node = NodeSize(*(int(each[row]) for each in (_gpu_milli(fleet), fleet.cpu_milli, fleet.memory_mib)))
+    found = _on_node(pod, own, node)
+    return found if found and found.milli > own else None
+
+
+def _is_within_every_share(pod: requests.PodRequest, own: int, fleet: topologies.Topology) -> bool:
+    cpu_share, memory_share = _smallest_shares(fleet)
+    return not own or (pod.cpu_milli <= own * cpu_share and pod.memory_mib <= own * memory_share)
 
 
 def _on_node(pod: requests.PodRequest, own: int, node: NodeSize) -> Blocked | None:

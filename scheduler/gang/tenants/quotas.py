@@ -103,6 +103,8 @@ class Ledger:
         Each running gang's usage by GPU model. Maintained only with Tenant objects.
     job_sizes : dict of (tenant, GPU model) to dict of (int, int) to int
         How many gangs of each priority and milli-GPUs `quota_cover.can_borrow_instead`. The values are never mutated.
+    blocked : Counter of tenant
+        The part of the usage of a tenant and its descendants that is not requested, but only blocked. Trials share it.
     reclaims : bool
         Whether preemption is enabled. Without it no job borrows for a waiting gang, since nobody could end that loan.
     """
@@ -116,6 +118,7 @@ class Ledger:
     job_sizes: MutableMapping[tuple[str, str], Mapping[tuple[int, int], int]] = field(
         default_factory=dict, kw_only=True
     )
+    blocked: Counter[str] = field(default_factory=Counter, kw_only=True)
     reclaims: bool = field(default=False, kw_only=True)
 
     def __post_init__(self) -> None:
@@ -141,6 +144,7 @@ class Ledger:
             shares=shares,
             on_models=on_models,
             job_sizes=dict(self.job_sizes),
+            blocked=self.blocked.copy(),
             reclaims=self.reclaims,
         )
 
@@ -156,6 +160,7 @@ class Ledger:
             shares=self.shares,
             on_models=self.on_models,
             job_sizes=sizes,
+            blocked=self.blocked,
             reclaims=self.reclaims,
         )
 
@@ -202,6 +207,8 @@ class Ledger:
     def book(self, gang: gangs.Gang, sign: int, now: float, held: cluster_models.Held = ()) -> None:
         """Record a gang's real start (+1) or end (-1): update its tenant's usage and the fair-share history."""
         self._count(gang, sign, held)
+        if self.quotas and (blocked := gpu_milli(gang) - requested_milli(gang)):
+            self.blocked.update(dict.fromkeys(self.tree[gang.tenant].path, sign * blocked))
         for name in self.tree[gang.tenant].path if self.tree.fair else ():
             self.shares.update(self.use, name, now)
 

@@ -46,6 +46,7 @@ async def resume(cluster, how):
 )
 def test_the_team_that_submitted_first_gets_only_its_fair_share(tmp_path, monkeypatch, how, step, weight, gpus):
     monkeypatch.setattr(decision_machine, "BACKLOG_STEP", step)
+    audit = tmp_path / "audit"
 
     async def play(cluster):
         for name, own in {"vision": 1, "speech": weight}.items():
@@ -63,10 +64,11 @@ def test_the_team_that_submitted_first_gets_only_its_fair_share(tmp_path, monkey
         assert all(
             scenarios.message(cluster, f"job-{name}") for name in cluster.gangs.keys() - scenarios.running(cluster)
         )
-        audit = cluster.home.folder / "audit"
         assert replays.replay(audit, journals.terms(audit)[-1]).difference is None
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute", charge="blocked")
+    scenarios.run(
+        tmp_path, monkeypatch, play, "hgx-h100=4", preempt="execute", charge="blocked", audit_folder=str(audit)
+    )
 
 
 @pytest.mark.parametrize("how", ["stop", "outage"])
