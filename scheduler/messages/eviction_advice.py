@@ -1,5 +1,6 @@
 """Explain why a waiting gang does not preempt lower-priority gangs or gangs that borrow quota."""
 
+import itertools
 import time
 from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import replace
@@ -22,6 +23,9 @@ Reason = reasons.Reason
 
 NAMED = 3
 """The maximum number of gangs listed in a message."""
+
+FEW_RUNNING, FIRST = 128, 4
+"""Beside more running gangs than this, victims are examined only for the first waiting gangs of a tenant and priority."""
 
 LACKS_CAPACITY = reasons.SHORTAGES | {Reason.DOMAIN}
 
@@ -89,6 +93,8 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
             (name, round(wait.epoch_s + notices.given[name].until)) for name in sorted(victims & set(notices.given))
         )
         return [Cause.of("NoticeEnds", ends=ends)] if ends else []
+    if _is_far_back(wait.machine, gang):
+        return ()
     staying = [*_lower_priority(wait, gang), *_by_pod_priority(wait, gang), *_protected(wait, gang)]
     return *(staying or _futile(wait, gang)), *([*_above_minimum(wait, gang)] or _overtaken(wait, gang))
 
@@ -98,6 +104,18 @@ def protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the whole gang would fit after a restart, but a PodDisruptionBudget forbids restarting it."""
     if wait.budgets and repairs.fits_without(wait.machine, gang, (), (gang.name,)):
         yield Cause.of("RestartForbidden", budget=wait.budgets[0])
+
+
+def _is_far_back(machine: decision_machine.MachineView, gang: gangs.Gang) -> bool:
+    """Return whether a gang waits behind several of its tenant and priority, in a cluster with many running gangs.
+
+    To examine each running gang for each waiting one would take most of the control loop's time there. The gangs ahead
+    show what keeps that part of the queue from preempting.
+    """
+    queue = machine.queue
+    if len(machine.held) <= FEW_RUNNING or (entry := queue.waiting.get(gang.name)) is None:
+        return False
+    return entry not in itertools.islice(queue.of_line(entry.gang), FIRST)
 
 
 def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
@@ -138,12 +156,20 @@ def _futile(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     machine = wait.machine
     if wait.refusal.reason is not Reason.GPUS or not (machine.config.preempt and gang.preempts):
         return
-    if gang.name in machine.held or not preemptible_gangs.names(machine, gang):
+    if gang.name in machine.held or _has_cpus_and_memory(machine, gang) or not preemptible_gangs.names(machine, gang):
         return
     free = preemptible_gangs.snapshot_without(machine, gang, gang.kube_preempts_below)
     left = refusals.refuse(free, gang, [machine.scoring.demand(role.request) for role in gang.roles])
     if left.reason in (Reason.CPU, Reason.MEMORY) and left.missing:
         yield Cause.of("PreemptionFutile", domain=left.nearest, missing=left.missing, unit=left.resource)
+
+
+def _has_cpus_and_memory(machine: decision_machine.MachineView, gang: gangs.Gang) -> bool:
+    """Return whether every node has enough free CPU and memory for all pods of a gang, so that no preemption needs more."""
+    free, roles = machine.snapshot, gang.roles
+    cpu_milli = sum(role.count * role.request.cpu_milli for role in roles)
+    memory_mib = sum(role.count * role.request.memory_mib for role in roles)
+    return bool(cpu_milli <= free.cpu_free.min() and memory_mib <= free.memory_free.min())
 
 
 def _above_minimum(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:

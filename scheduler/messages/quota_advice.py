@@ -59,7 +59,8 @@ def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return
     heads = (entry.gang for shape in machine.queue.shapes.values() if (entry := shape.head()) is not None)
     models = ledger.usable(gang)
-    for other in (each for each in heads if not ledger.entitled(each)):
+    rivals = (each for each in heads if each.priority == gang.priority and each.tenant != gang.tenant)
+    for other in (each for each in rivals if not ledger.entitled(each)):
         ahead = ledger.goes_before(other, gang, machine.now) and not (
             models and models.isdisjoint(ledger.usable(other))
         )

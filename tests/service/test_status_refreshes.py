@@ -5,7 +5,8 @@ import math
 import pytest
 
 from scheduler.gang import events
-from scheduler.service.loop import capacity_offers
+from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
+from scheduler.service.loop import capacity_offers, status_refreshes
 from tests.support.small_core import core, gang
 
 
@@ -44,3 +45,29 @@ def test_one_change_refreshes_each_status_once_also_of_gangs_that_have_left_the_
     machine.queue.add(gang("urgent", 1, priority=1), 99, 20)
     search.forget()
     assert sorted(until_idle(machine, search, 20)) == sorted(machine.queue.waiting)
+
+
+def refreshed_after_a_change(machine, search, shown):
+    refreshed, now = [], 0.0
+    while (due := search.due(machine)) < math.inf:
+        now = max(now, due)
+        for name, _ in search.turn(machine, now):
+            refreshed.append(name)
+            search.note_unchanged(machine, name, shown, now)
+    return refreshed
+
+
+@pytest.mark.regression
+def test_behind_the_front_one_unchanged_status_confirms_those_that_show_the_same():
+    machine, search = queue_of(1000)
+    machine.queue.add(gang("larger", 2), 2000, 0)
+    refreshed = refreshed_after_a_change(machine, search, lambda name: name == "g777")
+    front = machine.queue.names()[: status_refreshes.FRONT]
+    assert {*front, "g777", "larger"} <= set(refreshed) and len(refreshed) < len(front) + 30
+
+
+def test_no_status_is_confirmed_across_a_gang_that_has_a_reservation():
+    machine, search = queue_of(300)
+    owner = machine.queue.waiting["g250"]
+    machine.reservations.add(Reservation(Purpose.STARVING, owner.gang, owner.key, frozenset({"r0n0"})))
+    assert {"g250", "g251"} <= set(refreshed_after_a_change(machine, search, lambda _: ""))

@@ -494,6 +494,17 @@ class Queue:
                 yield entry
             place = bisect_left(self._order, (key, turn + 1))
 
+    def of_line(self, gang: gangs.Gang) -> Iterator[Waiting]:
+        """Yield in order the waiting gangs with the priority of a waiting gang, and with its tenant if `by_tenant`."""
+        order = self.lines[gang.priority][gang.tenant].order if self.by_tenant else self._order
+        places = range(bisect_left(order, ((-gang.priority,),)), bisect_left(order, ((1 - gang.priority,),)))
+        return (order[place][2] for place in places)
+
+    def equals_behind(self, entry: Waiting) -> Iterator[Waiting]:
+        """Yield in order the gangs behind a waiting one that have its shape, priority and tenant."""
+        order = self.equals[entry.equals]
+        return (order[place][2] for place in range(bisect_left(order, (entry.rank, entry.turn + 1)), len(order)))
+
     def _next_place(self, start: tuple[Rank, int], without: Container[Equals]) -> int:
         others = (order for equals, order in self.equals.items() if equals not in without)
         following = [order[at][:2] for order in others if (at := bisect_left(order, start)) < len(order)]

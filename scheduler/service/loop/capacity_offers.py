@@ -100,6 +100,12 @@ class OfferSearch:
                 if self.clock() >= end:
                     return
 
+    def note_unchanged(
+        self, core: decision_machine.MachineView, name: str, shown: Callable[[str], object], now: float
+    ) -> None:
+        """Spare equal gangs their refresh, after that of the gang `name` has changed nothing."""
+        self._behind.confirm_equals(core, name, shown, now)
+
     def pause(self, now: float) -> None:
         """Suspend for `GAP_S` the searches for preemptions or moves that would start a waiting gang."""
         self._free_at = max(self._free_at, now + GAP_S)

@@ -653,8 +653,12 @@ class ControlLoop:
                 continue
             if offer is not None:
                 self.executor.reports.report_offered(gang, self.core.reporter.summary(gang, refusal, offer), offer)
-            else:
-                self.executor.reports.refresh_waiting(gang, self.core.reporter.summary(gang, refusal))
+                continue
+            summary = self.core.reporter.summary(gang, refusal)
+            is_same = (summary.text, summary.further) == (gang.status.message, gang.status.about.further)
+            self.executor.reports.refresh_waiting(gang, summary)
+            if is_same:
+                self.offer_search.note_unchanged(self.machine, key, self.core.reporter.shown, now)
 
     def _show_again(self, now: float) -> None:
         """Update the PodScheduled conditions for the gangs whose status message changed in this iteration."""

@@ -22,6 +22,7 @@ from scheduler.messages import (
     tracked_causes,
     wait_summaries,
     waits,
+    workload_names,
 )
 from scheduler.model import reasons
 from scheduler.service.loop import executors
@@ -127,6 +128,12 @@ class Reporter:
             *tracked_causes.find(self.ctx, gang, wait),
         )
         return wait_summaries.summarize(wait, found, self._workload)
+
+    def shown(self, key: str) -> object:
+        """Return what a gang's status says apart from the gang's own name, for comparison with other gangs."""
+        if (gang := self.ctx.registry.gangs.get(key)) is None:
+            return None
+        return gang.status.message.replace(workload_names.of(gang.workload), ""), gang.status.about.further
 
     def _workload(self, key: str) -> observed_gangs.ObservedGang | None:
         gang = self.ctx.registry.gangs.get(key)

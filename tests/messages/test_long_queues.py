@@ -1,0 +1,43 @@
+"""The work of explaining a wait does not grow with the number of running gangs, except at the front of the queue."""
+
+from unittest import mock
+
+import pytest
+
+from benchmarks.busy import statuses
+from scheduler.cluster import caches
+from scheduler.gang import events
+from scheduler.gang.preemption import rights
+from scheduler.messages import eviction_advice
+from tests.gang.tenants.teams import Teams, quota, tenant
+from tests.support.small_core import gang
+
+
+def full_cluster(cpu):
+    machine = Teams.of(tenant("a", quota(12)), tenant("b", quota(12)), mode="quick", preempt=True).machine
+    for number in range(40):
+        machine.handle(events.GangSubmitted(gang(f"ml/j{number}", 1, 1, cpu=cpu, tenant="ab"[number % 2])), number)
+    return machine
+
+
+def examine_victims(machine):
+    """Return the waiting gangs whose explanations look at the running ones."""
+    found, cache = [], caches.ClusterCache(mock.Mock())
+    for name in machine.queue.names():
+        with mock.patch.object(rights.Rights, "over", autospec=True, side_effect=rights.Rights.over) as over:
+            assert "GPU" in statuses.message(machine, cache, name)
+        found += [name] * over.called
+    return found
+
+
+@pytest.mark.regression
+def test_victims_are_examined_only_for_the_first_gangs_of_each_tenant(monkeypatch):
+    machine = full_cluster(cpu=int(Teams.of().machine.snapshot.cpu_free.min()) // 4)
+    assert examine_victims(machine) == machine.queue.names()
+    monkeypatch.setattr(eviction_advice, "FEW_RUNNING", 10)
+    assert examine_victims(machine) == machine.queue.names()[: 2 * eviction_advice.FIRST]
+
+
+@pytest.mark.regression
+def test_victims_are_not_examined_for_cpus_that_every_node_has():
+    assert not examine_victims(full_cluster(cpu=1))
