@@ -228,9 +228,22 @@ def quota_left(cluster: mock_clusters.MockCluster, tenant: str) -> int:
     )
 
 
+def _lost_pods(cluster: mock_clusters.MockCluster) -> Iterator[str]:
+    """Yield the pods that Muster has placed and should have removed, because Kubernetes has evicted them from a dead node."""
+    if cluster.settings.get("dead_node_after", "0") == "0":
+        return
+    for pod in cluster.pods():
+        node = cluster.node(pod["spec"].get("nodeName", "")) or {"spec": {}}
+        is_dead = any(taint["key"] == mock_clusters.UNREACHABLE["key"] for taint in node["spec"].get("taints") or ())
+        is_placed = names.PLANNED_RANK in (pod["metadata"].get("annotations") or {})
+        if is_dead and is_placed and pod["status"].get("phase") not in mock_clusters.DONE:
+            yield f"{pod['metadata']['name']} is still on a dead node"
+
+
 def faults(cluster: mock_clusters.MockCluster) -> Iterator[str]:
     """Yield what is wrong in a cluster that has settled."""
     yield from _device_faults(cluster)
+    yield from _lost_pods(cluster)
     written, live = records(cluster), set()
     subjects = {event["involvedObject"]["name"] for event in cluster.of("events")}
     waiting = []

@@ -31,7 +31,7 @@ class Workload:
 
 @dataclass(frozen=True)
 class Fault:
-    """A drain or a lost GPU. It hits the node of a workload's pod once that has worked for `after_s`, wherever it runs."""
+    """A drain, a lost GPU or a dead node. It hits the node of a workload's pod once that has worked for `after_s`."""
 
     kind: str
     workload: str
@@ -65,6 +65,15 @@ def of(seed: int) -> Case:
     if seed % 3 == 0:
         return Case("", workloads, faults, limit=dice.choice([4, 6, 12]))
     return Case(dice.choice(["aabb", "aaabbb", "aaabbb", "aaaabb"]), workloads, faults)
+
+
+RECOVERING = {"dead_node_after": "30s"}
+
+
+def with_dead_nodes(seed: int) -> Case:
+    """Return the case of a seed in which each fault is the death of a node, and Muster is set to recover from that."""
+    case = of(seed)
+    return replace(case, faults=tuple(replace(each, kind="dead node") for each in case.faults), settings=RECOVERING)
 
 
 SOON = {"move_after_s": 20, "patience_s": 20}

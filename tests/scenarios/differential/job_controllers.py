@@ -7,7 +7,7 @@ from scheduler.workloads.operators import jobsets
 from tests.scenarios.differential.cases import Workload
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import operator_manifests, owner_objects
-from tests.support.mock_clusters import DONE, Item, MockCluster
+from tests.support.mock_clusters import DONE, UNREACHABLE, Item, MockCluster
 
 INDEX = "batch.kubernetes.io/job-completion-index"
 TRACKING = "batch.kubernetes.io/job-tracking"
@@ -194,7 +194,7 @@ class Submission:
         self._cluster.store.put(owner_objects.JOBSETS, item | {"metadata": dict(item["metadata"]), "status": status})
 
     def _work(self, passed_s: int) -> None:
-        workload, running = self.workload, self.running()
+        workload, running = self.workload, [pod for pod in self.running() if not self._is_on_dead_node(pod)]
         if len(running) < (1 if workload.completions else sum(workload.stages)):
             return
         self.worked_s += passed_s
@@ -202,6 +202,10 @@ class Submission:
             self._pod_s[name] += passed_s
             if (self._pod_s[name] if workload.completions else self.worked_s) >= workload.run_s:
                 self._cluster.patch("pods", name, {"status": {"phase": "Succeeded"}}, "status")
+
+    def _is_on_dead_node(self, pod: Item) -> bool:
+        node = self._cluster.node(pod["spec"]["nodeName"]) or {"spec": {}}
+        return any(taint["key"] == UNREACHABLE["key"] for taint in node["spec"].get("taints") or ())
 
     def _spec(self, stage: int) -> Item:
         workload = self.workload

@@ -25,6 +25,7 @@ WARNINGS = (
     "has too few retries left: raise its backoffLimit",
     "has too few usable GPUs for all its pods: restore or add nodes",
     "is cordoned; run kubectl uncordon",
+    "is not ready; repair or replace the node",
     "check the limits of the node pool",
 )
 
@@ -118,6 +119,8 @@ class _Run:
         cluster, node = self._cluster, victim["spec"]["nodeName"]
         self._set_broken(fault, node, True)
         self._repairs.append((now + fault.lasts_s, fault, node))
+        if fault.kind == "dead node":  # Its pods are not among those that may cost a retry.
+            return
         for pod in node_pools.pods_on(cluster, node) if fault.kind == "drain" else [victim]:
             self._hit.add(name_of(pod))
             if fault.kind == "drain":
@@ -128,6 +131,8 @@ class _Run:
     def _set_broken(self, fault: Fault, name: str, broken: bool) -> None:
         if fault.kind == "drain":
             self._cluster.taint(name, mock_clusters.CORDONED, broken)
+        elif fault.kind == "dead node":
+            self._cluster.ready(name, not broken)
         elif node := self._cluster.node(name):
             self._cluster.advertise(name, node_pools.allocatable(node) + (-1 if broken else 1))
 
@@ -144,7 +149,7 @@ class _Run:
         """Accept a warning only where a count of the nodes confirms that the job's required zone is too small."""
         workload, capacity = submission.workload, Counter[str]()
         nodes = {name_of(node): node for node in self._cluster.of("nodes") if node_pools.allocatable(node)}
-        for node in (node for node in nodes.values() if not node["spec"].get("unschedulable")):
+        for node in (node for node in nodes.values() if not node["spec"].get("taints")):
             capacity[node["metadata"]["labels"][ZONE]] += node_pools.allocatable(node) // workload.gpus
         to_come = max(0, self._limit - len(nodes)) * (node_pools.NODE_GPUS // workload.gpus)
         needed = (1 if workload.completions else sum(workload.stages)) - to_come

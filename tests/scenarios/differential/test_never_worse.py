@@ -15,6 +15,7 @@ After 45 minutes without progress such jobs are deleted, and those that waited f
 """
 
 import os
+from dataclasses import replace
 
 import pytest
 
@@ -75,6 +76,27 @@ def test_no_job_fares_worse_for_being_resumable(monkeypatch, seed):
 def test_no_job_fares_worse_for_yielding_to_shorter_ones(monkeypatch, seed):
     monkeypatch.setattr(longer_jobs, "UNDISTURBED_S", 30.0)
     assert not worse(cases.with_declared_times(seed))
+
+
+def harmed(case: Case) -> dict[str, runs.Outcome]:
+    """Return the workloads that fail or hang under Muster, whatever would become of them without it."""
+    managed = runs.outcomes(case, managed=True)
+    return {name: each for name, each in managed.items() if each.end in (runs.End.FAILED, runs.End.HANGS)}
+
+
+@pytest.mark.parametrize(
+    "seed", [pytest.param(seed, marks=[pytest.mark.proof] * (seed in IN_CI[:2])) for seed in SEEDS]
+)
+def test_no_job_fails_or_hangs_because_a_node_dies(seed):
+    case = cases.with_dead_nodes(seed)
+    assert not harmed(case), str(case)
+
+
+@pytest.mark.parametrize("has_policy", [True, False])
+def test_a_dead_node_harms_a_job_without_the_setting(has_policy):
+    workload = Workload("w0", (2,), retries=0, ignores_disruptions=has_policy)
+    case = Case("aaa", (workload,), (Fault("dead node", "w0"),))
+    assert harmed(case) and not harmed(replace(case, settings=cases.RECOVERING))
 
 
 @pytest.mark.parametrize("cure", CURES)

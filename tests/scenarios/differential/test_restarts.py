@@ -76,7 +76,7 @@ def history_of(seed: int) -> list[Change]:
 class Run:
     def __init__(self, site: sites.Site) -> None:
         self.site, self.jobs, self.drained, self.started = site, {}, "", set()
-        self.controls = set()
+        self.controls, self.dead = set(), ""
 
     def running(self, name: str = "") -> list[mock_clusters.Item]:
         every = self.site.cluster.pods(name) if name else self.site.cluster.pods()
@@ -100,6 +100,12 @@ class Run:
             case "recreate", _:
                 for pod in self.running(name):
                     node_pools.evict(site.cluster, pod, "EvictionByEvictionAPI")
+            case "node dies", _ if self.dead:
+                site.cluster.ready(self.dead, True)
+                self.dead = ""
+            case "node dies", _ if self.running(name):
+                self.dead = min(self.running(name), key=name_of)["spec"]["nodeName"]
+                site.cluster.ready(self.dead, False)
             case "drain", _ if self.drained:
                 site.cluster.taint(self.drained, mock_clusters.CORDONED, False)
                 self.drained = ""
@@ -161,12 +167,18 @@ async def play(history: list[Change], restarts: bool, site: sites.Site) -> list[
 def outcomes_of(history: list[Change], restarts: bool) -> list[dict[str, tuple[int, int]]]:
     # A new leader forgets the runs since the last save, and these leaders last less than the usual minute.
     with mock.patch.object(run_time_records, "REST_S", 1.0):
-        return sites.run(functools.partial(play, history, restarts), NODES, preempt="execute")
+        return sites.run(functools.partial(play, history, restarts), NODES, preempt="execute", **cases.RECOVERING)
 
 
 @pytest.mark.parametrize("seed", [pytest.param(seed, marks=[pytest.mark.proof] * (seed in IN_CI)) for seed in SEEDS])
 def test_a_restart_changes_nothing_in_a_random_history(seed):
     history = history_of(seed)
+    assert outcomes_of(history, True) == outcomes_of(history, False)
+
+
+@pytest.mark.parametrize("seed", SEEDS[:20])
+def test_a_restart_changes_nothing_when_nodes_die(seed):
+    history = [each._replace(kind="node dies") if each.kind == "drain" else each for each in history_of(seed)]
     assert outcomes_of(history, True) == outcomes_of(history, False)
 
 
