@@ -276,7 +276,7 @@ class Compiled:
             rules,
             waiting,
             new_run_times(self.trace.expected_s.astype(np.float64), *_likes(self.trace), templates),
-            states.new_plans(self.nodes, len(self.trace)),
+            states.new_plans(self.nodes, len(self.trace), self.scored.topology.gpus[self.nodes.order].astype(np.int64)),
             drains.new_drains(usable, self.nodes.order, len(waiting.waiting), queue.reservation_idle_percent),
             sweeps.new_sweeps(self.trace.tenant.astype(np.int64), waiting.urgency, templates, least_milli, round_milli),
         )

@@ -17,9 +17,10 @@ constraints      -- rules between pods, around the engine
 parts            -- the queue, the holdings and the other owners of state
 tenants          -- the tree of quotas, their use and cover, fair shares
 
-`queries/resumable_gangs.py` says who backfills and who may move. A starving gang evicts its backfillers
-like any preemptor, and `ways/moves.py` counts GPUs before it searches for moves. In a cluster, neither
-happens until `scheduler/lifecycle/detectors/resumable_jobs.py` has found that the job survives it.
+`queries/resumable_gangs.py` says who backfills and who may move, and `queries/longer_jobs.py` who yields to
+a shorter job. A starving gang evicts its backfillers like any preemptor, and `ways/moves.py` counts GPUs
+before it searches for moves. In a cluster, none of this happens until
+`scheduler/lifecycle/detectors/resumable_jobs.py` has found that the job survives it.
 
 `tenants/` resolves the Tenant objects and the file of quotas into one tree, and a check of a quota walks
 one path of it. `parts/run_limits.py` times the running gangs. After an `Evict` for a hard time limit,

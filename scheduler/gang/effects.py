@@ -194,6 +194,7 @@ class Eviction(Enum):
         EvictionRule(
             "it is resumable, and yields to a job that is expected to be much shorter",
             because="it is resumable and is expected to run on for much longer than that workload",
+            caps_grace=True,
             chosen=True,
             preempts=True,
             for_capacity=True,

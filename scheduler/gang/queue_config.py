@@ -122,7 +122,8 @@ class QueueConfig:
         How long an imbalance must last before a gang preempts for its fair share; see `borrowers`. With 0, any
         imbalance suffices at once.
     evicts_resumable : bool
-        Resumable gangs are moved, and backfill on reserved nodes, even without `preempt` and `defragment`.
+        Resumable gangs are moved, and backfill on reserved nodes, even without `preempt` and `defragment`. With
+        `preempt`, they also yield to much shorter jobs; see `longer_jobs`.
     charge_blocked_gpus : bool
         Quotas also charge a pod for the GPUs that it blocks with its CPU and memory; see `blocked_gpus`.
     """

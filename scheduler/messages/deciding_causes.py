@@ -124,6 +124,7 @@ RULES = {
     "PreemptionFutile": Rule(remedy=None),
     "MinRuntime": Rule(OF_USE),
     "Cooldown": Rule(OF_USE),
+    "LongerJobsYield": Rule(OF_USE),
     "ClaimOfSeveralGangs": Rule(remedy="wait for them to end"),
     "LowerPriorityStays": Rule(OF_USE, "wait for them to end"),
     "BorrowersStay": Rule(OF_USE, "wait for them to end"),

@@ -268,8 +268,9 @@ Values: the name of a ScoringPolicy
 """
 
 EXPECTED_S = "muster.dev/expected-seconds"
-"""How long you expect the gang to run. Muster uses it to order the queue, to backfill and to estimate start times. It
-is not a limit. If earlier runs of the same template took longer, Muster uses their run times instead.
+"""How long you expect the gang to run. Muster uses it to order the queue, to backfill, to let long resumable jobs
+yield to short ones, and to estimate start times. It is not a limit. If earlier runs of the same template took
+longer, Muster uses their run times instead.
 
 Kind: annotation
 Object: workload, pod template or Pod
@@ -320,7 +321,8 @@ Values: `"true"` (the default) or `"false"`
 
 RESUMABLE = "muster.dev/resumable"
 """With `"true"`, the job declares that it continues from a checkpoint. It may then start early on nodes that are
-reserved for another gang, until that gang can start, and may be moved so that a gang with larger pods fits.
+reserved for another gang, until that gang can start, and may be moved so that a gang with larger pods fits. With
+`--preempt execute`, it also yields to a much shorter job once it has run for an hour since its last start.
 
 Kind: annotation
 Object: workload, pod template or Pod

@@ -112,7 +112,8 @@ class Config(pydantic.BaseModel):
         "offer",
         description=(
             "Preemption of lower-priority gangs: disabled (never), only reported in Events (offer), or carried out "
-            "(execute). Resumable gangs are moved, and backfill on reserved nodes, unless this is never."
+            "(execute). Resumable gangs are moved, and backfill on reserved nodes, unless this is never. With execute, "
+            "they also yield to much shorter jobs."
         ),
     )
     defragment: Way = pydantic.Field(

@@ -235,7 +235,7 @@ OPTIONS = [
         type=PERCENT,
         default=0,
         metavar="PERCENT",
-        help="Assume that this share of the jobs resume from checkpoints, so that Muster may move and backfill them.",
+        help="Assume that this share of the jobs resume from checkpoints, so that Muster may move, backfill and evict them.",
     ),
     click.option("--reservations", type=click.Path(path_type=Path), help="File of Reservation objects."),
     click.option(

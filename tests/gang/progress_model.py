@@ -105,9 +105,10 @@ def check_start(cluster: Cluster, reserved: Reservation, stream: Stream) -> None
     for number in range(300):
         costly = [each for each in for_waiting_gangs(future) if _is_budgeted(future, each)]
         # Without debt, the next reservation begins at once. It shows in a later limit for backfill.
-        limit = next(
-            (each.needed_at for each in costly if each.owner.name == owner.name and each.needed_at <= limit), math.inf
+        limits = (
+            each.predicted_at if each.nodes else each.needed_at for each in costly if each.owner.name == owner.name
         )
+        limit = next((each for each in limits if each <= limit), math.inf)
         if owner.name in book.started_at or (overtaken and limit == math.inf):
             return
         if not costly and idle_budget.debt_gpu_s(future.core, future.now):

@@ -5,6 +5,8 @@ from dataclasses import replace
 
 import pytest
 
+from scheduler.explain import explain_whatif
+from scheduler.forecast import futures
 from scheduler.gang import effects, events
 from scheduler.gang.parts import node_supplies, run_times
 from scheduler.model import gangs, time_limits
@@ -132,6 +134,18 @@ def test_a_job_beyond_its_declared_time_is_expected_to_run_as_long_again():
     core = running(long_job(expected_s=HOUR_S))
     submit(core, short_job(expected_s=4096.0), 100)
     assert first_eviction(core) == (3 * 4096 + 1, YIELDS)
+
+
+def test_a_forecast_expects_the_start_after_the_first_hour_and_the_notice():
+    core = running(long_job(notice_s=120.0))
+    submit(core, short_job(), 100)
+    assert next(futures.Future(core.copy(), core.runs.expected_s).starts()) == (HOUR_S + 120, "short")
+
+
+def test_a_what_if_names_the_job_that_would_yield():
+    core = running(long_job(notice_s=120.0))
+    assert explain_whatif._evicted(core.copy(HOUR_S - 1), short_job()) is None
+    assert [each.gang.name for each in explain_whatif._evicted(core.copy(HOUR_S), short_job()).victims] == ["long"]
 
 
 def test_without_preemption_the_yield_is_only_offered():

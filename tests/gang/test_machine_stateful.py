@@ -1,6 +1,7 @@
 """The decision machine under any order of events, watched by a model in plain dictionaries.
 
-It checks S1 to S7, S9, S11 to S15, S17 and S20 of docs/contributing/architecture.md, with all features of the queue drawn together.
+It checks S1 to S7, S9, S11 to S15, S17 and S20 of docs/contributing/architecture.md, with all features of the queue drawn
+together.
 """
 
 import math

@@ -40,14 +40,42 @@ PAID_AT = 100 + 900 * 20 / 1.2
 
 @pytest.mark.parametrize("quotas", [(), (queue_config.Quota("default", 16),)], ids=["nodes", "quota"])
 @pytest.mark.parametrize("priority", [0, -1])
-def test_backfill_that_overruns_admits_no_further_backfill(quotas, priority):
+def test_backfill_that_overruns_does_not_go_on_for_ever(quotas, priority):
+    """The gang waits for the running jobs, those that backfill, and on nodes those that backfill while these overrun."""
     days = AgingDays(core(mode="quick", quotas=quotas))
     for hour in range(48):
         days.job(f"small{hour}", 1, 4.5 * HOUR, gpus=1, expected_s=1800.0, priority=priority)
         if hour == 5:
             days.job("large", 4 if quotas else 6, HOUR)
         days.until((hour + 1) * HOUR)
-    assert days.start("large") <= (5 + (4 if priority else 24) + 2 * 4.5) * HOUR
+    assert days.start("large") <= (5 + (4 if priority else 24) + (2 if quotas else 3) * 4.5) * HOUR
+
+
+def overdue():
+    """All nodes are reserved for `large`, whose start at 1 h has passed, because one job runs for two days."""
+    days = AgingDays(core(mode="quick"))
+    days.job("overruns", 1, 2 * DAY, expected_s=HOUR)
+    days.job("large", 6, 5.0, expected_s=60.0)
+    days.until(10 * HOUR)
+    return days
+
+
+def test_short_jobs_use_the_reserved_nodes_while_an_earlier_job_overruns():
+    """In a week of the trace Venus, five nodes were idle for a day in this way, for a job of five seconds."""
+    days = overdue()
+    days.job("short", 1, HOUR, expected_s=HOUR)
+    days.job("long", 1, 3 * DAY, expected_s=3 * DAY)
+    assert days.waiting == {"large", "long"}
+    days.until(3 * DAY)
+    assert days.start("large") == 2 * DAY
+
+
+def test_a_job_that_has_backfilled_after_the_predicted_start_admits_nobody_when_it_overruns():
+    days = overdue()
+    days.job("late", 1, 5 * DAY, expected_s=HOUR)
+    days.until(3 * DAY)
+    days.job("short", 1, 60.0, expected_s=60.0)
+    assert days.waiting == {"large", "short"}
 
 
 def test_one_drain_serves_all_gangs_that_need_half_of_the_cluster():

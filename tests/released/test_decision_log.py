@@ -11,7 +11,7 @@ from scheduler.gang import effects
 from scheduler.gang.constraints import one_model
 from scheduler.gang.passes import queue_walks
 from scheduler.gang.queries import node_pools
-from scheduler.gang.reservations import reserved_nodes
+from scheduler.gang.reservations import overdue_starts, reserved_nodes
 from scheduler.messages import refusal_messages
 from scheduler.model import mig_modes
 from scheduler.placement.packing import several_roles
@@ -135,6 +135,8 @@ CHANGED_SINCE_SEVENTH: dict[str, tuple[int, str, int]] = {
 def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     """Undo intended changes, since the first difference in a log hides later ones."""
     former_rules.use_former_overrides(monkeypatch)
+    # Nobody backfilled once a starving gang's predicted start had passed (g72 in events-calendar).
+    monkeypatch.setattr(overdue_starts, "backfill_limit", lambda _, reserved: reserved.predicted_at)
     if folder == SEVENTH:
         return
     # A gang whose workload had overrun kept its equals from preempting (g51 in events-idle).

@@ -17,7 +17,7 @@ from scheduler.gang.parts import holdings, queues, reserved_capacity
 from scheduler.gang.parts.eviction_notices import Notice, Postponed
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.gang.preemption import candidates, prospects
-from scheduler.gang.queries import demands, gang_times, placing
+from scheduler.gang.queries import demands, gang_times, longer_jobs, placing
 from scheduler.gang.queries.trials import Trial
 from scheduler.model import gangs
 from scheduler.placement import placements
@@ -119,14 +119,15 @@ def may_block_preemptors(state: machine_state.MachineState) -> bool:
         return False
     further = {each.gang.name for each in state.held if _period_s(state, each)} - notices.victims().keys()
     waiting = (each for name, each in state.queue.waiting.items() if name not in notices.postponed)
-    distinct = {(id(each.shape), each.gang.priority, each.gang.tenant): each for each in waiting if each.gang.preempts}
-    preemptors = [each.gang for each in distinct.values()]
+    distinct = {(each.equals, longer_jobs.may_displace(state, each)): each for each in waiting if each.gang.preempts}
+    preemptors = list(distinct.values())
     if state.ledger.tree.fair:
         found = prospects.of(state.ledger, state.held, state.now, state.records.claimed_share)
-        preemptors = list(filter(found.may_have_victims, preemptors))
+        longer = longer_jobs.LongerJobs(state)
+        preemptors = [each for each in preemptors if found.may_have_victims(each.gang) or longer.may_yield_to(each)]
     return bool(further) and any(
         candidate.gang.name in further
-        for gang in preemptors
+        for gang in (each.gang for each in preemptors)
         for _, able in candidates.victim_sets(gang, state.eviction_context(state.now, gang), shrink=state.config.shrink)
         for candidate in able
     )

@@ -11,7 +11,7 @@ from functools import cached_property
 
 from scheduler.gang import state_views
 from scheduler.gang.parts import deadlines, holdings, queues
-from scheduler.gang.preemption import covered_gangs
+from scheduler.gang.preemption import covered_gangs, kueue_policies
 from scheduler.gang.queries import added_nodes, gang_times, resumable_gangs
 from scheduler.model import gangs
 
@@ -33,14 +33,14 @@ class LongerJobs:
     state: state_views.StateView
     _longest_s: dict[str, float] = field(default_factory=dict)
 
-    def yields_to(self, gang: gangs.Gang, victim: holdings.Holding) -> bool:
-        """Return whether a running job yields to a waiting gang."""
+    def yields_to(self, gang: gangs.Gang, victim: holdings.Holding, at: float = -math.inf) -> bool:
+        """Return whether a running job yields to a waiting gang now, or will `at` a later time if nothing changes."""
         state = self.state
         if not victim.resumable or (entry := state.queue.waiting.get(gang.name)) is None:
             return False
         if not (may_displace(state, entry) and resumable_gangs.gives_way(state, victim.gang, entry.gang)):
             return False
-        if self._left_s(victim) < TIMES_AS_LONG * entry.shape.lasts_s:
+        if self._left_s(victim, max(at, state.now)) < TIMES_AS_LONG * entry.shape.lasts_s:
             return False
         return self._is_open_to(gang.tenant, victim.gang) and not _awaits_nodes(state, entry)
 
@@ -57,15 +57,15 @@ class LongerJobs:
     def _able(self) -> list[tuple[float, gangs.Gang]]:
         """The jobs that may be restarted now, each after its remaining run time, the longest first."""
         every = (self.state.held[name] for name in self.state.held.resumable)
-        able = ((left_s, each.gang) for each in every if (left_s := self._left_s(each)))
+        able = ((left_s, each.gang) for each in every if (left_s := self._left_s(each, self.state.now)))
         return sorted(able, key=lambda each: -each[0])
 
-    def _left_s(self, victim: holdings.Holding) -> float:
-        """Return a job's expected remaining run time, or 0 if it may not be restarted now."""
+    def _left_s(self, victim: holdings.Holding, at: float) -> float:
+        """Return a job's expected remaining run time at some time, or 0 if it may not be restarted then."""
         state = self.state
-        if state.now < victim.started_at + UNDISTURBED_S or not resumable_gangs.may_restart(state, victim):
+        if at < victim.started_at + UNDISTURBED_S or not resumable_gangs.may_restart(state, victim):
             return 0.0
-        return gang_times.left_s(state, victim.gang, victim.ran_s(state.now))
+        return gang_times.left_s(state, victim.gang, victim.ran_s(at))
 
     def _is_open_to(self, tenant: str, victim: gangs.Gang) -> bool:
         """Return whether a job is a tenant's own, or only has a loan. A nearly covered job would reclaim at once."""
@@ -84,6 +84,16 @@ def may_displace(state: state_views.StateView, entry: queues.Waiting) -> bool:
     gang = entry.gang
     has_end = 0 < entry.shape.lasts_s < deadlines.NO_END_S and not (gang.serves or gang.resident)
     return has_end and not (gang.keeps_order or state.records.of(gang.name).was_evicted)
+
+
+def yielding_times(state: state_views.StateView, gang: gangs.Gang) -> dict[str, float]:
+    """Return the jobs that yield to a waiting gang now or at the end of their undisturbed time, each with that time."""
+    entry, longer = state.queue.waiting.get(gang.name), LongerJobs(state)
+    if entry is None or not may_displace(state, entry):
+        return {}
+    times = {name: max(state.now, state.held[name].started_at + UNDISTURBED_S) for name in state.held.resumable}
+    allowed = (name for name in times if kueue_policies.allows(gang, state.held[name].gang))
+    return {name: times[name] for name in allowed if longer.yields_to(gang, state.held[name], times[name])}
 
 
 def _awaits_nodes(state: state_views.StateView, entry: queues.Waiting) -> bool:

@@ -3,7 +3,16 @@
 import numpy as np
 
 from simulator.kernel import jit, references, replay
-from simulator.kernel.quick import better_placements, drains, queues, reservations, run_times, states, sweeps
+from simulator.kernel.quick import (
+    better_placements,
+    drains,
+    overdue_starts,
+    queues,
+    reservations,
+    run_times,
+    states,
+    sweeps,
+)
 from simulator.kernel.quick.states import AGAINST_LOWER, ENDLESS_AT, IDLE_GPU_S, JOB, SEARCH_AT, WAKES_AT
 from simulator.kernel.replay import NO_ROOM, NOBODY, NOW
 
@@ -78,6 +87,8 @@ def _serve(s):  # type: ignore[no-untyped-def]
     """Start all jobs that may start, and repeat the pass whenever the job with the reservation has started."""
     while True:
         reservations.update(s)
+        if s.plans.kept[JOB] != NOBODY:
+            overdue_starts.extend_backfill(s)
         reservations.note_other_pools(s)
         while True:
             job = queues.first_open(s.queue, s.classes.whole, s.counts.free_in[0])

@@ -47,7 +47,8 @@ def update(s):  # type: ignore[no-untyped-def]
         plans.time[UNTIL] = plans.backfill_until[job] = min(plans.backfill_until[job], until)
     else:
         plans.time[UNTIL] = drains.reserve(s.drains, queue, job, plans.kept_rows[:size], until, now)
-    plans.time[states.CHOSEN_AT] = now
+    plans.time[states.CHOSEN_AT], plans.time[states.PREDICTED_AT] = now, plans.time[UNTIL]
+    plans.kept[states.EARLIER] = states.UNLISTED
     overdue_s = now - plans.time[UNTIL]
     plans.time[REVIEW_AT] = min(max(start, now + overdue_s), _next_endless_at(s.run, s.jobs, s.known))
     if queues.has_several(queue, queue.shape[job]):

@@ -28,6 +28,9 @@ JOB, ROWS, AGAINST_LOWER = range(3)
 SEVERAL_POOLS = 3
 """A further index: whether the engine might have decided otherwise by now, because it reserves in each node pool."""
 
+EARLIER, UNLISTED = 4, -1
+"""The last index: the number of rows of ``Plans.earlier``, or `UNLISTED` until they are filled for this reservation."""
+
 UNTIL, SEARCH_AT, WAKES_AT = range(3)
 """Indexes into ``Plans.time``: the limit for backfill, the end of a wait for more bandwidth, and the next wake-up."""
 
@@ -35,6 +38,9 @@ CHOSEN_AT, REVIEW_AT, ENDLESS_AT, IDLE_GPU_S = range(3, 7)
 """Further indexes: when the reserved nodes were chosen and are chosen again, until when the same jobs have no end at
 least, and the idle GPU time that has been charged to reservations.
 """
+
+PREDICTED_AT = 7
+"""The last index: ``Reservation.predicted_at``."""
 
 
 class Rules(NamedTuple):
@@ -69,6 +75,9 @@ class Plans(NamedTuple):
     `empty` has the free pod slots of each node without jobs. `backfill_until` is ``Waiting.backfill_until`` by job.
 
     `running` and `ends` are buffers: the jobs that run, and by job its expected end.
+
+    `gpus` has the GPUs of each node. A row of `earlier` is a job that started on the reserved nodes before the predicted
+    start, and its GPUs there.
     """
 
     kept: Ints
@@ -78,6 +87,8 @@ class Plans(NamedTuple):
     running: Ints
     ends: Floats
     backfill_until: Floats = np.zeros(0)
+    gpus: Ints = tree.NOTHING
+    earlier: Ints = np.zeros((0, 2), dtype=np.int64)
 
 
 class State(NamedTuple):
@@ -119,16 +130,18 @@ def new_rules(config: queue_config.QueueConfig, examples: Sequence[Gang], best: 
     )
 
 
-def new_plans(nodes: arrays.Nodes, jobs: int) -> Plans:
-    """Allocate the plans of an empty fleet."""
+def new_plans(nodes: arrays.Nodes, jobs: int, gpus: Ints = tree.NOTHING) -> Plans:
+    """Allocate the plans of an empty fleet, whose nodes have so many `gpus` by row."""
     return Plans(
-        kept=np.array([NOBODY, 0, 0, 0], dtype=np.int64),
+        kept=np.array([NOBODY, 0, 0, 0, UNLISTED], dtype=np.int64),
         kept_rows=np.zeros(len(nodes.pods), dtype=np.int64),
-        time=np.append(np.full(IDLE_GPU_S, np.inf), 0.0),
+        time=np.append(np.full(IDLE_GPU_S, np.inf), (0.0, np.inf)),
         empty=nodes.pods.copy(),
         running=np.zeros(jobs, dtype=np.int64),
         ends=np.zeros(jobs),
         backfill_until=np.full(jobs, np.inf),
+        gpus=gpus,
+        earlier=np.zeros((int(gpus.sum()), 2), dtype=np.int64),
     )
 
 

@@ -46,3 +46,15 @@ def test_no_job_yields_to_one_that_was_evicted(restart_s):
         assert long.running() and not again.running() and len(set(site.events("GangEvicted"))) == 1
 
     sites.run(play, "aa", preempt="execute")
+
+
+@pytest.mark.parametrize("pods", [1, 2])
+def test_the_status_names_the_first_hour_only_if_its_end_lets_the_short_job_start(pods):
+    async def play(site):
+        await site.train("long", 1, 8, annotations=LONG)
+        await site.train("fixed", 1, 8)
+        await site.train("short", pods, 8, annotations=SHORT)
+        message = site.cluster.get("gangplacements.muster.dev", "job-short")["status"]["message"]
+        assert ("yield to it only after their first hour: " in message) == (pods == 1), message
+
+    sites.run(play, "aa", preempt="execute")

@@ -1,0 +1,32 @@
+"""Explains a wait for resumable jobs that will yield once they have run for an hour."""
+
+from collections.abc import Iterator
+
+from scheduler.common.apiserver import timestamps
+from scheduler.gang.queries import longer_jobs, placing
+from scheduler.gang.queries.trials import Trial
+from scheduler.messages import eviction_advice, waits, wording
+from scheduler.model import gangs, reasons
+from scheduler.model.causes import Cause
+
+wording.define(
+    LongerJobsYield=lambda times: (
+        "resumable jobs with much longer to run yield to it only after their first hour: "
+        + reasons.some([f"{name} at {timestamps.timestamp(at)}" for name, at in times], eviction_advice.NAMED)
+    )
+)
+
+
+@waits.when(eviction_advice.LACKS_CAPACITY | {reasons.Reason.QUOTA})
+def first_hour(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield a cause if a gang would fit without the jobs that yield to it within the next hour."""
+    machine = wait.machine
+    if not (machine.config.preempt and machine.held.resumable) or wait.refusal.permanent or wait.refusal.ends_soon:
+        return
+    if gang.name in machine.notices.postponed or not (times := longer_jobs.yielding_times(machine, gang)):
+        return
+    if later := sorted((at, name) for name, at in times.items() if at > machine.now):
+        holders = machine.eviction_context(machine.now)
+        after = Trial(machine, [holders.running(machine.held[name].gang) for name in times]).view
+        if after.ledger.allows(gang) and placing.fits(after, after.capacity.open_to(gang), gang):
+            yield Cause.of("LongerJobsYield", times=tuple((name, round(wait.epoch_s + at)) for at, name in later))
