@@ -78,7 +78,8 @@ class Expected:
         if self.latest <= now:
             return "was expected to start by now"
         early, late = run_times.span(max(0.0, self.earliest - now)), run_times.span(self.latest - now)
-        until = f"80 %: {early} to {late}" if self.latest < math.inf else f"hardly before {early}, possibly much later"
+        open_end = f"probably not within {early}, and possibly much later"
+        until = f"80 %: {early} to {late}" if self.latest < math.inf else open_end
         if self.median - now < GRAIN_S and self.latest - now > SOON_S:
             limit = f"up to {late} (80 %)" if self.latest < math.inf else "much longer"
             return f"may start within a minute, or take {limit}: it depends on when the gangs that run end"
@@ -101,21 +102,33 @@ def look_ahead(
     """
 
     def lasts(gang: gangs.Gang, ran_s: float) -> float:
-        if ran_s and gang.name in past.ending:
-            return ran_s + past.ending[gang.name]
-        if ran_s >= gang_times.endless_after_s(gang):
-            return math.inf
-        drawn = share(f"{number}/{past.batch(gang.name)}")
-        runs = past.runs(gang, ran_s)
-        if runs:
-            return run_times.quantile(runs, ran_s, drawn)
-        drawn_s = machine.runs.drawn_s(gang, ran_s, drawn)
-        return run_times.quantile([ran_s + deadlines.UNKNOWN_S], ran_s, drawn) if drawn_s is None else drawn_s
+        return run_time_s(machine, past, gang, ran_s, share(f"{number}/{past.batch(gang.name)}"))
 
-    starts = dict.fromkeys(machine.queue.waiting, math.inf)
-    missing = len(starts)
     coming = past.again(machine.now, share(f"{number}"))
     future = futures.Future(machine.copy(), lasts, coming, leaving=past.leaving)
+    return starts_in(future, steps, is_late, EXTRAPOLATIONS[number % len(EXTRAPOLATIONS)])
+
+
+def run_time_s(
+    machine: decision_machine.MachineView, past: past_gangs.PastGangs, gang: gangs.Gang, ran_s: float, drawn: float
+) -> float:
+    """Return the quantile `drawn` of the total run time of a gang that has run for `ran_s`."""
+    if ran_s and gang.name in past.ending:
+        return ran_s + past.ending[gang.name]
+    if ran_s >= gang_times.endless_after_s(gang):
+        return math.inf
+    if runs := past.runs(gang, ran_s):
+        return run_times.quantile(runs, ran_s, drawn)
+    drawn_s = machine.runs.drawn_s(gang, ran_s, drawn)
+    return run_times.quantile([ran_s + deadlines.UNKNOWN_S], ran_s, drawn) if drawn_s is None else drawn_s
+
+
+def starts_in(
+    future: futures.Future, steps: int, is_late: Callable[[], bool], extrapolated: tuple[float, float]
+) -> dict[str, float]:
+    """Run a simulation as `look_ahead` describes. `extrapolated` is a row of `EXTRAPOLATIONS`."""
+    starts = dict.fromkeys(future.machine.queue.waiting, math.inf)
+    missing = len(starts)
     for time, names in itertools.islice(future.steps(), steps):
         for name in names:
             if starts.get(name) == math.inf:
@@ -124,7 +137,7 @@ def look_ahead(
         if not missing:
             break
         if is_late():
-            factor, overtaking = EXTRAPOLATIONS[number % len(EXTRAPOLATIONS)]
+            factor, overtaking = extrapolated
             for name, start in extrapolation.starts(future, overtaking):
                 if starts.get(name) == math.inf:
                     starts[name] = time + (start - time) * factor

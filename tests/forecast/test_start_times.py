@@ -97,6 +97,6 @@ def test_four_starts_of_five_are_in_the_interval_where_they_are_drawn_as_the_fut
 def test_an_open_end_is_reported_in_words() -> None:
     assert (
         start_times.Expected(600, 2400, math.inf).in_words(0)
-        == "starts in about 40 min (hardly before 10 min, possibly much later)"
+        == "starts in about 40 min (probably not within 10 min, and possibly much later)"
     )
     assert start_times.Expected(600, 2400, 3000).in_words(4000) == "was expected to start by now"

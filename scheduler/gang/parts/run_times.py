@@ -99,18 +99,22 @@ class RunTimes:
         """Return the run time by which a gang is queued, or 0 if nothing predicts it.
 
         The runs of other templates tell the tenants with short jobs from those with long ones. With a single tenant
-        they are noise, and would give large gangs early deadlines for which the cluster is drained. A standalone pod may
-        be a notebook, and a resident gang has no end, so other templates say nothing of them.
+        they are noise, and would give large gangs early deadlines for which the cluster is drained.
         """
         if gang.expected_s:
             return self.expected_s(gang) or 1.0
-        is_unlike_others = gang.resident or gang.template.startswith(run_limits.OF_POD)
-        runs = self._first(own_kinds(gang) if is_unlike_others or len(self._tenants) < 2 else kinds(gang))
+        runs = self._first(own_kinds(gang) if _is_unlike_others(gang) or len(self._tenants) < 2 else kinds(gang))
         return float(max(1, sum(runs) // len(runs))) if runs else 0.0
 
     def knows_itself(self, gang: gangs.Gang) -> bool:
         """Return whether a gang's estimate rests on its declaration or its template, and not on other gangs."""
         return bool(gang.expected_s or self._first(own_kinds(gang)))
+
+    def is_guess(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang is expected to end only because other tenants' or unlike gangs did, or without any data."""
+        if gang.serves or gang.resident or self.knows_itself(gang):
+            return False
+        return _is_unlike_others(gang) or other_kinds(gang)[0] not in self._runs
 
     def drawn_s(self, gang: gangs.Gang, ran_s: float, share: float) -> float | None:
         """Return the `share` quantile (0 < share < 1) of the total run time of a gang that has run for `ran_s`, or None."""
@@ -161,6 +165,11 @@ class RunTimes:
             self._tenants[kind.tenant] += change
             if not self._tenants[kind.tenant]:
                 del self._tenants[kind.tenant]
+
+
+def _is_unlike_others(gang: gangs.Gang) -> bool:
+    """A standalone pod may be a notebook, and a resident gang has no end, so other templates say nothing of them."""
+    return gang.resident or gang.template.startswith(run_limits.OF_POD)
 
 
 def prevails(runs: Collection[float], gang: gangs.Gang) -> bool:

@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Any, BinaryIO
 
 from scheduler.common import heap
-from scheduler.forecast import past_gangs, start_times
+from scheduler.forecast import guessed_starts, past_gangs, start_times
 from scheduler.gang import decision_machine
 from scheduler.model import nodes
 from scheduler.snapshot import topologies
@@ -28,12 +28,18 @@ NICENESS = 10
 """The subprocess's nice value, which gives the control loop priority."""
 
 LONGEST_S = 12.0
-"""The time budget of a forecast. No further simulation starts after it, once there are `MIN_FUTURES`."""
+"""The processor time for a forecast. No further simulation starts after it, once there are `MIN_FUTURES`.
+
+By the wall clock, a busy machine would make fewer and rougher simulations, and estimates would jump with its load.
+"""
+
+TIMEOUT_S = 60.0
+"""The time after which a forecast is cut short, however little of the processor it has had."""
 
 MIN_FUTURES = 4
 
 EXACT_S = 1.0
-"""The time after which a simulation is extrapolated, so that a long queue gets enough simulations for an interval."""
+"""The processor time after which a simulation is extrapolated, so that a long queue gets enough for an interval."""
 
 START = "from scheduler.service.replica import forecast_workers; forecast_workers.main()"
 """The subprocess's command. It imports this module instead of running it, because pickles refer to its functions."""
@@ -168,14 +174,19 @@ def main() -> None:
 
 
 def looked(machine: decision_machine.MachineView, past: past_gangs.PastGangs) -> Expectations:
-    """Estimate start times from up to `start_times.FUTURES` simulations: as many as fit in `LONGEST_S`."""
-    end = time.monotonic() + LONGEST_S
+    """Estimate start times from up to `start_times.FUTURES` simulations: as many as fit in `LONGEST_S`.
+
+    Gangs whose start depends on a guessed run time get no estimate.
+    """
+    timeout_at = time.monotonic() + TIMEOUT_S
+
+    def after(seconds: float) -> Callable[[], bool]:
+        end = time.process_time() + seconds
+        return lambda: time.process_time() >= end or time.monotonic() >= timeout_at
+
+    is_over = after(LONGEST_S)
+    unfounded = guessed_starts.find(machine, past, lambda: after(EXACT_S))
     looks: list[Mapping[str, float]] = []
-    while len(looks) < start_times.FUTURES and (len(looks) < MIN_FUTURES or time.monotonic() < end):
-        looks.append(start_times.look_ahead(machine, past, len(looks), is_late=_after(EXACT_S)))
-    return start_times.summary(looks, machine.now)
-
-
-def _after(seconds: float) -> Callable[[], bool]:
-    end = time.monotonic() + seconds
-    return lambda: time.monotonic() >= end
+    while len(looks) < start_times.FUTURES and (len(looks) < MIN_FUTURES or not is_over()):
+        looks.append(start_times.look_ahead(machine, past, len(looks), is_late=after(EXACT_S)))
+    return {name: start for name, start in start_times.summary(looks, machine.now).items() if name not in unfounded}
