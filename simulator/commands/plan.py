@@ -234,6 +234,7 @@ class _GroupedHelp(click.Command):
 @runtime_options("none")
 @click.option("--preempt", is_flag=True, help="Enable preemption, so that tenants reclaim borrowed quota.")
 @inputs.FAIR_SHARE_AFTER
+@inputs.CHARGE
 @console.workers_option
 @console.json_option
 def command(trace: str, workers: workers.Processes, as_json: bool, out: Path | None, **given: Any) -> None:
@@ -351,6 +352,7 @@ class Reading:
             chosen("reservation_idle_percent"),
         )
         queue = replace(queue, fair_share_after_s=chosen("fair_share_after_s", queue.fair_share_after_s))
+        queue = replace(queue, charge_blocked_gpus=chosen("charge") == "blocked")
         target = chosen("target", inputs.LEARNED)
         mix_of = inputs.read_target(target)
         ignored += [f"--target: {note}" for note in (mix_of.notes if mix_of else ())]
@@ -666,7 +668,7 @@ def _spec(trace: str, given: dict[str, Any]) -> plan_documents.PlanSpec:
     columns += [(f"without {words.partition('@')[0]}", {"outages": (_outage(words),)}) for words in given["outages"]]
     goal = {"goal": given["goal"], "grow": ",".join(given["grow"]), "growth_percent": given["growth"], **_terms(given)}
     listed = tuple(plan_documents.Case(name=name[:40], **change) for name, change in columns)
-    flags = {name: given[name] for name in ("preempt", "propose_quotas", "fair_share_after_s")}
+    flags = {name: given[name] for name in ("preempt", "propose_quotas", "fair_share_after_s", "charge")}
     return plan_documents.PlanSpec(trace=trace, cases=listed, **flags, **goal, **base)
 
 

@@ -64,6 +64,7 @@ with lazy_imports.deferred():
 )
 @inputs.RESERVATION_IDLE
 @inputs.FAIR_SHARE_AFTER
+@inputs.CHARGE
 @click.option(
     "--preempt",
     is_flag=True,
@@ -98,7 +99,9 @@ def command(
     """
     measure = goals.measure(words)
     shared = ("quota", "queue", "policy", "preempt", "target", "reservation_idle_percent", "fair_share_after_s")
-    spec = plan_documents.PlanSpec(trace=trace, fleet=fleet, **{name: given[name] for name in shared})
+    spec = plan_documents.PlanSpec(
+        trace=trace, fleet=fleet, charge=given["charge"], **{name: given[name] for name in shared}
+    )
     case = plan.Reading(spec, given).case("today", spec)
     case = replace(case, terms=case.terms.with_run_time(case.policy.spec.run_time, case.fleet))
     console.note(case.notes)

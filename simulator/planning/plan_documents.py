@@ -46,6 +46,8 @@ class Settings(_Frozen):
         The share of GPU time that reservations for starving gangs may leave idle.
     fair_share_after_s : float
         How long an imbalance between tenants must last before a gang preempts for its fair share.
+    charge : str
+        Whether quotas count the `requested` GPUs, or also those that pods have `blocked` with CPU or memory.
     queue : str
         A queue mode, or ``fitted`` for the one that fits the recorded starts best.
     target : str
@@ -66,6 +68,7 @@ class Settings(_Frozen):
     target: str | None = None
     reservation_idle_percent: Annotated[float, pydantic.Field(ge=0.1, le=100)] | None = None
     fair_share_after_s: Annotated[float, pydantic.Field(ge=0, le=31_536_000)] | None = None
+    charge: Literal["requested", "blocked"] | None = None
 
 
 class Case(Settings):
