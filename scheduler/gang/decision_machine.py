@@ -18,6 +18,7 @@ from scheduler.gang.handlers import (
     gang_repairs,
     gang_starts,
     notice_periods,
+    quota_charges,
     replica_handovers,
 )
 from scheduler.gang.parts import handovers, outboxes
@@ -301,13 +302,13 @@ class Machine(machine_state.MachineState):
                 return changes and (cooldown or not hangs)
             case events.QuotasChanged(quotas):
                 self.config = replace(self.config, quotas=quotas)
-                self.recharge()
+                quota_charges.update(self)
                 self.count_tenants()
                 return True
             case events.TenantsChanged(tenants):
                 self.config = replace(self.config, tenants=tenants)
                 self.notices.check_all()
-                self.recharge()
+                quota_charges.update(self)
                 self.count_tenants()
                 if self.scoring.assignment.tenants:
                     self.assign(self.scoring.assignment)

@@ -56,6 +56,20 @@ def test_two_tenants_of_one_name_are_refused(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("charge", "wait_s"), [("requested", 0), ("blocked", 300)])
+def test_a_quota_can_count_the_gpus_that_memory_blocks(tmp_path, capsys, charge, wait_s):
+    trace, tenants = tmp_path / "jobs.csv", tmp_path / "tenants.yaml"
+    rows = "".join(f"a{n},a,0,1,600,{1500 * 1024}\n" for n in range(2))
+    trace.write_text(f"name,tenant,submit_s,gpus,duration_s,memory_mib\n{rows}")
+    tenants.write_text(TENANT.format("a", "{quotas: [{nominal: 8, borrowingLimit: 0}]}"))
+    options = [str(trace), "--fleet=80x8", f"--quotas={tenants}", "--runtime=none", f"--charge={charge}", "--json"]
+    assert cli.main(["replay", *options]) == 0
+    assert json.loads(capsys.readouterr().out)["measures"]["wait mean"] == wait_s
+    assert cli.main(["plan", "--workers=1", "--draws=1", *options]) == 0
+    assert json.loads(capsys.readouterr().out)["cases"]["today"]["recorded"]["wait mean"] == wait_s
+
+
+@pytest.mark.slow
 def test_fair_share_preempts_after_the_given_time(tmp_path, capsys):
     trace, tenants = tmp_path / "jobs.csv", tmp_path / "tenants.yaml"
     rows = "".join(f"a{n},a,0,8,36000\n" for n in range(4))

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from scheduler.gang import effects, machine_state
 from scheduler.gang.capacity import fleet_changes, node_health
-from scheduler.gang.handlers import gang_repairs
+from scheduler.gang.handlers import gang_repairs, quota_charges
 from scheduler.gang.parts import holdings, node_supplies
 from scheduler.gang.reservations import calendars, reserved_nodes
 from scheduler.placement import scorings
@@ -75,6 +75,8 @@ def topology_changed(
     before = state.scoring.topology
     displaced = fleet_changes.carry_over(state.capacity, state.held, compiled.topology)
     state.set_topology(compiled)
+    if quota_charges.update(state):
+        state.count_tenants()
     broken = []
     for holding in [state.held[each.gang.name] for each in displaced.gangs]:  # Their charges may have changed.
         left = holdings.left(holding, before, compiled.topology)

@@ -5,7 +5,7 @@ share of its GPUs leaves too little for the others. Its charge is that on the mo
 so it is known before the pod is placed, and does not depend on where Muster places it.
 
 The charge is stored in `PodRequest.blocked_milli`. Whatever is derived from a gang therefore costs the same, and the
-ledger takes back exactly what it has booked. `MachineState.recharge` updates all gangs when the nodes change.
+ledger takes back exactly what it has booked. `handlers.quota_charges` updates all gangs when the nodes change.
 """
 
 from collections.abc import Iterator
