@@ -64,9 +64,9 @@ def test_a_quota_can_count_the_gpus_that_memory_blocks(tmp_path, capsys, charge,
     tenants.write_text(TENANT.format("a", "{quotas: [{nominal: 8, borrowingLimit: 0}]}"))
     options = [str(trace), "--fleet=80x8", f"--quotas={tenants}", "--runtime=none", f"--charge={charge}", "--json"]
     assert cli.main(["replay", *options]) == 0
-    assert json.loads(capsys.readouterr().out)["measures"]["wait mean"] == wait_s
+    assert json.loads(capsys.readouterr().out)["measures"]["wait, mean (s)"] == wait_s
     assert cli.main(["plan", "--workers=1", "--draws=1", *options]) == 0
-    assert json.loads(capsys.readouterr().out)["cases"]["today"]["recorded"]["wait mean"] == wait_s
+    assert json.loads(capsys.readouterr().out)["cases"]["today"]["recorded"]["wait mean, a"] == wait_s
 
 
 @pytest.mark.slow
