@@ -168,6 +168,24 @@ def test_a_node_that_returns_in_time_keeps_its_pod_and_the_wait_starts_again():
     run(play)
 
 
+def test_a_removal_that_is_delayed_until_the_node_has_returned_spares_the_pod():
+    async def play(site):
+        job = await site.train("train", 2, 8)
+        node = kill(site, lost := job.running()[0])
+        await site.wait(26)
+        site.cluster.failing += [500] * 10_000
+        await site.wait(20)
+        site.cluster.ready(node, True)
+        await site.wait(120)
+        site.cluster.failing.clear()
+        await site.wait(60)
+        assert exists(site, lost) and not job.jobs[0].has_lost_pods
+        kill(site, lost)
+        await recovers(site, job, lost, 40)
+
+    run(play)
+
+
 def test_a_new_leader_keeps_the_deadline():
     async def play(site):
         job = await site.train("train", 2, 8, retries=0)
