@@ -34,7 +34,7 @@ def commit(state: machine_state.MachineState, proposal: Proposal) -> bool:
     for each in proposal.moves:
         entry = state.queue.waiting[each.running.gang.name]
         gang_starts.start(state, entry, replace(each.placement, gang=entry.gang), now)
-    if inherited and proposal.request.size <= demand.gang.size:  # Followers may need the devices that look free.
+    if inherited:
         withdrawn_starts.spare(state, inherited)
     return True
 

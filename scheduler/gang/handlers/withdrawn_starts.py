@@ -6,6 +6,8 @@ from dataclasses import replace
 from scheduler.gang import effects, machine_state
 from scheduler.gang.constraints import blocking_gangs
 from scheduler.gang.parts import holdings
+from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.tenants import quotas
 from scheduler.model import gangs
 from scheduler.snapshot import bulk
 
@@ -31,13 +33,20 @@ def note_victim(state: machine_state.MachineState, holding: holdings.Holding) ->
 
 
 def spare(state: machine_state.MachineState, names: Iterable[str]) -> None:
-    """Let the victims of a withdrawn start run on, as far as no other gang has needed their devices or their quota."""
+    """Let the victims of a withdrawn start run on, as far as no other gang has needed their devices or their quota.
+
+    That includes what the followers of the event's gangs will need, although it looks free.
+    """
     started = [state.held[name].gang for name in state.outbox.started if name in state.held]
+    placed = state.outbox.started.keys() | state.outbox.refilled()
+    followed = [each for name, each in state.reservations.of(Purpose.FOLLOWERS).items() if name in placed]
     for holding in filter(None, map(state.outbox.victims.get, names)):
         gang, grants = holding.gang, holding.placement.grants
         if gang.name not in state.queue.waiting or any(_may_exclude(gang, other) for other in started):
             continue
-        if _has_quota(state, holding) and bulk.are_free(state.snapshot, grants):
+        if any(not each.nodes.isdisjoint(state.capacity.nodes_of(grants)) for each in followed):
+            continue
+        if _has_quota(state, holding, [each.owner for each in followed]) and bulk.are_free(state.snapshot, grants):
             state.queue.remove(gang.name)
             state.capacity.take(gang, grants)
             state.keep(holding, confirmed=True)
@@ -53,7 +62,10 @@ def _may_exclude(victim: gangs.Gang, gang: gangs.Gang) -> bool:
     )
 
 
-def _has_quota(state: machine_state.MachineState, holding: holdings.Holding) -> bool:
-    """Return whether quota allows all pods that a victim had, whichever GPU models they are on."""
-    whole = replace(holding.counted(), min_member=0)
-    return state.ledger.allows(whole) and state.ledger.restricted(whole) is whole
+def _has_quota(state: machine_state.MachineState, holding: holdings.Holding, leaders: Iterable[gangs.Gang]) -> bool:
+    """Return whether quota allows all pods that a victim had, on any GPU models, beside the followers of `leaders`."""
+    whole, ledger = replace(holding.counted(), min_member=0), state.ledger.trial()
+    for leader in leaders:
+        ledger.charge(leader, -1)
+        ledger.charge(quotas.minimum(leader), +1)
+    return ledger.allows(whole) and ledger.restricted(whole) is whole

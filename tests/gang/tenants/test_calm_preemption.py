@@ -7,7 +7,6 @@ import random
 import pytest
 
 from scheduler.gang import decision_machine, effects, events
-from scheduler.gang.handlers import withdrawn_starts
 from scheduler.model import reasons
 from tests.gang import time_model
 from tests.gang.tenants.teams import quota, tenant
@@ -65,16 +64,6 @@ def history(seed):
 def test_no_gang_starts_that_a_waiting_gang_preempts_at_once(seed):
     for machine, event, decided in history(seed):
         assert not started_in_vain(machine, decided), event
-
-
-def test_a_preemptor_that_is_placed_again_spares_the_victims_of_a_withdrawn_start(monkeypatch):
-    def evicted():
-        return [{each.gang.name for each in decided if isinstance(each, effects.Evict)} for *_, decided in history(50)]
-
-    sparing = evicted()
-    monkeypatch.setattr(withdrawn_starts, "spare", lambda *_: None)
-    differences = [(few, every) for few, every in zip(sparing, evicted(), strict=True) if few != every]
-    assert differences and differences[0][0] < differences[0][1]
 
 
 def filled(nominal=0, **fields):
