@@ -79,8 +79,8 @@ class Machine(machine_state.MachineState):
         """
         self.outbox = outboxes.Outbox(events.describe(event))
         self.now = now
-        if self.config.charge_blocked_gpus and isinstance(event, events.WithGang):
-            event = replace(event, gang=self.charged(event.gang))
+        if isinstance(event, events.WithGang) and (gang := self.charged(event.gang)) is not event.gang:
+            event = replace(event, gang=gang)
         idle_budget.charge(self, now)
         free_gpus = calendars.before_event(self)
         freed = gang_events.expire(self, now) | replica_handovers.end_if_due(self, event, now)

@@ -13,10 +13,11 @@ from scheduler.gang.passes import scheduling_pass
 from scheduler.gang.queries import placing
 from scheduler.gang.reservations import reserved_nodes
 from scheduler.messages import refusal_messages
-from scheduler.model import gangs, node_constraints
+from scheduler.model import gangs, node_constraints, requests
 from scheduler.record import lines
 from scheduler.snapshot import snapshots
 from tests.gang.spread_checks import where
+from tests.gang.tenants import teams
 from tests.support.small_core import NAMES, core, gang, gpus, led
 
 
@@ -285,6 +286,53 @@ def test_the_quota_of_later_stages_is_needed_and_reserved() -> None:
         machine.handle(events.GangSubmitted(each), 0)
     assert {each.gang.name for each in machine.held} == {"a", "a.0", "fits"}
     machine.check_invariants()
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("launcher", [False, True])
+@pytest.mark.parametrize("quota", [20, 24])
+def test_leaders_start_only_with_quota_for_their_followers(quota: int, launcher: bool) -> None:
+    """Two Jobs of three pods need 24 GPUs."""
+    machine, leaders = core(quotas=(queue_config.Quota("default", quota),)), led("a", 2)
+    first = (replace(gang("launcher", 1, 0).roles[0], name="launcher"),) if launcher else ()
+    machine.handle(events.GangSubmitted(replace(leaders, roles=(*first, *leaders.roles))), 0)
+    assert ("a" in machine.held) == (quota == 24)
+
+
+@pytest.mark.parametrize("survive", [True, False])
+def test_followers_that_outlive_their_leader_count_once(survive: bool) -> None:
+    machine, leader = core(quotas=(queue_config.Quota("default", 12),)), led("a", 1)
+    for each in (leader, follower("a.0", 2)):
+        machine.handle(events.GangSubmitted(each), 0)
+    machine.handle(events.GangFinished("a"), 1)
+    if not survive:
+        machine.handle(events.GangFinished("a.0"), 1)
+        machine.handle(events.GangSubmitted(gang("other", 2)), 1)
+    machine.handle(events.GangSubmitted(leader), 2)
+    assert ("a" in machine.held) == survive
+
+
+@pytest.mark.regression
+def test_no_node_stays_reserved_for_a_leader_whose_followers_exceed_a_limit() -> None:
+    """The leader alone is within its quota. With its follower it exceeds the department's limit, so it reclaims nothing."""
+    ml, web = (teams.tenant(name, teams.quota(n, borrow=4), parent="lab") for name, n in (("ml", 4), ("web", 0)))
+    site = teams.Teams.of(teams.tenant("lab", teams.quota(4, borrow=0)), ml, web, nodes=(3, 0))
+    site.submit("ml", 2, gpus=1, serves=True)
+    site.submit("web", gpus=1, serves=True, priority=-1)
+    leader = gangs.Role("leader", 1, requests.PodRequest(gpus=2), followers=gangs.Followers("rack", 1))
+    site.handle(events.GangSubmitted(gangs.Gang("own", (leader,), "ml")))
+    site.handle(events.QueueAged(), 10 * 86_400)
+    site.submit("guest", 2)
+    assert site.used("guest") == 8 and not site.evictions
+
+
+def test_the_rack_is_reserved_in_which_an_owner_s_leader_and_followers_will_fit() -> None:
+    machine = core(preempt=False, tenants=(teams.tenant("default", teams.quota(12)), teams.tenant("guest")))
+    for node, left_s in enumerate((100.0, 100.0, 9000.0, 500.0, 500.0, 500.0)):
+        borrower = gang(f"b{node}", 1, tenant="guest", expected_s=left_s)
+        machine.handle(events.Adopted(borrower, (snapshots.Grant(node, 0b1111, snapshots.FULL, 1000),)), 0)
+    machine.handle(events.GangSubmitted(led("a", 1)), 1)
+    assert machine.reservations.of(Purpose.NOMINAL)["a"].nodes == set(NAMES[3:])
 
 
 def test_the_rest_of_a_reserved_node_is_free_once_the_last_stage_runs() -> None:

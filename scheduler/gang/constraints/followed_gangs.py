@@ -5,7 +5,7 @@ devices. The followers arrive later as a separate gang that is pinned to their l
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 from scheduler.gang.constraints import label_values
@@ -37,6 +37,23 @@ def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     for role in (role for role in gang.roles if _follows(role, fleet)):
         gang = _enlarged(gang, role, fleet)
     return gang
+
+
+def with_survivors(gang: gangs.Gang, running: Iterable[gangs.Gang]) -> gangs.Gang:
+    """Record in a gang of leaders whether its followers are among the `running` gangs, and so are charged already.
+
+    The workers of a service go with their leader, but those of a Job may outlive it.
+    """
+    for role in () if gang.serves else gang.roles:
+        if role.followers and role.followers.level:
+            are_running = any(other.follows(gang.name) for other in running)
+            return gang if are_running == role.followers.are_running else _with_running(gang, are_running)
+    return gang
+
+
+def _with_running(gang: gangs.Gang, are_running: bool) -> gangs.Gang:
+    every = ((role, role.followers and replace(role.followers, are_running=are_running)) for role in gang.roles)
+    return replace(gang, roles=tuple(replace(role, followers=followers) for role, followers in every))
 
 
 def permanent_rejection(gang: gangs.Gang, fleet: topologies.Topology) -> reasons.Rejection | None:

@@ -71,7 +71,8 @@ def change(state: machine_state.MachineState, event: events.GangChanged, now: fl
 
 def _while_queued(gang: gangs.Gang) -> tuple[object, ...]:
     """Return a gang with those of its fields that are compared only while it waits."""
-    return gang, gang.companions, gang.replica and gang.replica.enough
+    has_survivors = any(role.followers and role.followers.are_running for role in gang.roles)
+    return gang, gang.companions, gang.replica and gang.replica.enough, has_survivors
 
 
 def await_pods(state: machine_state.MachineState, event: events.PodsAwaited, now: float) -> bool:

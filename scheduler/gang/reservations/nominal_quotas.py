@@ -95,7 +95,9 @@ def _for_owners(
         if ledger.guarantor(entry.gang) != guarantor or not _can_get_quota(state, entry):
             continue
         least = ledger.restricted(quotas.minimum(entry.gang), own=True)
-        whole = followed_gangs.with_followers(placing.restricted_request(state, least), state.scoring.topology)
+        # Followers need particular nodes, which their roles in the `minimum` do not state.
+        asked = ledger.restricted(entry.gang, own=True) if least.size > entry.gang.size else least
+        whole = followed_gangs.with_followers(placing.restricted_request(state, asked), state.scoring.topology)
         staying = frozenset() if entry in blocked else endless.staying(entry.gang)
         if (ranking := nearest.rank_on_one_model(entry, whole, staying)) is None:
             continue

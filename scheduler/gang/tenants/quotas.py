@@ -39,7 +39,7 @@ def least_milli(gang: gangs.Gang) -> int:
         return sum(
             pods_milli(count, role.request) for role, count in zip(gang.roles, refusals.smallest(gang), strict=True)
         )
-    return gpu_milli(minimum(gang) if gang.roles[0].followers else gang)
+    return gpu_milli(minimum(gang) if len(gang.roles) > 1 or gang.roles[0].followers else gang)
 
 
 def largest_pod_milli(gang: gangs.Gang) -> int:
@@ -600,15 +600,14 @@ def minimum(gang: gangs.Gang) -> gangs.Gang:
     """Return the pods for which a gang needs quota to start: an elastic gang's minimum, or all with their followers."""
     if 0 < gang.min_member < gang.size:
         return gangs.first(gang, sum(refusals.smallest(gang)))
-    leader, followers = gang.roles[0], gang.roles[0].followers
-    if followers is None or not followers.count:
-        return gang
-    # The workers of a service go with their leader. Those of a Job may outlive it, and are then charged already.
-    workers = (gangs.Role(f"after {leader.name}", followers.count, followers.asks or leader.request),)
-    later = followers.roles or (workers if gang.serves and followers.level else ())
+    later = gang.later_roles or tuple(
+        gangs.Role(f"after {role.name}", role.count * followers.count, followers.asks or role.request)
+        for role in gang.roles
+        if (followers := role.followers) and followers.count and followers.level and not followers.are_running
+    )
     if not later:
         return gang
-    return replace(gang, roles=(replace(leader, followers=None), *gang.roles[1:], *later), min_member=0)
+    return replace(gang, roles=(*(replace(role, followers=None) for role in gang.roles), *later), min_member=0)
 
 
 def _divided(milli: int, held: cluster_models.Held) -> list[tuple[str, int]]:
