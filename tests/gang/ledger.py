@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from scheduler.gang import effects, queue_config
+from scheduler.gang import effects, events, queue_config
 from scheduler.gang.parts.reserved_capacity import Reservation
 from scheduler.model import gangs, node_constraints, reasons, requests
 from scheduler.model.nodes import NodeTopology
@@ -68,10 +68,14 @@ class Ledger:
     reserved_until: dict[str, float] = field(default_factory=dict)
     requested: dict[str, tuple[effects.Eviction, tuple[str, ...] | None]] = field(default_factory=dict)
     decisions: int = 0
+    shrinks: int = 0
     tenants: dict[str, Tenant] = field(default_factory=dict)
     submitted_at: dict[str, float] = field(default_factory=dict)
+    queued_again_at: dict[str, float] = field(default_factory=dict)
     started_at: dict[str, float] = field(default_factory=dict)
     evicted: set[str] = field(default_factory=set)
+    absent: set[str] = field(default_factory=set)
+    restart_checked: set[str] = field(default_factory=set)
     notices: set[str] = field(default_factory=set)
     moving: dict[str, int] = field(default_factory=dict)
     evictions: Counter[effects.Eviction] = field(default_factory=Counter)
@@ -79,6 +83,16 @@ class Ledger:
 
     def submit(self, gang: gangs.Gang, now: float) -> None:
         self.known[gang.name], self.state[gang.name], self.submitted_at[gang.name] = gang, "waiting", now
+
+    def note_report(self, event: events.Event) -> None:
+        """Take note of what an event says about a gang's pods."""
+        match event:
+            case events.Bound(name):
+                self.reserved_until.pop(name, None)
+            case events.RestartChecked(name):
+                self.restart_checked.add(name)
+            case events.GangChanged(gang) | events.GangSubmitted(gang):
+                self.absent.discard(gang.name)
 
     def waiting(self) -> list[str]:
         return [name for name, where in self.state.items() if where == "waiting"]
@@ -92,6 +106,8 @@ class Ledger:
     def apply(self, fleet: topologies.Topology, effect: effects.Effect, now: float, reservation: float) -> None:
         """Take note of an effect; anything that may never be is an assertion."""
         name = effect.gang.name
+        if isinstance(effect, effects.Evict | effects.Expire):
+            self.queued_again_at[name] = now
         match effect:
             case effects.Start(gang, found, decision, _):
                 assert self.state[name] == "waiting"
@@ -101,6 +117,7 @@ class Ledger:
                 assert self.allows(gang.tenant, milli(gang, len(found.grants)) - self.moving.pop(name, 0))
                 self.start(fleet, gang, found)
                 self.started_at[name] = now
+                self.absent.discard(name)
                 if reservation:
                     self.reserved_until[name] = now + reservation
             case effects.Refill(gang, found, ranks, decision, _, keeps):
@@ -109,6 +126,10 @@ class Ledger:
                 assert decision == self.decisions
                 if keeps:
                     assert not ranks
+                    if effect.shrunk:
+                        assert len(keeps) >= self.known[name].minimum
+                        self._check_eviction(gang, effect.shrunk, effect.by, now)
+                        self.shrinks += 1
                     self.pods[name] = [self.pods[name][rank] for rank in keeps]
                     if effect.shrunk:
                         self.notices.discard(name)
@@ -233,10 +254,14 @@ class Ledger:
         return (self.tenants or self.quotas).get(tenant, Tenant(0)).nominal * 1000 - used
 
     def need(self, gang: gangs.Gang) -> int:
-        """Return the GPU milli for the minimum and the later stages of a waiting gang, or for the growth of a running one."""
+        """Return the GPU milli for the minimum and the followers of a waiting gang, or for the growth of a running one."""
         if gang.name in self.pods:
             return milli(gang, gang.size) - milli(gang, len(self.pods[gang.name]))
-        return milli(gang, least(gang)) + sum(1000 * role.count * role.request.gpus for role in gang.later_roles)
+        later = sum(role.count * role.request.gpus for role in gang.later_roles)
+        if not any(gang.name in self.known[name].parents for name in self.pods):
+            leaders = (role for role in gang.roles if role.followers and role.followers.level)
+            later += sum(role.count * role.followers.count * role.request.gpus for role in leaders)
+        return milli(gang, least(gang)) + 1000 * later
 
     def guarantor(self, gang: gangs.Gang) -> str:
         """Return the nearest tenant whose unused nominal quota holds a gang, or "" if it has to borrow from all."""

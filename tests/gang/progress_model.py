@@ -6,6 +6,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import NamedTuple
 
+from scheduler.gang import events
 from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.gang.reservations import idle_budget
@@ -26,6 +27,9 @@ NAMED_BY = {
     Purpose.NOMINAL: "OwnerWaits",
 }
 """The cause by which a status names a reservation of nodes."""
+
+BETTER_PLACES = "FasterPlacement", "FasterLinks", "FasterAssumedLinks", "OneModel"
+"""The causes of the reason ``WaitsForBetterPlace`` in a cluster without terminating pods."""
 
 
 class Stream(NamedTuple):
@@ -57,12 +61,25 @@ def check_explained(cluster: Cluster, gang: gangs.Gang) -> None:
         assert book.has_quotas and owner in {each.owner.name for each in against}, f"S13 quota: {why}"
     elif causes.NOTICE_GIVEN in why.causes:
         assert book.notices, f"S13 notice: {why}"
+    elif why.reason is reasons.Reason.SLOW:
+        check_wait_for_better_place(cluster, gang, why)
     elif why.reason is reasons.Reason.QUEUED:
         assert core.config.mode in ("fifo", "easy") and len(book.waiting()) > 1, f"S13 order: {why}"
     else:
         status = *why.causes, *unavailable_nodes.reserved(SimpleNamespace(machine=core, refusal=why))
         named = (each for each in against if NAMED_BY.get(each.purpose) in {cause.reason for cause in status})
         assert not fits(cluster, gang, {node for each in named for node in each.nodes}), f"S13 nodes: {why}"
+
+
+def check_wait_for_better_place(cluster: Cluster, gang: gangs.Gang, why: reasons.Rejection) -> None:
+    """S7, S13: only a job of several GPUs that fits now declines its placement, and no longer than its status says."""
+    config, book = cluster.core.config, cluster.book
+    assert config.least_bandwidth and config.mode in ("quick", "skip"), f"S13 better place: {why}"
+    assert not gang.serves and gang.gpus > 1 and book.pods and fits(cluster, gang), f"S13 better place: {why}"
+    [wait_s] = filter(None, (why.fact(cause, "wait_s") for cause in BETTER_PLACES))
+    equals = (name for name in book.waiting() if book.known[name].roles == gang.roles)  # They share their reason.
+    since = max(max(book.submitted_at[name], book.queued_again_at.get(name, 0.0)) for name in equals)
+    assert cluster.now <= since + wait_s + 0.001, f"S13 better place, too long: {why}"
 
 
 def for_waiting_gangs(cluster: Cluster) -> list[Reservation]:
@@ -93,8 +110,9 @@ def check_start(cluster: Cluster, reserved: Reservation, stream: Stream) -> None
     higher priority, and owners beside a borrower, have the right to overtake. The reservation must then be given up.
     """
     future, owner = cluster.copy(), reserved.owner
-    book, future.binds = future.book, True
+    book, future.late = future.book, ()
     book.started_at.pop(owner.name, None)
+    future.tell(events.Tick())
     for name, where in list(book.state.items()):
         if where in ("waiting", "resting") and name != owner.name and _may_block_for_ever(future, book.known[name]):
             future.end(name)

@@ -23,6 +23,8 @@ def may_exclude(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang) ->
         borrows = owner.tenant != gang.tenant and book.guarantor(gang) != gang.tenant
         return borrows and (gang.serves or not reserved.services_only)
     is_own = owner.name == gang.name or (reserved.purpose is Purpose.FOLLOWERS and owner.name in gang.parents)
+    if reserved.purpose is Purpose.ABSENT:
+        return owner.priority > gang.priority
     return not is_own and owner.priority >= gang.priority
 
 

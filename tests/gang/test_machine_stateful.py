@@ -1,7 +1,7 @@
 """The decision machine under any order of events, watched by a model in plain dictionaries.
 
-It checks S1 to S7, S9, S11 to S15, S17 and S20 of docs/contributing/architecture.md, with all features of the queue drawn
-together.
+It checks S1 to S7, S9, S11 to S15, S17 and S20 of docs/contributing/architecture.md. About half of the examples
+have the settings of the recommended installation, and the others differ from them in some.
 """
 
 import math
@@ -29,6 +29,7 @@ from tests.gang import ledger, progress_model, watched_cluster
 from tests.gang.tenants import teams
 from tests.gang.watched_cluster import LONGEST_S
 from tests.placement import fleets
+from tests.support import installed
 
 pytestmark = pytest.mark.proof
 
@@ -74,6 +75,20 @@ STREAMS = strategies.builds(
     among("", "", "ml", "web", "guest"),
     among(0, 0, 0, 1, -1),
     strategies.booleans(),
+)
+OTHER_SETTINGS = strategies.fixed_dictionaries(
+    {"patience_s": among(5.0, 5.0, 0.0), "preempt": strategies.booleans()},
+    optional={
+        "mode": among("skip", "easy", "fifo"),
+        "defragment": among(True),
+        "move_after_s": among(0.0),
+        "reservation_s": among(0.0, 3.0),
+        "fair_share_after_s": among(600.0, 0.0),
+        "reservation_idle_percent": among(50.0, 20.0),
+        "least_bandwidth": among(0, 99),
+        "shrink": among(False),
+        "awaits_pods": among(False),
+    },
 )
 FOLLOWERS = {
     "in its rack": gangs.Followers("rack", 1),
@@ -160,17 +175,7 @@ class Fleet(RuleBasedStateMachine):
 
     @initialize(
         racks=among([[4], [4]], [[4, 4], [4], [4]], [[8, 4], [4]]) | RACKS,
-        queue=strategies.fixed_dictionaries(
-            {
-                "mode": among("quick", "quick", "quick", "skip", "easy", "fifo"),
-                "preempt": among(False, False, True),
-                "defragment": among(False, False, True),
-                "reservation_s": among(0.0, 0.0, 0.0, 0.0, 3.0),
-                "patience_s": among(5.0, 5.0, 0.0),
-                "fair_share_after_s": among(3600.0, 600.0, 0.0),
-                "reservation_idle_percent": among(50.0, 20.0),
-            }
-        ),
+        queue=strategies.just({}) | OTHER_SETTINGS,
         quotas=among(None, None, None, (4, 4), (8, 16)) | TENANTS,
         rules=strategies.tuples(
             strategies.sampled_from(("best-fit", "fgd", "first-fit", "opportunity-cost")),
@@ -178,8 +183,9 @@ class Fleet(RuleBasedStateMachine):
         ),
         crowd=strategies.lists(wishes(), min_size=3, max_size=8),
         stream=STREAMS,
+        late=among((), (), (), (events.Bound,), (events.GangChanged, events.RestartChecked)),
     )
-    def start(self, racks: Any, queue: Any, quotas: Any, rules: Any, crowd: Any, stream: Any) -> None:
+    def start(self, racks: Any, queue: Any, quotas: Any, rules: Any, crowd: Any, stream: Any, late: Any = ()) -> None:
         self.racks, self.book, self.stream = racks, ledger.Ledger(), stream
         self.bookings: dict[str, AdvanceReservation] = {}
         self.followed_up: set[object] = set()
@@ -191,8 +197,10 @@ class Fleet(RuleBasedStateMachine):
         in_file = quotas is not None and len(quotas) == 2
         given = (queue_config.Quota("ml", *quotas), queue_config.Quota("web", quotas[0])) if in_file else ()
         self.book.quotas = {quota.tenant: quota for quota in given}
-        config = queue_config.QueueConfig(quotas=given, easy_depth=20, **queue)
-        self.cluster = watched_cluster.Cluster(watched_cluster.Machine(self.compiled(racks), config), self.book)
+        config = replace(installed.QUEUE, quotas=given, easy_depth=20, **queue)
+        self.cluster = watched_cluster.Cluster(
+            watched_cluster.Machine(self.compiled(racks), config), self.book, late=late
+        )
         if quotas and not in_file:
             self.change_tenants(quotas)
         self.submit(crowd)
@@ -324,6 +332,12 @@ class Fleet(RuleBasedStateMachine):
     def bound(self, pick: int) -> None:
         name = self.gang(pick)
         assert not self.cluster.bind(name)
+
+    @precondition(lambda self: self.cluster.late)
+    @rule(pick=PICK)
+    def report_late(self, pick: int) -> None:
+        if reports := list(installed.reports(self.core)):
+            self.tell(reports[pick % len(reports)])
 
     @rule(pick=PICK)
     def bind_failed(self, pick: int) -> None:
@@ -522,6 +536,9 @@ class Fleet(RuleBasedStateMachine):
                 else:
                     assert blocked and self.core.config.mode in ("fifo", "easy")
                 continue
+            if why.reason is reasons.Reason.SLOW:
+                progress_model.check_wait_for_better_place(self.cluster, waiting_gang, why)
+                continue
             kept = self.kept_from(entry)
             whole = followed_gangs.with_followers(waiting_gang, self.core.snapshot.topology)
             answer = engine.place(self.core.snapshot, gangs.closed_to(whole, kept), self.core.scoring, self.core.tiers)
@@ -576,7 +593,7 @@ def test_a_gang_that_needs_the_whole_cluster_starts(purpose: str, quotas: Any, t
     state = Fleet()
     small = {"pods": {"whole": 1}, "expected_s": 60.0, "tenant": tenant}
     crowd, stream = [small, {"pods": {"node": 2}, "tenant": "ml"}], progress_model.Stream(1, 60.0, tenant)
-    state.start([[4], [4]], {"mode": "quick", "patience_s": 5.0}, quotas, ("best-fit", "tas-best-fit"), crowd, stream)
+    state.start([[4], [4]], {"preempt": False, "patience_s": 5.0}, quotas, ("best-fit", "tas-best-fit"), crowd, stream)
     state.wait(70)
     [reserved] = (each for each in progress_model.for_waiting_gangs(state.cluster) if each.purpose == purpose)
     progress_model.check_start(state.cluster, reserved, stream)
@@ -585,7 +602,7 @@ def test_a_gang_that_needs_the_whole_cluster_starts(purpose: str, quotas: Any, t
 def test_the_reservations_of_two_pools_keep_the_invariants() -> None:
     state, stream = Fleet(), progress_model.Stream(1, 60.0)
     crowd = [{"pods": {kind: 1}, "expected_s": 60.0} for kind in ("picky", "slice", "node-a", "slices-b")]
-    state.start([[4, 4]], {"mode": "quick", "patience_s": 5.0}, None, ("best-fit", "tas-best-fit"), crowd, stream)
+    state.start([[4, 4]], {"patience_s": 5.0}, None, ("best-fit", "tas-best-fit"), crowd, stream)
     state.submit([{"pods": {"whole": 1}}], after_s=70)
     assert len(state.core.reservations.starving) == 2 and len(state.book.waiting()) == 3
     state.idle_gpus_are_explained()
@@ -626,7 +643,7 @@ def test_the_invariants_hold_while_long_jobs_yield_to_short_ones(seed: int) -> N
     dice, state = random.Random(seed), Fleet()
     in_lab, limited = (4, math.inf, 4, math.inf, math.inf), (4, 4, 8, 0, None)
     quotas = (None, (8, math.inf, 4, math.inf, None), in_lab, limited, (8, 8))[seed % 5]
-    queue = {"mode": "quick", "preempt": True, "reservation_idle_percent": 50.0}
+    queue = {"reservation_idle_percent": 50.0}
     state.start([[4]] * 4, queue, quotas, ("best-fit", "tas-best-fit"), [], progress_model.Stream(1, 60.0))
     for _ in range(60):
         run_s = dice.choice([300.0, 300.0, LONGEST_S])
@@ -643,3 +660,29 @@ def test_the_invariants_hold_while_long_jobs_yield_to_short_ones(seed: int) -> N
         state.idle_gpus_are_explained()
         state.who_waits_has_to()
     assert state.book.evictions[effects.Eviction.YIELDED]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 8))])
+def test_the_invariants_hold_while_gangs_shrink_and_wait_for_better_places(seed: int) -> None:
+    """Few of the drawn examples have gangs that fit only on slower links or on two GPU models."""
+    dice, state = random.Random(seed), Fleet()
+    quotas = (None, (8, math.inf, 4, math.inf, None))[seed % 2]
+    each = {"tenant": "ml", "expected_s": 2000.0, "lasts_s": 2000.0}
+    crowd = [each | {"pods": {"picky": 6}, "min_member": 1}, each | {"pods": {"whole": 5}}]
+    state.start([[4, 4], [4]], {}, quotas, ("best-fit", "tas-best-fit"), crowd, progress_model.Stream(1, 60.0))
+    assert state.core.why("g1").reason is reasons.Reason.SLOW
+    state.who_waits_has_to()
+    state.submit([each | {"pods": {"node-a": 1}, "priority": 1}], 60)
+    assert state.book.shrinks
+    for _ in range(50):
+        run_s = dice.choice([600.0, 3600.0, LONGEST_S])
+        size = {"pods": dice.choice([{"whole": 1}, {"pair": 1}, {"whole": 3}, {"whole": 4}])}
+        size |= dice.choice([{}, {"min_member": 1}])
+        own = {"tenant": dice.choice(["ml", "web"]), "priority": dice.choice([0, 0, 1])}
+        state.submit([size | own | {"expected_s": run_s, "lasts_s": run_s}], dice.choice([60, 1500]))
+        state.capacity_is_kept()
+        state.every_gang_is_in_one_place()
+        state.idle_gpus_are_explained()
+        state.reservations_end_in_a_start()
+        state.who_waits_has_to()

@@ -8,6 +8,7 @@ from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.model import gangs
 from tests.gang import ledger, reservation_model
+from tests.support import installed
 
 OF_RESUMABLE_JOBS = effects.Eviction.BACKFILL, effects.Eviction.YIELDED
 
@@ -34,8 +35,8 @@ class Cluster:
     aged_at: float = 0.0
     lasts_s: dict[str, float] = field(default_factory=dict)
     """The true run times. A gang that is evicted begins again."""
-    binds: bool = False
-    """Whether every start is confirmed at once."""
+    late: tuple[type, ...] = ()
+    """The kinds of `installed.reports` that the test sends itself. The others follow each event at once."""
 
     def copy(self) -> "Cluster":
         frozen = {id(each): each for each in (*self.book.known.values(), *self.book.nodes.values())}
@@ -66,16 +67,28 @@ class Cluster:
         self.tell(events.GangFinished(name) if runs else events.GangCancelled(name))
 
     def bind(self, name: str) -> list[effects.Effect]:
-        self.book.reserved_until.pop(name, None)
         return self.tell(events.Bound(name))
 
     def tell(self, event: events.Event, inherited: frozenset[str] = frozenset()) -> list[effects.Effect]:
+        """Return the effects of an event, after the reports that follow from it have been sent too."""
+        answer = self._tell(event, inherited)
+        for _ in range(installed.MOST_REPORTS):
+            report = next((each for each in installed.reports(self.core) if not isinstance(each, self.late)), None)
+            if report is None or self.core.handover:
+                return answer
+            self._tell(report)
+        raise AssertionError(f"gangs keep evicting each other after {event}")
+
+    def _tell(self, event: events.Event, inherited: frozenset[str] = frozenset()) -> list[effects.Effect]:
+        self.book.note_report(event)
         answer, core, book = self.core.handle(event, self.now), self.core, self.book
         grows = event.gang.name if isinstance(event, events.GangChanged) else None
         moved_for: dict[str, str] = {}
         against: dict[str, list[Reservation]] = {}
         for effect in answer:
             name = effect.gang.name
+            if core.config.awaits_pods and isinstance(effect, effects.Evict) and not effect.requested:
+                self._check_pods(effect)
             match effect:
                 case effects.Evict(reason=effects.Eviction.MOVED, requested=False, by=by):
                     moved_for[name] = by.gang
@@ -107,9 +120,16 @@ class Cluster:
             if isinstance(each, effects.Evict) and each.reason in OF_RESUMABLE_JOBS and not each.requested:
                 assert each.by.gang in book.pods, f"S17, S20: {each.gang.name} is evicted in vain"
         book.note_reservations(core.reservations, self.now)
-        while self.binds and book.reserved_until:
-            self.bind(next(iter(book.reserved_until)))
         return answer
+
+    def _check_pods(self, eviction: effects.Evict) -> None:
+        """A gang without pods evicts nobody, and a job is evicted as resumable only if it is known to outlive that."""
+        name, book = eviction.gang.name, self.book
+        assert not (eviction.by and eviction.by.gang in book.absent), f"{eviction.by.gang} evicts {name} without pods"
+        is_moved_by_choice = eviction.reason is effects.Eviction.MOVED and not self.core.config.defragment
+        if is_moved_by_choice or eviction.reason in OF_RESUMABLE_JOBS:
+            assert name in book.restart_checked, f"S17: {name} may not outlive its eviction"
+        book.absent.add(name)
 
     def _against_start(self, start: effects.Start) -> list[Reservation]:
         every = self.core.in_force.pop(start.decision)
@@ -140,7 +160,7 @@ class Cluster:
             if self.core.next_tick() <= self.now:
                 for name, back_off in self.core.records.back_offs.items():
                     if back_off.until <= self.now:
-                        self.book.state[name] = "waiting"
+                        self.book.state[name], self.book.queued_again_at[name] = "waiting", self.now
                 self.tell(events.Tick())
             elif self.core.ages_at(self.aged_at) <= self.now:
                 self.aged_at = self.now

@@ -5,6 +5,7 @@ A test names only the settings in which it needs to differ.
 
 import dataclasses
 import math
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -34,31 +35,30 @@ def queue(**changes: Any) -> queue_config.QueueConfig:
     return dataclasses.replace(QUEUE, **{"reservation_s": 0.0} | changes)
 
 
-def next_report(machine: decision_machine.Machine) -> events.Event | None:
-    """Return the next event that the control loop sends by itself in a healthy cluster, or None if there is none.
+def reports(machine: decision_machine.Machine) -> Iterator[events.Event]:
+    """Yield the events that the control loop would now send by itself in a healthy cluster. Each may outdate the next.
 
     The pods of every start are bound, those of an evicted gang are recreated, and a resumable job can restart anywhere.
     """
     for holding in machine.held:
         if holding.expires < math.inf:
-            return events.Bound(holding.gang.name)
+            yield events.Bound(holding.gang.name)
     for entry in machine.queue.waiting.values():
         if entry.absent:
-            return events.GangChanged(entry.gang)
+            yield events.GangChanged(entry.gang)
     for each in (*machine.held, *machine.queue.waiting.values()) if machine.config.awaits_pods else ():
         if resumable_gangs.is_resumable(machine, each.gang) and machine.records.of(each.gang.name).restarts_on is None:
-            return events.RestartChecked(each.gang.name)
-    return None
+            yield events.RestartChecked(each.gang.name)
 
 
 @dataclasses.dataclass(slots=True, eq=False)
 class HealthyMachine(decision_machine.Machine):
-    """A machine that gets every `next_report` at once, and adds the effects to those of the event that caused it."""
+    """A machine that gets its `reports` at once, and adds the effects to those of the event that caused it."""
 
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
         decided = list(decision_machine.Machine.handle(self, event, now))
         for _ in range(MOST_REPORTS):
-            if (report := next_report(self)) is None:
+            if (report := next(reports(self), None)) is None:
                 return decided
             decided += decision_machine.Machine.handle(self, report, now)
         raise AssertionError(f"gangs keep evicting each other after {event}")
