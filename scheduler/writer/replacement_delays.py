@@ -5,13 +5,14 @@ nothing up if Muster stops (ADR 19).
 """
 
 import asyncio
+import contextlib
 import functools
 from collections.abc import Sequence
 
 import structlog
 
-from scheduler.cluster import caches
-from scheduler.common.apiserver import errors, timestamps
+from scheduler.cluster import caches, mirror
+from scheduler.common.apiserver import errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.objects import job_replacements, pods
 from scheduler.workloads import operators
@@ -34,18 +35,41 @@ async def begin(api: fenced_client.FencedClient, cache: caches.ClusterCache, vic
         except (*errors.FAILED, fenced_client.Contended) as error:
             log.warning("the job may replace its pods while they terminate", job=job.path, problem=str(error))
 
-    jobs = []
-    for namespace, owner in {(pod.namespace, pod.owner) for pod in victims if pod.node and pod.tracked}:
-        kind = operators.registry().kinds.get(owner.kind)
-        item = cache.store[kind.store].get((namespace, owner.name)) if kind and kind.suspends else None
-        if kind and item and item["metadata"]["uid"] == owner.uid and job_replacements.needs_delay(item):
-            jobs.append(annotated_jobs.of(item, kind))
-    await api.all(map(delay, sorted(jobs)))
+    one_of_each = {pod.owner: pod for pod in victims if pod.node and pod.tracked}.values()
+    jobs = filter(None, (_job_of(cache, pod) for pod in one_of_each))
+    await api.all(delay(job) for job, item in jobs if job_replacements.needs_delay(item))
 
 
 async def end_all(api: fenced_client.FencedClient, cache: caches.ClusterCache) -> None:
     """Give each Job its own policy back once its evicted pods have ended or are overdue, until cancelled."""
-    await annotated_jobs.follow(cache, job_replacements.delayed_since, functools.partial(_end, api, cache))
+    async with asyncio.TaskGroup() as group:
+        group.create_task(_remove_ended_pods(api, cache))
+        await annotated_jobs.follow(cache, job_replacements.delayed_since, functools.partial(_end, api, cache))
+
+
+async def _remove_ended_pods(api: fenced_client.FencedClient, cache: caches.ClusterCache) -> None:
+    """Remove the evicted pods of these Jobs as soon as they have ended, which is safe, as it is for the pod collector.
+
+    The Job controller replaces them a second later, and a kubelet may take longer to clean up. Clients count the objects.
+    """
+    ended = asyncio.Queue[pods.Pod]()
+
+    def notice(change: mirror.Change) -> None:
+        pod = change.after if change.kind == "pods" else None
+        if pod and pod.finished and pod.deleting and not pod.tracked and change.before and not change.before.finished:
+            if (found := _job_of(cache, pod)) and job_replacements.delayed_since(found[1]):
+                ended.put_nowait(pod)
+
+    cache.listen_in_task(notice)
+    while pod := await ended.get():
+        with contextlib.suppress(*errors.FAILED):  # the kubelet removes it anyway
+            await api.delete(paths.of("v1", "pods", pod.namespace, pod.name), uid=pod.uid, grace_s=0)
+
+
+def _job_of(cache: caches.ClusterCache, pod: pods.Pod) -> tuple[annotated_jobs.Job, JsonDict] | None:
+    kind = operators.registry().kinds.get(pod.owner.kind)
+    item = cache.store[kind.store].get((pod.namespace, pod.owner.name)) if kind and kind.suspends else None
+    return (annotated_jobs.of(item, kind), item) if kind and item and item["metadata"]["uid"] == pod.owner.uid else None
 
 
 async def _end(

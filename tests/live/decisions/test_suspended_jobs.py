@@ -7,8 +7,9 @@ import pytest
 
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.model import names
-from tests.live import doomed, sites, teams, work
+from tests.live import doomed, queued_jobs, queues, sites, teams, work
 from tests.testbed import bodies
+from tests.testbed.controllers import kueue, manifests
 
 EXECUTE = ("--preempt", "execute")
 TENANTS = paths.of(names.API_VERSION, "tenants")
@@ -155,6 +156,35 @@ async def test_a_jobset_without_restarts_comes_back_whole(team, shape):
         assert before.isdisjoint(pod["metadata"]["uid"] for pod in await running(team, "train", 2))
         suspensions = await uncounted(team)
         assert shape == "stages" or suspensions == {"train-first-0": 1, "train-second-0": 1}
+
+
+async def test_kueue_requeues_a_jobset_with_claims_also_for_a_new_leader(team):
+    queue = kueue.cluster_queue_of(team.name, {"cpu": 64, "memory": "64Gi", "muster.dev/gpu": 16}, queues.CHECK)
+    await manifests.apply(team.api, [kueue.flavor(team.name), queue, kueue.local_queue(team.name, "main", team.name)])
+    item = jobset(team, "one gang")
+    item["metadata"]["labels"] = queues.QUEUED
+
+    async def is_off_the_clock():
+        [workload] = await team.list(kueue.VERSION, "workloads")
+        return "Admitted" not in queued_jobs.true(workload) and await are_gone(team, "train")
+
+    async with sharing(team, 16) as owner:
+        await team.apply(item)
+        for point in ("", "pod-marked"):
+            await running(team, "train", 2)
+            doom = doomed.Doom(team, point, EXECUTE)
+            if point:
+                doom.start()
+
+            async def meanwhile(doom=doom):
+                if doom.point:
+                    await doom.died()
+                    doomed.run(team.site, EXECUTE)
+                await team.until(is_off_the_clock, doomed.PATIENCE_S)
+
+            await reclaim(team, owner, 2, meanwhile)
+        await running(team, "train", 2)
+        assert len(await uncounted(team)) == 2
 
 
 async def test_no_job_of_a_jobset_counts_a_pod_once_the_first_can_stop(team):

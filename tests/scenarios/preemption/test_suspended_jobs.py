@@ -200,6 +200,19 @@ def test_a_job_without_retries_never_has_an_old_and_a_new_pod(way):
     run(play, max_grace_s=5 if way == "capped grace" else 0)
 
 
+def test_its_old_pods_are_removed_as_soon_as_they_have_ended():
+    async def play(site):
+        await borrower(site)
+        owner(site)
+        await site.wait(4)
+        for pod in (old := site.cluster.pods("train")):
+            site.cluster.patch("pods", name_of(pod), {"status": {"phase": "Failed"}}, "status")
+        await asyncio.sleep(0.5)
+        assert (len(old), site.cluster.pods("train")) == (2, [])
+
+    run(play)
+
+
 @pytest.mark.parametrize("spec", [{"backoffLimit": 6}, {"podReplacementPolicy": "Failed"}], ids=["retries", "own"])
 def test_other_jobs_keep_their_replacement_policy(spec):
     async def play(site):
