@@ -138,7 +138,7 @@ def test_a_job_that_loses_only_some_pods_stays_admitted(more):
 
 @pytest.mark.parametrize("others_lack_quota", [False, True])
 def test_a_moved_job_gets_its_new_devices(others_lack_quota):
-    """The job `rival` would fit on them, and `large` has waited for longer."""
+    """The job `rival` arrives while the moved one has no quota, and would fit on them."""
 
     async def play(kueue):
         site = kueue.site
@@ -148,11 +148,17 @@ def test_a_moved_job_gets_its_new_devices(others_lack_quota):
         if others_lack_quota:
             await kueue.submit("queued", 1, 4, priority=1)
         filler.delete()
+        kueue.quota, [old] = 0, small.running()
         large = await site.train("large", 1, 8)
         while not large.running() and small.running() and site.now < 400:
             await kueue.wait(2)
         rival = site.add_job(cases.Workload("rival", (1,), 4, run_s=900))
-        await kueue.wait(60)
+        await kueue.wait(4)
+        kueue.quota, admitted_s = 4, kueue.admitted_s["small"]
+        while kueue.cluster.get("pods", name_of(old)):
+            assert others_lack_quota or kueue.admitted_s["small"] == admitted_s
+            await kueue.wait(2)
+        await kueue.wait(40)
         assert (len(small.running()), len(large.running()), rival.worked_s) == (1, 1, 0)
         assert kueue.reasons == ({} if others_lack_quota else {"small": ["Preempted"]})
 

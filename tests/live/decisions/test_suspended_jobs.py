@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import os
+import signal
 
 import pytest
 
@@ -112,13 +114,12 @@ async def test_a_job_without_retries_replaces_a_pod_only_when_it_has_ended(team,
     async with sharing(team, 8) as owner:
         await team.apply(work.job("train", 1) | {"spec": spec})
         [old] = await running(team, "train", 1)
-        path = team.path("v1", "pods", old["metadata"]["name"])
 
         async def has(**wanted):
             job = await team.get(work.BATCH, "jobs", "train")
             return wanted.items() <= (job["spec"] | job["status"]).items()
 
-        async with slow_to_end(team, path):
+        with slow_to_end(team):
             await team.create([work.pod("owner", labels=owner)])
             await team.until(lambda: has(terminating=1, suspend=False))
             await asyncio.sleep(3)
@@ -127,14 +128,15 @@ async def test_a_job_without_retries_replaces_a_pod_only_when_it_has_ended(team,
         assert await uncounted(team) == {"train": 1}
 
 
-@contextlib.asynccontextmanager
-async def slow_to_end(team, path):
-    """Keep a pod in the API during the block, once it is deleted."""
-    await team.api.patch(path, {"metadata": {"finalizers": ["example.com/slow"]}}, client.STRATEGIC)
+@contextlib.contextmanager
+def slow_to_end(team):
+    """Pause the simulated kubelets during the block, so that deleted pods keep running."""
+    pid = team.site.home.parts.parts["kwok"].pid
+    os.kill(pid, signal.SIGSTOP)
     try:
         yield
     finally:
-        await team.api.patch(path, {"metadata": {"finalizers": None}})
+        os.kill(pid, signal.SIGCONT)
 
 
 def jobset(team, shape):

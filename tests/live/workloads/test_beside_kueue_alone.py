@@ -17,7 +17,8 @@ import pytest
 
 from scheduler.common.apiserver import client, errors
 from scheduler.common.apiserver.json_objects import JsonDict
-from tests.live import audit, queued_jobs, queues, sites, teams, work
+from scheduler.model import names
+from tests.live import audit, doomed, queued_jobs, queues, sites, teams, work
 from tests.patience import patient
 from tests.testbed import clusters
 from tests.testbed.controllers import kueue, manifests
@@ -223,3 +224,30 @@ async def test_every_job_that_finishes_under_kueue_alone_finishes_with_muster(
         assert tuple(name for name in muster.outcomes if name in case.order) == case.order
         workloads = await queued_jobs.workloads(managed)
         assert not any(workloads[name]["status"].get("requeueState") for name in evicted)
+
+
+async def test_a_job_that_muster_moves_is_requeued_and_gets_its_new_node(site: sites.Site, api: client.Client) -> None:
+    site.home.kubectl("cordon", MEMBERS[5].name)
+    in_rack = {work.RACK: MEMBERS[3].rack}
+
+    async def run(team: teams.Team, item: JsonDict) -> str:
+        await team.apply(item)
+        [pod] = await team.until(lambda: queued_jobs.running(team, item["metadata"]["name"]), doomed.PATIENCE_S)
+        return str(pod["spec"]["nodeName"])
+
+    def outside_kueue(name: str, gpus: int) -> JsonDict:
+        return work.job(name, 1) | {"spec": queued_jobs.job_spec(1, gpus, nodeSelector=in_rack)}
+
+    site.stop_muster()
+    site.start_muster("--preempt=execute", "--move-after-s=5")
+    async with teams.Team.open(site, api) as team:
+        await Side(team, MEMBERS[3:]).create_queue(Case(()), queues.CHECK)
+        spec = queued_jobs.job_spec(1, 4) | {"backoffLimit": 0}
+        before = await run(team, queued_jobs.job("small", queues.QUEUE, spec, annotations={names.RESUMABLE: "true"}))
+        assert await run(team, outside_kueue("filler", 4)) == before
+        elsewhere = await run(team, outside_kueue("other", 4))
+        await queued_jobs.succeed(team, await queued_jobs.running(team, "filler"))
+        assert await run(team, outside_kueue("large", 8)) == before
+        [pod] = await team.until(lambda: queued_jobs.running(team, "small"))
+        requeued = queued_jobs.true((await queued_jobs.workloads(team))["small"])["Requeued"]
+        assert (pod["spec"]["nodeName"], requeued["reason"]) == (elsewhere, "Preempted")
