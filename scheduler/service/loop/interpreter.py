@@ -117,7 +117,8 @@ class Interpreter:
         executor = self.executor
         match task:
             case Task.MARK_COMPLETE:
-                executor.arrived(gang)
+                if not gang.workload.evicted:  # a reservation is for the pods that replace these
+                    executor.arrived(gang)
                 executor.observer.completed(gang)
             case Task.SYNC_BUDGETS:
                 self.budgets.update_gang(gang, now)
