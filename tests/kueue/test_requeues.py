@@ -136,8 +136,8 @@ def test_a_job_that_loses_only_some_pods_stays_admitted(more):
     run(play)
 
 
-@pytest.mark.parametrize("others_lack_quota", [False, True])
-def test_a_moved_job_gets_its_new_devices(others_lack_quota):
+@pytest.mark.parametrize(("others_lack_quota", "new_leader"), [(False, False), (True, False), long(False, True)])
+def test_a_moved_job_gets_its_new_devices(others_lack_quota, new_leader):
     """The job `rival` arrives while the moved one has no quota, and would fit on them."""
 
     async def play(kueue):
@@ -152,9 +152,12 @@ def test_a_moved_job_gets_its_new_devices(others_lack_quota):
         large = await site.train("large", 1, 8)
         while not large.running() and small.running() and site.now < 400:
             await kueue.wait(2)
-        rival = site.add_job(cases.Workload("rival", (1,), 4, run_s=900))
+        rival = site.add_job(cases.Workload("rival", (1,), 4, run_s=900, submit_s=site.now + 20 * new_leader))
         await kueue.wait(4)
         kueue.quota, admitted_s = 4, kueue.admitted_s["small"]
+        if new_leader:
+            await kueue.wait(2)
+            await kueue.cluster.restart()
         while kueue.cluster.get("pods", name_of(old)):
             assert others_lack_quota or kueue.admitted_s["small"] == admitted_s
             await kueue.wait(2)
