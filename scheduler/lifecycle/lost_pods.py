@@ -36,15 +36,22 @@ RETURN_S = 60.0
 
 
 class Delay(enum.Enum):
-    """What a pod on an unreachable node is waiting for before Muster removes it."""
+    """Why Muster has not removed a pod on an unreachable node."""
 
-    DISABLED = "--dead-node-after is not set"
-    STATEFUL = "its StatefulSet promises that it never runs twice"
-    UNDECLARED = "Kubernetes has not tainted the node for eviction"
-    TOLERATED = "it tolerates an unreachable node for longer than the timeout"
-    OUTAGE = "so many nodes are unready that Kubernetes has to evict it first"
-    IRREPLACEABLE = "it would not be recreated, so Kubernetes has to evict it first"
-    TIMEOUT = "the node has not been unreachable for long enough"
+    DISABLED = enum.auto()
+    """`--dead-node-after` is not set."""
+    STATEFUL = enum.auto()
+    """Its StatefulSet promises that it never runs twice."""
+    UNDECLARED = enum.auto()
+    """Kubernetes has not tainted the node for eviction."""
+    TOLERATED = enum.auto()
+    """It tolerates an unreachable node for longer than the timeout."""
+    OUTAGE = enum.auto()
+    """So many nodes are not ready that Kubernetes has to evict it first."""
+    IRREPLACEABLE = enum.auto()
+    """Its work would be lost, so Kubernetes has to evict it first."""
+    TIMEOUT = enum.auto()
+    """The node has not been unreachable for long enough."""
 
 
 @dataclass(frozen=True, slots=True)
