@@ -55,10 +55,11 @@ async def _remove_ended_pods(api: fenced_client.FencedClient, cache: caches.Clus
     ended = asyncio.Queue[pods.Pod]()
 
     def notice(change: mirror.Change) -> None:
-        pod = change.after if change.kind == "pods" else None
-        if pod and pod.finished and pod.deleting and not pod.tracked and change.before and not change.before.finished:
-            if (found := _job_of(cache, pod)) and job_replacements.delayed_since(found[1]):
-                ended.put_nowait(pod)
+        if change.kind != "pods" or change.before is None or change.before.finished or (pod := change.after) is None:
+            return
+        found = _job_of(cache, pod) if pod.finished and pod.deleting and not pod.tracked else None
+        if found and job_replacements.delayed_since(found[1]):
+            ended.put_nowait(pod)
 
     cache.listen_in_task(notice)
     while pod := await ended.get():
