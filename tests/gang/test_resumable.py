@@ -268,3 +268,12 @@ def test_a_borrower_that_could_get_cover_backfills_for_another_tenant():
     submit(core, guest(tenant="web"), 2000)
     assert "guest" in core.held
     assert evicted(core.handle(events.GangFinished("blocker"), 3000)) == [("guest", BACKFILL)]
+
+
+@pytest.mark.regression
+def test_a_borrower_does_not_evict_a_covered_backfiller_that_would_reclaim_its_gpus():
+    core = reserved(blocker={"tenant": "web"}, tenants=(LOANS[0], teams.tenant("web", teams.quota(4))), preempt=True)
+    submit(core, guest(tenant="web"), 2000)
+    assert "guest" in core.held and evicted(core.handle(events.GangFinished("blocker"), 3000)) == []
+    core.handle(events.GangFinished("guest"), 4000)
+    assert "large" in core.held

@@ -11,7 +11,7 @@ from scheduler.gang import effects
 from scheduler.gang.constraints import one_model
 from scheduler.gang.passes import queue_walks
 from scheduler.gang.queries import node_pools
-from scheduler.gang.reservations import overdue_starts, reserved_nodes
+from scheduler.gang.reservations import nearest_nodes, overdue_starts, reserved_nodes
 from scheduler.messages import refusal_messages
 from scheduler.model import mig_modes
 from scheduler.placement.packing import several_roles
@@ -137,6 +137,8 @@ def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     former_rules.use_former_overrides(monkeypatch)
     # Nobody backfilled once a starving gang's predicted start had passed (g72 in events-calendar).
     monkeypatch.setattr(overdue_starts, "backfill_limit", lambda _, reserved: reserved.predicted_at)
+    # All gangs of a tenant that borrows counted as reclaimable when nodes were chosen for an owner (events-quotas7).
+    monkeypatch.setattr(nearest_nodes, "_has_borrowed_pods", lambda *_: True)
     if folder == SEVENTH:
         return
     # A gang whose workload had overrun kept its equals from preempting (g51 in events-idle).

@@ -3,6 +3,7 @@
 from scheduler.gang import state_views
 from scheduler.gang.parts import holdings, queues
 from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.preemption import covered_gangs
 from scheduler.gang.queries import exclusions, gang_times
 from scheduler.model import gangs
 from scheduler.placement import placements
@@ -64,7 +65,16 @@ def backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
         return frozenset()
     there = (state.held[other] for other, own in state.records.hosts.items() if name in own and other in state.held)
     able = (each.gang for each in there if may_restart(state, each))
-    return frozenset(gang.name for gang in able if gives_way(state, gang, entry.gang))
+    willing = (gang for gang in able if gives_way(state, gang, entry.gang))
+    return frozenset(gang.name for gang in willing if not _would_reclaim(state, gang, entry.gang))
+
+
+def _would_reclaim(state: state_views.StateView, gang: gangs.Gang, owner: gangs.Gang) -> bool:
+    """Return whether a quota has come to cover a backfiller, which would take its GPUs back from a borrowing `owner`."""
+    if not (state.config.preempt and state.ledger.quotas and gang.preempts) or gang.tenant == owner.tenant:
+        return False
+    cover = covered_gangs.CoveredGangs(state.held, state.ledger, state.records.hidden)
+    return bool(cover.pods(gang)) and not state.ledger.entitled(owner)
 
 
 def gives_way(state: state_views.StateView, gang: gangs.Gang, owner: gangs.Gang) -> bool:

@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 from scheduler.gang import state_views
 from scheduler.gang.constraints import one_model, separate_roles
 from scheduler.gang.parts import deadlines, holdings, queues
+from scheduler.gang.preemption import covered_gangs
 from scheduler.gang.queries import backfill, gang_times
 from scheduler.gang.reservations import endless_gangs, unlent_nodes
 from scheduler.gang.tenants import quotas
@@ -209,9 +210,11 @@ class NearestNodes:
         state = self.state
         stages: list[list[holdings.Holding]] = [[] for _ in STAGES]
         borrowing = set(filter(state.ledger.borrows, state.ledger.used))
+        cover = covered_gangs.CoveredGangs(state.held, state.ledger, state.records.hidden)
         for holding in state.held:
             borrows = holding.gang.tenant in borrowing
-            at_hand = holding.ending or (borrows and state.config.preempt and holding.reclaimable)
+            may_lose = borrows and state.config.preempt and holding.reclaimable
+            at_hand = holding.ending or (may_lose and _has_borrowed_pods(cover, holding))
             stages[RECLAIMABLE if at_hand else BORROWED if borrows else WITHIN_QUOTA].append(holding)
         return stages
 
@@ -254,3 +257,7 @@ class NearestNodes:
                     run_s = min(state.runs.expected_s(gang) or 0.0, gang_times.limits(state, gang).limit_s)
                 ends.append((holding.started_at + run_s, holding.placement.grants))
         return ends if any(end >= state.now + shortest_s for end, _ in ends) else []
+
+
+def _has_borrowed_pods(cover: covered_gangs.CoveredGangs, holding: holdings.Holding) -> bool:
+    return cover.pods(holding.gang) < len(holding.placement.grants)

@@ -1,0 +1,22 @@
+"""A free node is lent while an owner waits for covered jobs to end, because the owner can reclaim it then."""
+
+import pytest
+
+from scheduler.gang import effects, events
+from tests.gang.tenants.teams import quota, tenant
+from tests.gang.test_resumable import evicted, machine, run_on, submit
+from tests.support.small_core import gang
+
+
+@pytest.mark.regression
+def test_the_covered_jobs_of_a_tenant_that_borrows_do_not_count_as_reclaimable():
+    quotas = {"owner": 8, "a": 4, "web": 3, "guest": 0}
+    core = machine(3, preempt=True, patience_s=0.0, tenants=tuple(tenant(name, quota(n)) for name, n in quotas.items()))
+    run_on(core, 1, gang("covered", 1, tenant="a"))
+    run_on(core, 2, gang("fixed", 1, 3, tenant="web"))
+    run_on(core, 2, gang("borrows", 1, 1, tenant="a"), first_gpu=3, now=1)
+    assert submit(core, gang("large", 2, tenant="owner"), 10) == []
+    submit(core, gang("lent", 1, tenant="guest"), 20)
+    assert "lent" in core.held
+    assert evicted(core.handle(events.GangFinished("covered"), 3000)) == [("lent", effects.Eviction.RECLAIMED)]
+    assert "large" in core.held
