@@ -51,7 +51,7 @@ def test_gangs_start_in_the_order_of_their_positions(mode, quotas):
     tenants, config = QUOTAS[quotas]
     for seed in SEEDS:
         dice = random.Random(f"{mode} {quotas} {seed}")
-        teams, blocker = blocked(*tenants, mode=mode, **config)
+        teams, blocker = blocked(*tenants, mode=mode, preempt=False, **config)
         for _ in range(18):
             fields = {"priority": dice.choice([0, 0, 0, 5]), "expected_s": dice.choice([0.0, 600.0, 9000.0])}
             teams.submit(dice.choice("aabc"), gpus=dice.choice([1, 2]), **fields)
