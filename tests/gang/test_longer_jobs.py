@@ -10,8 +10,8 @@ from scheduler.forecast import futures
 from scheduler.gang import effects, events
 from scheduler.gang.parts import node_supplies, run_times
 from scheduler.model import gangs, time_limits
+from tests.gang.small_sites import DAY_S, evicted, machine, run_on, submit, under_new_leader
 from tests.gang.tenants.teams import quota, tenant
-from tests.gang.test_resumable import DAY_S, evicted, machine, run_on, submit, under_new_leader
 from tests.support.small_core import gang
 
 YIELDED, HOUR_S = effects.Eviction.YIELDED, 3600.0

@@ -9,50 +9,14 @@ import pytest
 from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.preemption import covered_gangs, move_search
 from scheduler.model import node_constraints, time_limits
-from scheduler.snapshot import snapshots
+from tests.gang.small_sites import DAY_S, evicted, machine, run_on, submit, under_new_leader
 from tests.gang.tenants import teams
 from tests.support import installed, small_core
 from tests.support.small_core import gang
 
 MOVED, BACKFILL = effects.Eviction.MOVED, effects.Eviction.BACKFILL
-DAY_S = 86_400.0
 LOANS = (teams.tenant("default", teams.quota(0)), teams.tenant("web", teams.quota(0)))
 SETTINGS = [{}, {"preempt": False}, {"mode": "skip"}, {"tenants": LOANS}, {"tenants": LOANS, "preempt": False}]
-
-
-def machine(nodes=2, **settings):
-    config = installed.queue(**{"patience_s": 1000.0} | settings)
-    return installed.HealthyMachine(small_core.compiled(small_core.NAMES[:nodes]), config)
-
-
-def run_on(core, node, job, first_gpu=0, now=0.0):
-    mask = (1 << job.gpus) - 1 << first_gpu
-    core.handle(events.Adopted(job, (snapshots.Grant(node, mask, small_core.FULL, 1000),)), now)
-
-
-def evicted(answer):
-    return [(each.gang.name, each.reason) for each in answer if isinstance(each, effects.Evict)]
-
-
-def submit(core, job, now):
-    return evicted(core.handle(events.GangSubmitted(job), now))
-
-
-def under_new_leader(core, now, failed=()):
-    other = installed.HealthyMachine(core.scoring, core.config)
-    for node in failed:
-        other.handle(events.NodeFailed(node), now)
-    other.handle(events.DrainsRestored(tuple(core.drains)), now)
-    for each in core.held:
-        hosts = core.records.of(each.gang.name).hosts
-        times = {"ran_s": each.ran_s(now), "waited_s": now - core.records.submitted(each.gang.name, now)}
-        times["before_moves_s"] = each.started_at - each.covered_from
-        other.handle(events.Adopted(each.gang, each.placement.grants, queued_us=each.number, hosts=hosts, **times), now)
-    for each in core.queue.in_order():
-        was_evicted = core.records.of(each.gang.name).was_evicted
-        other.handle(events.GangSubmitted(each.gang, now - each.since, each.number, was_evicted=was_evicted), now)
-    other.handle(events.QueueAged(), now)
-    return other
 
 
 def scattered(fields=None, **settings):

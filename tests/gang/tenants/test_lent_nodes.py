@@ -3,8 +3,8 @@
 import pytest
 
 from scheduler.gang import effects, events
+from tests.gang.small_sites import evicted, machine, run_on, submit
 from tests.gang.tenants.teams import quota, tenant
-from tests.gang.test_resumable import evicted, machine, run_on, submit
 from tests.support.small_core import gang
 
 

@@ -61,6 +61,13 @@ class Site:
         await self.wait(10)
         return made
 
+    async def wait_with_restart(self, seconds: int, restart_s: int | None) -> None:
+        """Wait, and restart the scheduler after `restart_s` of that time unless it is None."""
+        if restart_s is not None:
+            await self.wait(restart_s)
+            await self.cluster.restart()
+        await self.wait(seconds - (restart_s or 0))
+
     async def wait(self, seconds: int) -> None:
         for _ in range(0, seconds, STEP_S):
             node_pools.schedule(self.cluster)

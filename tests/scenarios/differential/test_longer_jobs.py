@@ -5,9 +5,8 @@ import pytest
 from scheduler.gang.queries import longer_jobs
 from scheduler.model import names
 from tests.scenarios.differential import cases, sites
-from tests.scenarios.differential.test_resumable import WITH_NOTICE, wait
 
-LONG = WITH_NOTICE | {names.EXPECTED_S: "86400"}
+LONG = {names.RESUMABLE: "true", names.NOTICE_PERIOD: "20s", names.EXPECTED_S: "86400"}
 SHORT = {names.EXPECTED_S: "60"}
 
 pytestmark = pytest.mark.slow
@@ -24,7 +23,7 @@ def test_the_long_job_yields_once_and_returns(restart_s):
     async def play(site):
         long = await site.train("long", 1, 8, retries=0, annotations=LONG)
         short = site.add_job(cases.Workload("short", (1,), run_s=60, annotations=SHORT))
-        await wait(site, 100, restart_s)
+        await site.wait_with_restart(100, restart_s)
         assert short.running() and not long.running()
         await site.wait(90)
         assert short.end == "Completed" and long.running() and not long.jobs[0].failures
@@ -42,7 +41,7 @@ def test_no_job_yields_to_one_that_was_evicted(restart_s):
         urgent = await site.train("urgent", 1, 8, priority=100)
         await site.wait(30)
         assert urgent.running() and long.running() and not again.running()
-        await wait(site, 150, restart_s)
+        await site.wait_with_restart(150, restart_s)
         assert long.running() and not again.running() and len(set(site.events("GangEvicted"))) == 1
 
     sites.run(play, "aa", preempt="execute")

@@ -17,13 +17,6 @@ def node_of(job) -> str:
     return "".join(pod["spec"]["nodeName"] for pod in job.running())
 
 
-async def wait(site: sites.Site, seconds: int, restart_s: int | None) -> None:
-    if restart_s is not None:
-        await site.wait(restart_s)
-        await site.cluster.restart()
-    await site.wait(seconds - (restart_s or 0))
-
-
 async def move(site, prepare=lambda _: None, restart_s=None, **fields):
     """Scatter two jobs and submit one of a whole node. Return whether it starts, and the Events of evictions."""
     filler = await site.train("filler", 1, 6)
@@ -34,7 +27,7 @@ async def move(site, prepare=lambda _: None, restart_s=None, **fields):
     prepare(site)
     await site.wait(20)
     large = site.add_job(cases.Workload("large", (1,), run_s=86_400))
-    await wait(site, 80, restart_s)
+    await site.wait_with_restart(80, restart_s)
     assert small.running() and (node_of(small) == node_of(fixed)) == bool(large.running())
     assert not small.jobs[0].failures
     return bool(large.running()), sorted(set(site.events("GangEvicted")))
@@ -49,7 +42,7 @@ async def backfill(site, prepare=lambda _: None, restart_s=None, pods=1, **field
     small = await site.train("small", pods, 8 // pods, **{"annotations": OPT_IN} | fields)
     is_early = bool(small.running())
     blocker.delete()
-    await wait(site, 70, restart_s)
+    await site.wait_with_restart(70, restart_s)
     assert len(large.running()) == 2
     large.delete()
     await site.wait(30)
@@ -109,7 +102,7 @@ def test_a_moved_job_keeps_its_cover_under_a_new_leader():
     async def story(site):
         started, _ = await move(site, with_quota)
         assert started and covered(site) == {"default/job-small"}
-        await wait(site, 10, restart_s=0)
+        await site.wait_with_restart(10, restart_s=0)
         assert covered(site) == {"default/job-small"}
 
     play(story)
