@@ -686,3 +686,21 @@ def test_the_invariants_hold_while_gangs_shrink_and_wait_for_better_places(seed:
         state.idle_gpus_are_explained()
         state.reservations_end_in_a_start()
         state.who_waits_has_to()
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("queue", [{}, {"awaits_pods": False}], ids=["live", "simulated"])
+def test_two_tenants_do_not_reclaim_from_each_other_in_vain(queue: dict[str, Any]) -> None:
+    """Both would exceed their quotas by a small gang. The large job of `ml` would not keep what it reclaims."""
+    crowd = [
+        {"pods": {"node": 2}, "tenant": "ml", "expected_s": 60.0},
+        {"pods": {"node": 1}, "tenant": "web"},
+        {"pods": {"pair": 1}, "tenant": "ml", "priority": 2, "followers": "later stage"},
+        {"pods": {"whole": 1}, "tenant": "web", "serves": True},
+    ]
+    state, quotas = Fleet(), (8, math.inf, 4, math.inf, math.inf)
+    stream = progress_model.Stream(1, 0.0, "", 1, True)
+    state.start([[8, 4], [4]], queue, quotas, ("opportunity-cost", "tas-best-fit"), crowd, stream)
+    state.reservations_end_in_a_start()
+    state.wait(5000)
+    assert not state.book.evictions[effects.Eviction.RECLAIMED]

@@ -262,11 +262,13 @@ class Rights:
         """Return whether the gang has a claim against a borrower.
 
         One that will borrow itself needs a higher priority, or must be nearly covered while the other is not. Otherwise
-        two such gangs would take turns.
+        two such gangs would take turns. A gang that makes a job of a higher priority borrow spares nearly covered gangs
+        too: one would reclaim from that job, which would then preempt the gang.
         """
-        if self.standing.is_covered or not self.standing.claims:
-            return self.standing.is_covered
-        if self.standing.is_nearly_covered:
+        standing = self.standing
+        if not standing.claims or (standing.is_covered and not standing.displaces_higher):
+            return standing.is_covered
+        if standing.is_covered or standing.is_nearly_covered:
             return self.cover.nearly_covered_pods(borrower) == self.cover.pods(borrower)
         return borrower.victim_priority < self.gang.priority
 
