@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from scheduler.gang import state_views
 from scheduler.gang.parts import queues, run_limits
 from scheduler.gang.passes import pass_reservations
-from scheduler.gang.queries import added_nodes, longer_jobs, queue_order
+from scheduler.gang.queries import added_nodes, longer_jobs, queue_order, unlent_swaps
 from scheduler.model import reasons
 
 
@@ -154,7 +154,8 @@ def bars(state: state_views.StateView, entry: queues.Waiting) -> int:
     has_claimed = gang.name in state.records.claimed_share
     is_exempt = added_nodes.is_exempt(state, gang.name)
     displaces_none = bool(state.held.resumable and entry.shape.lasts_s) and not longer_jobs.may_displace(state, entry)
-    return has_overrun + 2 * is_paused + 4 * has_claimed + 8 * is_exempt + 16 * displaces_none
+    awaits_swap = state.now < unlent_swaps.allowed_from(state, entry)
+    return has_overrun + 2 * is_paused + 4 * has_claimed + 8 * is_exempt + 16 * displaces_none + 32 * awaits_swap
 
 
 def _is_unreported(entry: queues.Waiting) -> bool:

@@ -21,6 +21,7 @@ from scheduler.gang.queries import (
     placing,
     queue_order,
     resumable_gangs,
+    unlent_swaps,
 )
 from scheduler.gang.queries.demands import Demand
 from scheduler.gang.state_views import StateView
@@ -155,6 +156,7 @@ class Shortcuts:
         limits = (
             *((each.purpose, each.owner.name) for each in against),
             max(state.now, one_model.waits_until(state, entry)),
+            state.now < unlent_swaps.allowed_from(state, entry),
         )
         version = state.decisions, state.held.removed, tuple(state.notices.victims())
         as_shorter = self._has_longer_jobs(entry) and (entry.shape.lasts_s, queue_walks.bars(state, entry))

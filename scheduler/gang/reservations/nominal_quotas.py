@@ -15,11 +15,13 @@ from scheduler.gang import machine_state, state_views
 from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.parts import queues
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
+from scheduler.gang.preemption import standings
 from scheduler.gang.queries import exclusions, gang_times, placing
 from scheduler.gang.reservations import endless_gangs, nearest_nodes
 from scheduler.gang.tenant_specs import ANY
 from scheduler.gang.tenants import quotas
 from scheduler.gang.tenants.tenant_trees import FILE, ROOT
+from scheduler.model import gangs
 from scheduler.placement import placements
 
 
@@ -145,7 +147,7 @@ def _owners(state: state_views.StateView) -> list[tuple[str, queues.Waiting]]:
         else ()
     ):
         gang = entry.gang
-        if (guarantor := ledger.guarantor(gang)) != ROOT and ledger.least(gang):
+        if (guarantor := ledger.guarantor(gang)) != ROOT and ledger.least(gang) and not _has_used_claim(state, gang):
             found.append((guarantor, entry))
     return sorted(
         found,
@@ -155,6 +157,13 @@ def _owners(state: state_views.StateView) -> list[tuple[str, queues.Waiting]]:
             each[1].key,
         ),
     )
+
+
+def _has_used_claim(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether a gang has used its one claim by `Standing.displaces_higher`, so that it waits like a borrower."""
+    if gang.name not in state.records.claimed_share or not state.ledger.displaces(gang):
+        return False
+    return standings.Standing(gang, state.eviction_context(state.now)).displaces_higher
 
 
 def _can_get_quota(state: state_views.StateView, entry: queues.Waiting) -> bool:

@@ -8,8 +8,8 @@ from scheduler.gang import effects
 from scheduler.gang.constraints import blocking_gangs, one_model, replacements, spread_placement
 from scheduler.gang.constraints.label_values import Answer
 from scheduler.gang.parts import holdings
-from scheduler.gang.preemption import candidates, eviction_search, partial_victims, rights
-from scheduler.gang.queries import added_nodes, competing_pods, demands, placing, preferences
+from scheduler.gang.preemption import candidates, eviction_search, partial_victims, rights, standings
+from scheduler.gang.queries import added_nodes, competing_pods, demands, placing, preferences, unlent_swaps
 from scheduler.gang.queries.demands import Demand
 from scheduler.gang.queries.trials import Trial
 from scheduler.gang.reservations import unlent_nodes
@@ -48,8 +48,15 @@ class VictimSearch:
                 weaker = [each for each in weaker if self.state.held[each.gang.name].ending]
             if not (weaker and self._may_suffice(reason, weaker)):
                 continue
-            if found := self._best_among(reason, weaker):
-                return self._beside_unlent(found, reason) if self.lacks_unlent else self._beside_larger_victims(found)
+            if (found := self._best_among(reason, weaker)) is None:
+                continue
+            if not self.lacks_unlent:
+                return self._beside_larger_victims(found)
+            found = self._beside_unlent(found, reason)
+            if (entry := self.demand.entry) is None or not self._leaves_victims_idle(found):
+                return found
+            if standings.Standing(self.request, self.holders).is_covered:
+                return found if self.state.now >= unlent_swaps.allowed_from(self.state, entry) else None
         return None
 
     def takes_covered_jobs(self, proposal: Proposal) -> bool:
@@ -197,6 +204,12 @@ class VictimSearch:
         smaller = Trial(self.state, taken=unlent_nodes.least_useful(self.state, self.request)).view
         other = replace(self, state=smaller)._best_among(reason, found.candidates)
         return other if other and self._loss(other)[:2] <= self._loss(found)[:2] else found
+
+    def _leaves_victims_idle(self, found: Proposal) -> bool:
+        """Return whether a victim is evicted only so that its GPUs become the unlent ones; see `unlent_swaps`."""
+        taken, held = {grant.node for grant in found.needed}, self.state.held
+        running = (each for each in found.victims if not held[each.gang.name].ending)
+        return any(taken.isdisjoint(grant.node for grant in each.grants) for each in running)
 
     def _beside_larger_victims(self, found: Proposal) -> Proposal:
         """Keep a gang that only lacks quota off the nodes of larger victims, so that they can return there."""

@@ -8,6 +8,7 @@ import pytest
 
 from scheduler.gang import decision_machine, events
 from scheduler.gang.parts.reserved_capacity import Purpose
+from scheduler.gang.queries import unlent_swaps
 from scheduler.gang.reservations import idle_budget
 from scheduler.model.reasons import Reason
 from tests.gang import time_model
@@ -74,12 +75,38 @@ def test_a_preemptor_takes_the_gpus_of_its_victim_and_not_the_unlent_ones(gpus):
     assert days.running["own"].nodes < days.runs[0].nodes
 
 
-def test_an_owner_takes_unlent_gpus_if_those_of_the_borrowers_are_scattered():
+def with_scattered_borrowers(loan_s=HOUR):
+    """The only free node is not lent, and each other one runs a covered job of `b` and a borrower."""
     days = cluster(3, tenant("a", quota(4)), tenant("b", quota(4)), NOTEBOOKS)
     for number, team in enumerate(["b", "guest"] * 2):
-        days.job(f"{team}-{number}", 1, HOUR, 2, tenant=team)
+        days.job(f"{team}-{number}", 1, HOUR if team == "b" else loan_s, 2, tenant=team)
+    return days
+
+
+@pytest.mark.parametrize(("serves", "wait_s"), [(False, unlent_swaps.WAIT_S), (True, 0)], ids=["job", "service"])
+def test_an_owner_takes_unlent_gpus_if_those_of_the_borrowers_are_scattered(serves, wait_s):
+    days = with_scattered_borrowers()
+    days.job("own", 1, HOUR, tenant="a", serves=serves)
+    days.until(600)
+    assert days.waiting == {"guest-1", "guest-3"} and days.start("own") == wait_s
+
+
+@pytest.mark.regression
+def test_nobody_is_evicted_for_unlent_gpus_if_other_jobs_end_within_minutes():
+    days = with_scattered_borrowers(loan_s=100)
     days.job("own", 1, HOUR, tenant="a")
-    assert days.waiting == {"guest-1", "guest-3"}
+    days.until(600)
+    assert days.start("own") == 100 and not any(run.eviction for run in days.runs)
+
+
+@pytest.mark.regression
+def test_a_borrower_evicts_no_job_whose_gpus_it_would_not_use():
+    days = cluster(3, tenant("a"), tenant("b", quota(8)), NOTEBOOKS)
+    for number, team in enumerate("ba" * 2):
+        days.job(f"{team}-{number}", 1, HOUR, 2, tenant=team)
+    days.job("urgent", 1, HOUR, tenant="a", priority=1)
+    days.until(HOUR / 2)
+    assert days.waiting == {"urgent"} and not any(run.eviction for run in days.runs)
 
 
 def test_nobody_is_evicted_while_a_terminating_gang_frees_enough():
@@ -116,7 +143,7 @@ def test_leaving_the_unlent_gpus_free_breaks_no_disruption_budget():
     for number, node in enumerate((*A, *B, *C[:3], "c2")):
         site.run(job(f"small-{number}", 1, 1, priority=LOW, tenant="ml"), [node])
     site.send(events.BudgetsChanged("guarded", 1))
-    site.submit(job("own", 1, 8, priority=HIGH, tenant="ml"))
+    site.submit(job("own", 1, 8, priority=HIGH, tenant="ml", serves=True))
     assert "own" in site.machine.held and "guarded" not in site.evicted
 
 
@@ -167,3 +194,17 @@ def test_jobs_start_and_are_evicted_as_in_the_smaller_cluster(seed, mode, preemp
 @pytest.mark.parametrize("seed", range(6))
 def test_all_jobs_run_while_the_unlent_gpus_are_scattered_and_partly_used(seed):
     assert lived(cluster(6, NOTEBOOKS, *TEAMS, preempt=seed % 2 == 0), seed, (1, 2, 4, 4), [*"aabb", "notebooks"])
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("has_claimed", [False, True])
+def test_nothing_is_withheld_for_a_gang_that_has_used_its_one_claim(has_claimed):
+    days = cluster(6, tenant("a", quota(12)), tenant("b", quota(12)))
+    days.job("small", 1, 9 * HOUR, 1, tenant="a", priority=1)
+    days.job("covered", 3, 9 * HOUR, tenant="b")
+    days.job("large", 3, HOUR, tenant="a")
+    if has_claimed:
+        days.machine.records.set_claimed_share("large")
+        days.send(events.QueueAged())
+    days.job("loan", 1, HOUR, tenant="guest", notice_s=60)
+    assert ("loan" in days.running) is has_claimed
