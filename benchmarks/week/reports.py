@@ -87,9 +87,9 @@ class Report:
                 name = measure if peer == CONFIGURED else f"{measure} beside the {peer}"
                 yield f"{name}: {self._cluster}, {way}", functools.partial(beside, way, measure, peer)
         if counts := self._estimates():
-            for part, whole in ((estimates.INSIDE, estimates.ESTIMATED), (estimates.JUMPS, estimates.REVISIONS)):
-                share = 100 * counts[part] / counts[whole] if counts[whole] else math.nan
-                taken = share, f"{counts[part]} of {counts[whole]} {whole}"
+            # Only large changes are published, so the share of jumps among the revisions would say little.
+            for part in (estimates.INSIDE, estimates.JUMPS) if (waits := counts[estimates.ESTIMATED]) else ():
+                taken = 100 * counts[part] / waits, f"{counts[part]} in {waits} {estimates.ESTIMATED}"
                 yield f"{part}: {self._cluster}", lambda taken=taken: taken
         if MUSTER in self._draws[LIVED]:
             yield from self._lived_measurements()

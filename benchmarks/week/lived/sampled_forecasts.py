@@ -1,7 +1,8 @@
 """Lets the scheduler forecast starts for a few minutes in every few hours.
 
-A forecast takes seconds of processor time, and an installed scheduler makes thousands in a week. The sampled ones are
-complete. They are withdrawn after each sample, so that nobody takes an outdated one for the scheduler's opinion.
+A forecast takes seconds of processor time, and an installed scheduler makes thousands in a week. The sampled ones have
+the installed budgets of time, so they depend a little on the machine. They are withdrawn after each sample, so that the
+checker does not take an outdated one for the scheduler's opinion.
 """
 
 import time
