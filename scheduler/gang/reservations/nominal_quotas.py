@@ -113,7 +113,6 @@ def _for_owners(
             copies += 1
         # What it could reclaim at once is not lent first, only to be taken back in the same pass.
         reclaims = state.config.preempt and least.preempts and guarantor == least.tenant
-        reclaims &= not (displaces and least.name in state.records.claimed_share)  # See `Standing.displaces_higher`.
         yield Reservation(
             Purpose.NOMINAL,
             entry.gang,

@@ -141,7 +141,9 @@ def test_an_eviction_names_the_workload_and_of_another_team_only_the_tenant():
         await teams.job("loan", "vision", 1)
         await teams.job("owner", "speech", 1)
         first, second = scenarios.last_event(teams.cluster, "loan", "GangEvicted").split(". ")
-        assert first.startswith("Job default/loan is evicted for Job default/owner, because its tenant had borrowed GPUs")
+        assert first.startswith(
+            "Job default/loan is evicted for Job default/owner, because its tenant had borrowed GPUs"
+        )
         assert second.endswith("queued again.")
 
         loan, owner = (teams.cluster.home.scheduler.loop.tracked[f"default/job-{name}"] for name in ("loan", "owner"))
