@@ -2,7 +2,7 @@
 
 The owners of the machine's state, here and in `capacity` and `tenants`. Unless noted, only events change it:
 
-- `Queue`: waiting gangs. Lifetime: until the gang starts or ends.
+- `Queue`: waiting gangs, and their `Sweeps`. Lifetime: until the gang starts or ends.
 - `Holdings`: placed gangs. Lifetime: until the gang loses its devices.
 - `Ledger`: use of quotas. Lifetime: as long as the gang is placed.
 - `Reservations`: nodes and quota set aside. Lifetime: until it is used, withdrawn or expires.
