@@ -1,6 +1,5 @@
 """Explain why a waiting gang does not preempt lower-priority gangs or gangs that borrow quota."""
 
-import itertools
 import time
 from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import replace
@@ -23,9 +22,6 @@ Reason = reasons.Reason
 
 NAMED = 3
 """The maximum number of gangs listed in a message."""
-
-FEW_RUNNING, FIRST = 128, 4
-"""Beside more running gangs than this, victims are examined only for the first waiting gangs of a tenant and priority."""
 
 LACKS_CAPACITY = reasons.SHORTAGES | {Reason.DOMAIN}
 
@@ -93,7 +89,7 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
             (name, round(wait.epoch_s + notices.given[name].until)) for name in sorted(victims & set(notices.given))
         )
         return [Cause.of("NoticeEnds", ends=ends)] if ends else []
-    if _is_far_back(wait.machine, gang):
+    if wait.is_far_back:
         return ()
     staying = [*_lower_priority(wait, gang), *_by_pod_priority(wait, gang), *_protected(wait, gang)]
     return *(staying or _futile(wait, gang)), *([*_above_minimum(wait, gang)] or _overtaken(wait, gang))
@@ -104,18 +100,6 @@ def protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the whole gang would fit after a restart, but a PodDisruptionBudget forbids restarting it."""
     if wait.budgets and repairs.fits_without(wait.machine, gang, (), (gang.name,)):
         yield Cause.of("RestartForbidden", budget=wait.budgets[0])
-
-
-def _is_far_back(machine: decision_machine.MachineView, gang: gangs.Gang) -> bool:
-    """Return whether a gang waits behind several of its tenant and priority, in a cluster with many running gangs.
-
-    To examine each running gang for each waiting one would take most of the control loop's time there. The gangs ahead
-    show what keeps that part of the queue from preempting.
-    """
-    queue = machine.queue
-    if len(machine.held) <= FEW_RUNNING or (entry := queue.waiting.get(gang.name)) is None:
-        return False
-    return entry not in itertools.islice(queue.of_line(entry.gang), FIRST)
 
 
 def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:

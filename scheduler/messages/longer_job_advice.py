@@ -23,7 +23,9 @@ def first_hour(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     machine = wait.machine
     if not (machine.config.preempt and machine.held.resumable) or wait.refusal.permanent or wait.refusal.ends_soon:
         return
-    if gang.name in machine.notices.postponed or not (times := longer_jobs.yielding_times(machine, gang)):
+    if wait.is_far_back or gang.name in machine.notices.postponed:
+        return
+    if not (times := longer_jobs.yielding_times(machine, gang)):
         return
     if later := sorted((at, name) for name, at in times.items() if at > machine.now):
         holders = machine.eviction_context(machine.now)

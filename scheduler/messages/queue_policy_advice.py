@@ -31,6 +31,8 @@ def forbidden(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     machine, own = wait.machine, gang.admitted_by
     if own is None or not (own.queue and machine.config.preempt and gang.preempts) or wait.refusal.ends_soon:
         return
+    if wait.is_far_back:
+        return
     names = preemptible_gangs.if_unprotected(machine, replace(gang, admitted_by=None))
     able = (each.gang for each in machine.held if each.gang.name in names and each.may_leave and not each.ending)
     staying = [other for other in able if not kueue_policies.allows(gang, other)]

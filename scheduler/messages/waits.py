@@ -1,6 +1,7 @@
 """The input of the cause finders, which explain why a gang waits."""
 
 import functools
+import itertools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -11,6 +12,9 @@ from scheduler.model.causes import Cause
 from scheduler.objects import pods
 from scheduler.snapshot import snapshots
 from scheduler.workloads import observed_gangs, outlines
+
+FEW_RUNNING, FIRST = 128, 4
+"""Beside more running gangs than this, victims are examined only for the first waiting gangs of a tenant and priority."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,6 +75,18 @@ class Wait:
         """The gang's requests. While its pods are being recreated, only the queue has them."""
         entry = self.machine.queue.waiting.get(self.refusal.gang)
         return self.workload.gang or (entry.gang if entry else None)
+
+    @property
+    def is_far_back(self) -> bool:
+        """Whether the gang waits behind several of its tenant and priority, in a cluster with many running gangs.
+
+        No finder then looks at each running gang, which would take most of the control loop's time. The gangs ahead show
+        what keeps that part of the queue from preempting.
+        """
+        queue = self.machine.queue
+        if len(self.machine.held) <= FEW_RUNNING or (entry := queue.waiting.get(self.refusal.gang)) is None:
+            return False
+        return entry not in itertools.islice(queue.of_line(entry.gang), FIRST)
 
 
 Finder = Callable[[Wait], Iterable[Cause]]

@@ -8,15 +8,19 @@ from benchmarks.busy import statuses
 from scheduler.cluster import caches
 from scheduler.gang import events
 from scheduler.gang.preemption import rights
-from scheduler.messages import eviction_advice
+from scheduler.gang.queries import longer_jobs
+from scheduler.messages import waits
 from tests.gang.tenants.teams import Teams, quota, tenant
 from tests.support.small_core import gang
 
 
-def full_cluster(cpu):
+def full_cluster(cpu, resumable=False):
     machine = Teams.of(tenant("a", quota(12)), tenant("b", quota(12)), mode="quick", preempt=True).machine
     for number in range(40):
-        machine.handle(events.GangSubmitted(gang(f"ml/j{number}", 1, 1, cpu=cpu, tenant="ab"[number % 2])), number)
+        machine.handle(
+            events.GangSubmitted(gang(f"ml/j{number}", 1, 1, cpu=cpu, tenant="ab"[number % 2], resumable=resumable)),
+            number,
+        )
     return machine
 
 
@@ -24,18 +28,22 @@ def examine_victims(machine):
     """Return the waiting gangs whose explanations look at the running ones."""
     found, cache = [], caches.ClusterCache(mock.Mock())
     for name in machine.queue.names():
-        with mock.patch.object(rights.Rights, "over", autospec=True, side_effect=rights.Rights.over) as over:
+        with (
+            mock.patch.object(rights.Rights, "over", autospec=True, side_effect=rights.Rights.over) as over,
+            mock.patch.object(longer_jobs, "yielding_times", wraps=longer_jobs.yielding_times) as yielding,
+        ):
             assert "GPU" in statuses.message(machine, cache, name)
-        found += [name] * over.called
+        found += [name] * (over.called or yielding.called)
     return found
 
 
 @pytest.mark.regression
-def test_victims_are_examined_only_for_the_first_gangs_of_each_tenant(monkeypatch):
-    machine = full_cluster(cpu=int(Teams.of().machine.snapshot.cpu_free.min()) // 4)
+@pytest.mark.parametrize("resumable", [False, True])
+def test_victims_are_examined_only_for_the_first_gangs_of_each_tenant(monkeypatch, resumable):
+    machine = full_cluster(cpu=int(Teams.of().machine.snapshot.cpu_free.min()) // 4, resumable=resumable)
     assert examine_victims(machine) == machine.queue.names()
-    monkeypatch.setattr(eviction_advice, "FEW_RUNNING", 10)
-    assert examine_victims(machine) == machine.queue.names()[: 2 * eviction_advice.FIRST]
+    monkeypatch.setattr(waits, "FEW_RUNNING", 10)
+    assert examine_victims(machine) == machine.queue.names()[: 2 * waits.FIRST]
 
 
 @pytest.mark.regression
