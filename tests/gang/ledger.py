@@ -156,7 +156,7 @@ class Ledger:
                 assert self.state[name] == "waiting" and refused.permanent
                 self.state[name] = "rejected"
             case effects.Notice():
-                assert self.state[name] == "running" and effect.left_s <= effect.gang.notice_s
+                assert self.state[name] == "running" and round(effect.left_s, 6) <= effect.gang.notice_s
                 self.notices.add(name)
             case effects.NoticeWithdrawn():
                 self.notices.remove(name)

@@ -92,6 +92,7 @@ class Model:
         is_covered = (claims or is_near) and new in covered([*own, new], nominal)
         is_short = sum(self.nominal.values()) > sum(used[node] if node in self.cordoned else GPUS for node in NAMES)
         is_within = size(each for each in [*own, new] if each.priority >= new.priority) <= nominal
+        displaces_higher = any(each.priority > new.priority for each in {*own} - {*covered([*own, new], nominal)})
         found = {}
         for other in self.running.values():
             is_lower = other.priority < new.priority
@@ -101,7 +102,10 @@ class Model:
                 other in covered(self.of(other.tenant), self.nominal[other.tenant], each) for each in (False, is_short)
             ):
                 is_far = other not in covered(self.of(other.tenant), self.nominal[other.tenant], True)
-                found[other] = (is_covered or (is_far if is_near else claims and is_lower)) and "reclaim"
+                if is_covered:
+                    found[other] = (is_far or not displaces_higher) and "reclaim"
+                else:
+                    found[other] = (is_far if is_near else claims and is_lower) and "reclaim"
             else:
                 found[other] = (
                     is_short
@@ -169,7 +173,7 @@ def play(seed, shapes=SHAPES):
         dict(zip("abc", dice.choice([(12, 12, 0), (8, 8, 8), (12, 8, 4), (8, 8, 0), (16, 12, 0)]), strict=True))
     )
     teams = tuple(tenant(name, quota(gpus)) for name, gpus in model.nominal.items())
-    machine = core(mode="skip", preempt=True, shrink=True, awaits_pods=True, tenants=teams)
+    machine = core(mode="skip", least_bandwidth=0, tenants=teams)
     for number in range(40):
         now += dice.choice((60, 600, 7200))
         if model.running and dice.random() < 0.2:
