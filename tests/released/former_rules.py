@@ -5,6 +5,7 @@ import dataclasses
 import numpy as np
 import pytest
 
+from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.parts import deadlines, run_times
 from scheduler.gang.passes import ending_pods
 from scheduler.gang.preemption import rights, standings
@@ -61,3 +62,9 @@ def use_former_queue(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ending_pods.Prospect, "__init__", lambda soon, _: setattr(soon, "gangs", {}))
     monkeypatch.setattr(ending_pods.Prospect, "__bool__", lambda _: False)
     monkeypatch.setattr(machine_demand, "blocked_by_one_gpu", lambda fleet, _: np.zeros_like(fleet.gpus))
+
+
+def with_running_followers(gang: gangs.Gang, _: object) -> gangs.Gang:
+    """Return a Job's leaders as if their followers were charged already."""
+    leads = not gang.serves and any(role.followers and role.followers.level for role in gang.roles)
+    return followed_gangs._with_running(gang, True) if leads else gang

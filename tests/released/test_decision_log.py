@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.gang import effects
-from scheduler.gang.constraints import one_model
+from scheduler.gang.constraints import followed_gangs, one_model
 from scheduler.gang.passes import queue_walks
 from scheduler.gang.queries import node_pools
 from scheduler.gang.reservations import nearest_nodes, overdue_starts, reserved_nodes
@@ -139,6 +139,8 @@ def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     monkeypatch.setattr(overdue_starts, "backfill_limit", lambda _, reserved: reserved.predicted_at)
     # All gangs of a tenant that borrows counted as reclaimable when nodes were chosen for an owner (events-quotas7).
     monkeypatch.setattr(nearest_nodes, "_has_borrowed_pods", lambda *_: True)
+    # The followers of a Job's leader needed no quota at its start, as if they were running already (events-fifo5).
+    monkeypatch.setattr(followed_gangs, "with_survivors", former_rules.with_running_followers)
     if folder == SEVENTH:
         return
     # A gang whose workload had overrun kept its equals from preempting (g51 in events-idle).
