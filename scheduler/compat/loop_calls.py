@@ -173,3 +173,8 @@ def ended_gangs(self: Any) -> Iterator[Any]:
 def index_workload(self: Any, change: Any) -> None:
     """Do what `WorkloadPriorities.take` did. The cache has that index now."""
     self.cache.queued_workloads.change(change)
+
+
+def turn_s(self: Any, key: str, now: float, equal: object = None) -> float:
+    """Return a gang's queue time, or infinity for a new gang. The decision machine applies the deadlines itself."""
+    return float(self.places.since_s(key))
