@@ -39,6 +39,8 @@ def forbids(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang, now: f
         return False  # The rest of a workload that has started yields to no other gang.
     if reserved.purpose in (*FOR_WAITING_GANGS, Purpose.NOTICE) and book.state[owner.name] != "waiting":
         return False
+    if reserved.purpose is Purpose.ABSENT and book.has_quotas and owner.tenant != gang.tenant:
+        return not book.guarantor(gang)  # A priority does not override another tenant's quota.
     if reserved.purpose is Purpose.NOMINAL:
         returns_at_once = reserved.reclaims and gang.preemptible and not gang.notice_s
         ends_in_time = now + (gang.time_limit_s or math.inf) <= reserved.needed_at

@@ -59,6 +59,8 @@ class PassReservations:
         return len(self._seen) > count
 
     def note_start(self, placement: placements.Placement) -> None:
+        # Its start ends that reservation, which unblocks gangs that have had their turn.
+        self._lends_more |= placement.gang.name in self.state.reservations.of(Purpose.ABSENT)
         if not self.owners_changed and self.state.reservations.of(Purpose.NOMINAL):
             self.owners_changed = nominal_quotas.are_changed_by(self.state, placement)
 

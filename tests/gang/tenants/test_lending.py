@@ -258,3 +258,14 @@ def test_a_priority_takes_its_teams_own_gang_before_a_borrower_of_the_same_depar
     for team, priority in (("a", 0), ("b", 0), ("a", 1)):
         teams.submit(team, priority=priority)
     assert evicted(teams) == [victim]
+
+
+@pytest.mark.regression
+def test_what_owners_leave_is_lent_in_the_same_pass_although_one_had_no_pods():
+    teams = Teams.of(tenant("owner", quota(16)), nodes=(2, 0))
+    blocker = teams.submit("owner", pods=2, priority=9)
+    teams.handle(events.GangSubmitted(gang("evicted", 1, tenant="owner"), absent=True))
+    teams.submit("owner", gpus=1, priority=-1)
+    teams.submit("guest", gpus=1, priority=2, preemptible=False)
+    teams.finish(blocker)
+    assert teams.usage() == {"owner": 5, "guest": 1}
