@@ -73,6 +73,8 @@ class MessageFacts:
         The causes that the message only counts.
     cause, remedy : str
         The parts of the message, if it has any.
+    found : tuple of Cause
+        The causes and remedies beside the `refusal` from which the message was composed.
     """
 
     refusal: reasons.Rejection | None = None
@@ -82,6 +84,7 @@ class MessageFacts:
     further: tuple[str, ...] = ()
     cause: str = ""
     remedy: str = ""
+    found: tuple[Cause, ...] = ()
 
     @property
     def reason(self) -> reasons.Reason | None:

@@ -27,6 +27,7 @@ class Summary:
     """Why a gang waits. `further` has a sentence for each cause that the `message` only counts.
 
     `cause` and `remedy` are the parts of the message. `remedy` is "" if the cause includes it, or needs none.
+    `found` has the causes and remedies beside the `refusal` from which all this was composed.
     """
 
     refusal: Rejection
@@ -34,6 +35,7 @@ class Summary:
     further: tuple[str, ...] = ()
     cause: str = ""
     remedy: str = ""
+    found: tuple[Cause, ...] = ()
 
     @property
     def text(self) -> str:
@@ -84,7 +86,8 @@ def summarize(
         if is_long and refusal.nearest and refusal.reason in deciding_causes.OF_USE:
             cause = _joined(headline(replace(refusal, causes=())), words)
             further.insert(0, refusal_messages.detail(refusal))
-    return Summary(wait.refusal, _joined(cause, remedy) + _counted(len(further)), tuple(further), cause, remedy)
+    message = _joined(cause, remedy) + _counted(len(further))
+    return Summary(wait.refusal, message, tuple(further), cause, remedy, (*others, *wait.remedies))
 
 
 def _counted(further: int) -> str:

@@ -508,7 +508,7 @@ def _refused(summary: Summary, progress: str = "") -> tuple[str, MessageFacts]:
     Unlike the status message, it includes the reason code, for which an Event has no separate field.
     """
     status, cause = progress + summary.message, summary.cause and progress + summary.cause
-    about = MessageFacts(summary.refusal, progress, None, status, summary.further, cause, summary.remedy)
+    about = MessageFacts(summary.refusal, progress, None, status, summary.further, cause, summary.remedy, summary.found)
     return progress + summary.text, about
 
 

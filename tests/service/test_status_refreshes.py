@@ -1,12 +1,15 @@
 """No status of a long queue grows old, and none is computed while nothing changes."""
 
+import asyncio
 import math
+from unittest import mock
 
 import pytest
 
 from scheduler.gang import events
 from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.service.loop import capacity_offers, status_refreshes
+from scheduler.service.loop import capacity_offers, reporters, status_refreshes
+from tests.support import clocks, episodes, mock_clusters
 from tests.support.small_core import core, gang
 
 
@@ -71,3 +74,23 @@ def test_no_status_is_confirmed_across_a_gang_that_has_a_reservation():
     owner = machine.queue.waiting["g250"]
     machine.reservations.add(Reservation(Purpose.STARVING, owner.gang, owner.key, frozenset({"r0n0"})))
     assert {"g250", "g251"} <= set(refreshed_after_a_change(machine, search, lambda _: ""))
+
+
+@clocks.virtual
+async def test_the_control_loop_explains_few_of_many_equal_jobs_after_a_change_that_concerns_none(
+    tmp_path, monkeypatch
+):
+    mock_clusters.quiet_scheduler(monkeypatch)
+    monkeypatch.setattr(status_refreshes, "FRONT", 2)
+    monkeypatch.setattr(capacity_offers, "LOOKED", 2)
+    async with episodes.running_cluster(tmp_path, "hgx-h100=1", {}) as cluster:
+        for number in range(16):
+            cluster.submit(mock_clusters.Gang(f"train-{number:02}", "job", 1, 8))
+            await asyncio.sleep(1)
+        await asyncio.sleep(30)
+        real = reporters.Reporter.summary
+        with mock.patch.object(reporters.Reporter, "summary", autospec=True, side_effect=real) as summary:
+            cluster.home.scheduler.loop.offer_search.forget()
+            cluster.home.scheduler.loop.cache.pending.wake.set()
+            await asyncio.sleep(30)
+        assert 3 <= summary.call_count <= 5

@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from scheduler.claims import needs
 from scheduler.cluster import shared_claims
@@ -22,7 +22,6 @@ from scheduler.messages import (
     tracked_causes,
     wait_summaries,
     waits,
-    workload_names,
 )
 from scheduler.model import reasons
 from scheduler.service.loop import executors
@@ -130,10 +129,11 @@ class Reporter:
         return wait_summaries.summarize(wait, found, self._workload)
 
     def shown(self, key: str) -> object:
-        """Return what a gang's status says apart from the gang's own name, for comparison with other gangs."""
-        if (gang := self.ctx.registry.gangs.get(key)) is None:
-            return None
-        return gang.status.message.replace(workload_names.of(gang.workload), ""), gang.status.about.further
+        """Return the facts in a gang's status apart from the gang's own name, for comparison with other gangs."""
+        gang = self.ctx.registry.gangs.get(key)
+        if gang is None or (about := gang.status.about).refusal is None:
+            return key
+        return replace(about.refusal, gang=""), about.found
 
     def _workload(self, key: str) -> observed_gangs.ObservedGang | None:
         gang = self.ctx.registry.gangs.get(key)
