@@ -654,8 +654,8 @@ class ControlLoop:
             if offer is not None:
                 self.executor.reports.report_offered(gang, self.core.reporter.summary(gang, refusal, offer), offer)
                 continue
-            summary, before = self.core.reporter.summary(gang, refusal), gang.status.about
-            is_same = (summary.refusal, summary.found) == (before.refusal, before.found)
+            summary, shown = self.core.reporter.summary(gang, refusal), gang.status.about
+            is_same = (summary.refusal, summary.found) == (shown.refusal, shown.found)
             self.executor.reports.refresh_waiting(gang, summary)
             if is_same:
                 self.offer_search.note_unchanged(self.machine, key, self.core.reporter.shown, now)
