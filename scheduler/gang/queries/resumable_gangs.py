@@ -46,7 +46,23 @@ def hosts(state: state_views.StateView, entry: queues.Waiting) -> list[str]:
     if entry.absent or not survives_restart(state, gang.name) or gang_times.limits(state, gang).min_runtime_s:
         return []
     owners = filter(None, map(state.queue.waiting.get, state.reservations.of(Purpose.STARVING)))
-    return [each.gang.name for each in owners if gives_way(state, gang, each.gang)]
+    able = (each.gang for each in owners if gives_way(state, gang, each.gang))
+    return [each.name for each in able if not _would_lose_its_turn(state, each, gang)]
+
+
+def _would_lose_its_turn(state: state_views.StateView, host: gangs.Gang, backfiller: gangs.Gang) -> bool:
+    """Return whether a backfiller would use the quota of a starving gang, whose nodes then go to another tenant's owner.
+
+    The starving gang could no longer evict it, and neither could that owner.
+    """
+    if backfiller.tenant != host.tenant or not state.ledger.entitled(host):
+        return False
+    nodes, owners = state.reservations.of(Purpose.STARVING)[host.name].nodes, state.reservations.of(Purpose.NOMINAL)
+    if not any(each.owner.tenant != host.tenant and each.nodes & nodes for each in owners.values()):
+        return False
+    after = state.ledger.trial()
+    after.charge(backfiller, +1)
+    return not after.is_within_unused(host)
 
 
 def hosts_at(state: state_views.StateView, entry: queues.Waiting, placement: placements.Placement) -> tuple[str, ...]:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.parts import holdings, queues
 from scheduler.gang.preemption import prospects, rights
-from scheduler.gang.queries import demands
+from scheduler.gang.queries import demands, placing, resumable_gangs
 from scheduler.gang.state_views import StateView
 from scheduler.gang.ways.proposals import Proposal
 from scheduler.gang.ways.victims import VictimSearch
@@ -18,6 +18,8 @@ from scheduler.gang.ways.victims import VictimSearch
 
 def is_contested(state: StateView, proposal: Proposal) -> bool:
     """Return whether another waiting gang would preempt the gang that a proposal with victims starts."""
+    if _lets_its_host_start(state, proposal):
+        return True
     gang, after = proposal.demand.gang, replace(proposal.trial(state), taken=proposal.needed).view
     placement = followed_gangs.leaders(gang, proposal.placement, state.scoring, state.tiers)
     started = holdings.Holding(gang, placement, state.queue.waiting[gang.name].number, state.decisions + 1, state.now)
@@ -32,6 +34,16 @@ def is_contested(state: StateView, proposal: Proposal) -> bool:
         return found is not None and any(each.gang.name == gang.name for each in found.victims)
 
     return any(map(preempts_it, _rivals(after, started)))
+
+
+def _lets_its_host_start(state: StateView, proposal: Proposal) -> bool:
+    """Return whether the gang would backfill for a starving gang that fits without the victims, and so evicts it."""
+    entry, emptied = state.queue.waiting[proposal.demand.gang.name], proposal.trial(state).view
+    names = set(resumable_gangs.hosts_at(state, entry, proposal.placement)) & set(resumable_gangs.hosts(state, entry))
+    hosts = (state.queue.waiting[name] for name in names)
+    return any(
+        placing.fits(state, emptied.capacity.open_to(each.gang), placing.asked_whole(state, each)) for each in hosts
+    )
 
 
 def _rivals(state: StateView, started: holdings.Holding) -> Iterable[queues.Waiting]:
