@@ -22,8 +22,8 @@ def _amount(resource: str, amount: int) -> str:
 
 wording.define(
     ChargedForBlocked=lambda pods, own, charged, resource, requested, share: (
-        f"{pods} counts as {_gpus(charged)} in the quota, because it requests {_amount(resource, requested)}, and a "
-        f"node has {_amount(resource, share)} for {_gpus(own)}"
+        f"{pods} counts as {_gpus(charged)} in the quota, because it requests {_amount(resource, requested)}, and the "
+        f"share of {_gpus(own)} on a node is {_amount(resource, share)}"
     ),
     QuotaOfBlocked=lambda tenant, milli: (
         f"tenant {tenant} is also charged for {_gpus(milli)} that its running pods block with CPU or memory"

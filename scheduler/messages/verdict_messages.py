@@ -83,16 +83,24 @@ wording.define(
     FreeButNotLent=lambda gpus, tenants: f"{_do_not_lend(tenants)} {gpus} of the free GPUs",
 )
 
+
+def _covered_in_the_way(tenant: str, borrowers: Sequence[str]) -> str:
+    if not borrowers:
+        return f"tenant {tenant} has the quota for it, but other tenants' workloads run on the nodes within their own quotas"
+    return (
+        f"tenant {tenant} has the quota for it, but evicting the borrowers of {_tenants(borrowers)} would not free "
+        "enough; the other workloads on the nodes are within a quota, and are too large, too many, protected or of a "
+        "higher priority than those borrowers"
+    )
+
+
 wording.define(
     MustBorrow=_must_borrow,
     QuotaLent=lambda tenant, borrowers: (
         f"tenant {tenant} has the quota for it, but {_tenants(borrowers)} {'have' if borrowers[1:] else 'has'} "
         "borrowed GPUs"
     ),
-    CoveredInTheWay=lambda tenant: (
-        f"tenant {tenant} has the quota for it, but other tenants' workloads run on the nodes within their own quotas"
-    ),
-    BlockedByRequests=_blocked_by_requests,
+    CoveredInTheWay=_covered_in_the_way,
     QuotaAndCapacity="more quota alone would not start it: it does not fit on the free capacity either",
     WaitForEnds="wait for running workloads to end",
     WaitForGangs=lambda gangs: f"wait for {some(gangs, NAMED)} to end",

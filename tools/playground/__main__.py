@@ -1,5 +1,6 @@
 """Runs the playground until Ctrl-C. Its files are in `build/playground`, and its programs in the user's cache."""
 
+import argparse
 import asyncio
 import contextlib
 import fcntl
@@ -47,6 +48,7 @@ def say(text: str) -> None:
 
 
 def main() -> int:
+    argparse.ArgumentParser(prog="python -m tools.playground", description=__doc__).parse_args()
     for each in SIGNALS:
         signal.signal(each, _interrupt)
     try:

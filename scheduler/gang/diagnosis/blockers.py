@@ -41,7 +41,10 @@ class Blockers(NamedTuple):
 
 
 def behind(state: state_views.StateView, gang: gangs.Gang, refusal: reasons.Rejection | None) -> Blockers | None:
-    """Return a gang's blockers in the domain that its rejection names, or else anywhere."""
+    """Return a gang's blockers: its victims if they have notice, else those in the domain that its rejection names."""
+    postponed = state.notices.postponed.get(gang.name)
+    if postponed and (found := find(state, gang, {each.gang.name for each in postponed.victims})):
+        return found
     tree = state.scoring.topology.tree
     named = trees.vertices(tree).get(refusal.nearest, 0) if refusal and refusal.level else 0
     others = (tree.names[each] for each in tree.domains_at(int(tree.level[named])).tolist() if each != named)

@@ -159,7 +159,7 @@ class _Check:
         loans = self._loans()
         if not (reclaimable := self._enough_to_reclaim(loans)):
             grants = tuple(grant for each in loans for grant in each.grants)
-            return Verdict(shortage, further=tuple(self._others_in_the_way()), loans=grants)
+            return Verdict(shortage, further=tuple(self._others_in_the_way(loans)), loans=grants)
         lent = Cause.of("QuotaLent", tenant=gang.tenant, borrowers=_tenants(loans))
         return Verdict(shortage, (WAIT, *self._reclaim(reclaimable)), (lent,))
 
@@ -295,7 +295,7 @@ class _Check:
         victims = [own.context.running(each.gang) for each in found.holders]
         return () if own.exchanges.overdrawn(victims, covered) else found.holders
 
-    def _others_in_the_way(self) -> Iterator[Cause]:
+    def _others_in_the_way(self, loans: Iterable[blockers.Holder]) -> Iterator[Cause]:
         """Yield a cause if a gang within its quota would fit without the gangs of other tenants."""
         tenant = self.gang.tenant
         others = [
@@ -304,7 +304,7 @@ class _Check:
             if each.gang.tenant != tenant
         ]
         if others and blockers.Check(self.machine, self.gang).without(others):
-            yield self._blocked_by_requests() or Cause.of("CoveredInTheWay", tenant=tenant)
+            yield self._blocked_by_requests() or Cause.of("CoveredInTheWay", tenant=tenant, borrowers=_tenants(loans))
 
     def _blocked_by_requests(self) -> Cause | None:
         """Return a cause if other tenants block more GPUs than their quotas with CPU or memory, where the gang would fit."""

@@ -6,7 +6,7 @@ place in the quota, and the tenant loses no more GPUs than it has borrowed.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from scheduler.gang.parts import holdings
@@ -39,21 +39,23 @@ class Exchanges:
         if is_part_of_more or milli >= quotas.least_milli(self.owner) or not self._is_small(victim):
             return False
         successors = (each for each in self._small_borrowers(job.tenant) if each.cover_priority >= job.cover_priority)
-        return milli <= min(sum(map(quotas.gpu_milli, successors)), self.context.ledger.use.borrowed(job.tenant))
+        most = min(sum(map(quotas.gpu_milli, successors)), self.context.ledger.use.borrowed(job.tenant))
+        return milli - _unusable_milli([job]) <= most
 
     def overdrawn(self, victims: Victims, exchanged: Collection[str]) -> str | None:
         """Return a tenant that would lose a part of its guarantee if all `victims` were evicted, or None.
 
         `exchanged` names the victims that need an exchange. Only their tenants are examined.
         """
-        tenants = sorted({each.gang.tenant for each in victims if each.gang.name in exchanged})
-        after = self.context.ledger_without(victims)
-        able = {
-            each
-            for each in tenants
-            if self._keeps_quota(each, after) and self._has_successors(each, victims, exchanged)
-        }
-        return next((each for each in tenants if each not in able), None)
+        by_tenant = defaultdict[str, list[gangs.Gang]](list)
+        for name in sorted(each.gang.name for each in victims if each.gang.name in exchanged):
+            job = self.context.held[name].counted()
+            by_tenant[job.tenant].append(job)
+        for tenant, jobs in sorted(by_tenant.items()):
+            shortfall = max(self._lost_quota(tenant, victims), self._lacking_successors(tenant, victims, exchanged))
+            if shortfall > _unusable_milli(jobs):
+                return tenant
+        return None
 
     def nodes_to_avoid(self, victims: Victims, exchanged: Collection[str], candidates: Victims) -> set[int]:
         """Return the rows of the nodes that the next search should leave out, because these victims overdraw a tenant.
@@ -90,19 +92,19 @@ class Exchanges:
             ]
         return self._successors[tenant]
 
-    def _keeps_quota(self, tenant: str, after: quotas.Ledger) -> bool:
-        """Return whether a tenant, and its ancestors that are not the owner's, still use as much of their quotas."""
-        tree, before = after.tree, self.context.ledger
-        return all(
-            after.use.of(name, model) >= min(before.use.of(name, model), tree[name].limit(model).nominal)
-            for name in {tenant, *tree.sides(self.owner.tenant, tenant)[1]}
-            for model in {ANY, *tree[name].stated}
+    def _lost_quota(self, tenant: str, victims: Victims) -> int:
+        """Return the most milli-GPUs of a quota that would become unused, of the tenant or an ancestor of its own."""
+        before, after = self.context.ledger, self.context.ledger_without(victims)
+        return max(
+            min(before.use.of(name, model), before.tree[name].limit(model).nominal) - after.use.of(name, model)
+            for name in {tenant, *before.tree.sides(self.owner.tenant, tenant)[1]}
+            for model in {ANY, *before.tree[name].stated}
         )
 
-    def _has_successors(self, tenant: str, victims: Victims, exchanged: Collection[str]) -> bool:
-        """Return whether enough borrowers stay that have the priority of the exchanged jobs, or a higher one.
+    def _lacking_successors(self, tenant: str, victims: Victims, exchanged: Collection[str]) -> int:
+        """Return how many milli-GPUs of the exchanged jobs no borrower of the same or a higher priority would replace.
 
-        Otherwise an evicted job would preempt a lower priority of its tenant, and two jobs would lose their work.
+        Such a job would preempt a lower priority of its tenant, and two jobs would lose their work.
         """
         balance = Counter[int]()
         for each in self._small_borrowers(tenant):
@@ -111,4 +113,12 @@ class Exchanges:
         for before, stays in map(self.context.parted, victims):
             if before.tenant == tenant and before.name in counted:
                 balance[before.cover_priority] -= quotas.gpu_milli(before) - (quotas.gpu_milli(stays) if stays else 0)
-        return all(sum(balance[each] for each in balance if each >= least) >= 0 for least in balance)
+        return max(-sum(balance[each] for each in balance if each >= least) for least in balance)
+
+
+def _unusable_milli(jobs: Iterable[gangs.Gang]) -> int:
+    """Return the largest rest of a quota that is less than a GPU, and holds none of some jobs.
+
+    Charges for blocked GPUs are rounded fractions, so such a rest remains even if a tenant has all its nodes.
+    """
+    return min(quotas.WHOLE, *map(quotas.gpu_milli, jobs)) - 1

@@ -78,6 +78,19 @@ def test_a_department_loses_no_more_than_it_has_borrowed(department, lost):
     assert claim(days) == lost
 
 
+@pytest.mark.regression
+@pytest.mark.parametrize("pods", [1, 3])
+def test_rounded_charges_for_blocked_gpus_keep_no_owner_out(pods):
+    """Three of these jobs fill a node's CPUs, so each counts as 1.333 GPUs."""
+    days = cluster(tenant("a", quota(12)), tenant("o", quota(12)))
+    cpu = int(days.machine.scoring.topology.cpu_milli[0] * 0.3)
+    for column in range(3):
+        for node in small_core.NAMES:
+            days.job(f"{node}-{column}", 1, 100 * HOUR, gpus=1, cpu=cpu, tenant="a", within=node)
+    assert days.machine.ledger.used["a"] == 18 * 1333
+    assert claim(days, pods) == {"a": 3 * pods}
+
+
 def test_the_search_turns_to_a_tenant_that_has_borrowed_enough():
     days = cluster(tenant("a", quota(6)), tenant("b", quota(10)), tenant("o", quota(8)))
     fill(days, "aaaa aaaa aaaa .... .... ....")

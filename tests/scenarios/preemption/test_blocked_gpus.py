@@ -81,7 +81,7 @@ def test_without_the_setting_the_owner_is_told_what_keeps_it_out(requests, resou
 
 
 def test_users_see_the_charge_which_follows_the_nodes_and_survives_a_change_of_leader():
-    why = "its pod counts as 2 GPUs in the quota, because it requests 500Gi of memory, and a node has 256Gi of memory"
+    why = "its pod counts as 2 GPUs in the quota, because it requests 500Gi of memory, and the share of 1 GPU"
 
     async def play(site):
         await fill_quota(site, limit=0, memory="500Gi")

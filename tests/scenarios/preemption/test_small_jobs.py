@@ -2,6 +2,7 @@
 
 import pytest
 
+from scheduler.gang.diagnosis import blockers
 from scheduler.model import names
 from tests.scenarios.preemption.team_sites import run
 from tests.support import operator_manifests, scenarios
@@ -43,10 +44,24 @@ def test_the_owner_is_told_that_covered_jobs_are_in_its_way():
         await teams.job("owner", "vision", 1)
         assert not await teams.lost()
         message = scenarios.message(teams.cluster, "job-owner")
-        assert "tenant vision has the quota for it, but other tenants' workloads run on the nodes" in message
+        assert "tenant vision has the quota for it, but evicting the borrowers of tenant speech would not" in message
         assert "request less" not in message
 
     run(play, nodes=2, speech=8, vision=8)
+
+
+def test_an_owner_is_blocked_by_the_victims_that_have_notice():
+    async def play(teams):
+        for name in ("first", "second"):
+            await teams.job(name, "speech", 1, annotations={names.NOTICE_PERIOD: "5m"})
+        await teams.job("owner", "vision", 1)
+        machine = scenarios.machine(teams.cluster)
+        [owner] = machine.queue.waiting.values()
+        assert (
+            blockers.behind(machine, owner.gang, None).names == tuple(machine.notices.given) == ("default/job-second",)
+        )
+
+    run(play, nodes=2, speech=0, vision=16)
 
 
 def test_without_preemption_the_owner_is_told_to_enable_it():
