@@ -101,6 +101,7 @@ wording.define(
         "borrowed GPUs"
     ),
     CoveredInTheWay=_covered_in_the_way,
+    BlockedByRequests=_blocked_by_requests,
     QuotaAndCapacity="more quota alone would not start it: it does not fit on the free capacity either",
     WaitForEnds="wait for running workloads to end",
     WaitForGangs=lambda gangs: f"wait for {some(gangs, NAMED)} to end",
