@@ -177,7 +177,9 @@ class GangSync:
         ordered = sorted(changed.values(), key=lambda gang: turn[gang.key])
         waiting = {key for key, each in turn.items() if each.holds_nothing and each.waits}
         backlog = waiting - growing - yielded
-        if len(backlog) < 2 or (self.intake.done.is_set() and not any(map(self._is_released, backlog))):
+        # Even one waiting gang goes before those that grow, because nodes may have been reserved for it.
+        has_rivals = len(backlog) > 1 or bool(backlog and growing)
+        if not has_rivals or (self.intake.done.is_set() and not any(map(self._is_released, backlog))):
             self.intake.add(ordered)
             return
         self.intake.add(gang for gang in ordered if gang.key not in waiting)
