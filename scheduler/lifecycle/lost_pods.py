@@ -1,8 +1,8 @@
 """Decides when the pods of gangs on an unreachable node are given up, so that their controllers can replace them.
 
 No kubelet confirms the end of such a pod, and most controllers create no replacement before that. The evidence is the
-NoExecute taint of Kubernetes' node lifecycle controller. Every deadline follows from timestamps on the nodes, so a new
-leader keeps to it.
+NoExecute taint of Kubernetes' node lifecycle controller, or an administrator's taint ``out-of-service``. Every deadline
+follows from timestamps on the nodes, so a new leader keeps to it.
 """
 
 import enum
@@ -45,7 +45,7 @@ class Delay(enum.Enum):
     UNDECLARED = enum.auto()
     """Kubernetes has not tainted the node for eviction."""
     TOLERATED = enum.auto()
-    """It tolerates an unreachable node for longer than the timeout."""
+    """Its own toleration for an unreachable node replaces the timeout."""
     OUTAGE = enum.auto()
     """So many nodes are not ready that Kubernetes has to evict it first."""
     IRREPLACEABLE = enum.auto()
@@ -85,7 +85,7 @@ class LostPods:
 
     def __post_init__(self) -> None:
         store = self.cache.store
-        self._unreachable = {node.name for node in store["nodes"].values() if node.unreachable_since}
+        self._unreachable = {node.name for node in store["nodes"].values() if _is_declared_lost(node)}
         self._interrupted = [pod.uid for pod in store["pods"].values() if pod.disrupted == REASON.value]
         self.cache.listen(self.take)
 
@@ -93,7 +93,7 @@ class LostPods:
         """Note a watch event about an unreachable node, or about one of its pods."""
         if change.kind == "nodes":
             name = change.key[1]
-            if change.after is not None and change.after.unreachable_since:
+            if change.after is not None and _is_declared_lost(change.after):
                 self._unreachable.add(name)
                 self.next_due = -math.inf
             elif name in self._unreachable:
@@ -107,13 +107,17 @@ class LostPods:
         """Return when Muster removes a pod whose node has stopped reporting."""
         return self._verdicts.get(pod.uid) or self._exemption(pod) or Verdict(Delay.UNDECLARED)
 
+    def may_remove(self, pod: pods.Pod) -> bool:
+        """Return whether Muster removes a pod, whatever it tolerates, once its silent node is out of service."""
+        return bool(self.after_s) and pod.owner.kind != "StatefulSet" and self._is_in_gang(pod)
+
     def step(self, now: float) -> Step[None]:
         """Request the removal of the pods whose time has come, and have the other gangs report what they wait for."""
         if now < self.next_due:
             return
         today, before, lost = self.wall_clock(), self._verdicts, list(self._on_unreachable_nodes())
         outages = self._zones_in_outage(today) if lost else set()
-        self._verdicts = {pod.uid: self._evaluate(pod, node, _zone(node) in outages) for pod, node in lost}
+        self._verdicts = {pod.uid: self._evaluate(pod, node, _zone(node) in outages, today) for pod, node in lost}
         self._requested &= self._verdicts.keys()
         due: dict[str, list[str]] = {}
         for pod in [*self._take_interrupted(), *(pod for pod, _ in lost)]:
@@ -170,17 +174,19 @@ class LostPods:
             return Verdict(Delay.TOLERATED)
         return None if self.after_s else Verdict(Delay.DISABLED)
 
-    def _evaluate(self, pod: pods.Pod, node: nodes.Node, is_outage: bool) -> Verdict:
+    def _evaluate(self, pod: pods.Pod, node: nodes.Node, is_outage: bool, today: float) -> Verdict:
+        if node.out_of_service and self.may_remove(pod):  # Kubernetes never evicts a pod that tolerates this taint too.
+            return Verdict(Delay.TIMEOUT, today)
         if exemption := self._exemption(pod):
             return exemption
         since, tolerated_s = timestamps.seconds(node.unreachable_since), pod.tolerates_unreachable_s
         if is_outage:
-            wait_s = max(self.after_s, tolerated_s or node_selection.DEFAULT_TOLERATION_S)
+            wait_s = max(self.after_s, node_selection.DEFAULT_TOLERATION_S if tolerated_s is None else tolerated_s)
             return Verdict(Delay.OUTAGE, since + wait_s if pod.deleting else math.inf)
         if plan_members.is_lost_for_good(pod) and not pod.deleting:
             return Verdict(Delay.IRREPLACEABLE)
-        if tolerated_s - LEAD_S > self.after_s:
-            return Verdict(Delay.TOLERATED, since + tolerated_s - LEAD_S)
+        if tolerated_s is not None:
+            return Verdict(Delay.TOLERATED, since + max(0.0, tolerated_s - LEAD_S))
         return Verdict(Delay.TIMEOUT, since + self.after_s)
 
     def _zones_in_outage(self, today: float) -> set[tuple[str, ...]]:
@@ -196,6 +202,10 @@ class LostPods:
         if not any(node.ready for node in counted):
             return set(map(_zone, every))
         return {zone for zone, count in unready.items() if count >= max(OUTAGE_NODES, OUTAGE_SHARE * sizes[zone])}
+
+
+def _is_declared_lost(node: nodes.Node) -> bool:
+    return bool(node.unreachable_since) or (node.silent and node.out_of_service)
 
 
 def _zone(node: nodes.Node) -> tuple[str, ...]:

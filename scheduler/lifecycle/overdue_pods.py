@@ -142,8 +142,10 @@ class OverduePods:
 
     def _cause(self, pod: pods.Pod, is_awaited: bool) -> Cause:
         node = self.cache.live.node(pod.node)
-        if node is None or not node.ready:
+        if node is None or node.silent:
             why = Cause.of("KubeletSilent", node=pod.node)
+        elif not node.ready:
+            why = Cause.of("KubeletNotReady", node=pod.node)
         elif self._needs_driver(pod):
             why = Cause.of("KubeletLacksDriver", node=pod.node)
         else:

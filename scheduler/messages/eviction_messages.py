@@ -25,6 +25,8 @@ class EvictionFacts:
         Whether the nodes of all `pods` have left the cluster.
     new_nodes : collection of str
         The nodes that are reserved for a gang that is moved.
+    may_fail : bool
+        Whether the deletion of the `pods` can make their owner fail.
     """
 
     gang: TrackedGang
@@ -37,6 +39,7 @@ class EvictionFacts:
     by: effects.Claimant | None = None
     new_nodes: Collection[str] = ()
     lookup: workload_names.Lookup = lambda _: None
+    may_fail: bool = False
 
 
 def of_gang(facts: EvictionFacts) -> str:
@@ -106,7 +109,9 @@ def _after_loss(facts: EvictionFacts, outlook: str) -> str:
 def _outlook(facts: EvictionFacts) -> str:
     if facts.stopped:
         return "it does not start again"
-    if gang_messages.is_one_pod(facts.gang):
+    if facts.may_fail:
+        outlook = "it may fail instead of starting again, because its failure policy or retry limit counts evicted pods"
+    elif gang_messages.is_one_pod(facts.gang):
         outlook = gang_messages.ONE_NOT_REMADE if facts.gang.bare else "its controller has to recreate it"
     elif facts.gang.bare:
         outlook = "no controller will recreate its pods: apply them again, or run them in a Job"

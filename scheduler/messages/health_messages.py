@@ -58,7 +58,7 @@ def _outlook(ctx: Context, report: Report) -> str:
     """Return whether the fault is only a hint, and what a replacement depends on if the workload requests one."""
     if not (faults := faulty_pods.of(ctx, report.gang)):
         return ""
-    if lost_pod_messages.is_unreachable(ctx, faults[0].pod):
+    if lost_pod_messages.is_stranded(ctx, faults[0].pod):
         return lost_pod_messages.outlook(ctx, faults[0].pod)
     if faults[0].of_node and not faults[0].fatal:
         remedy = f"if it is false, overrule it with the node's annotation {names.IGNORE_SIGNALS}"

@@ -25,11 +25,13 @@ wording.define(PodOverdue=_overdue)
 wording.define(
     ", ",
     KubeletSilent=(
-        "because node {node} is unreachable: once you are sure that the machine is off, run kubectl delete pod "
-        "--force, or put the taint "
-    )
-    + OUT_OF_SERVICE
-    + " on the node",
+        "because node {node} is unreachable: once you are sure that the machine is off, put the taint "
+        f"{OUT_OF_SERVICE} on the node"
+    ),
+    KubeletNotReady=(
+        "because node {node} is not ready: repair it, or turn the machine off and put the taint "
+        f"{OUT_OF_SERVICE} on the node"
+    ),
 )
 wording.define(
     ": ",

@@ -22,6 +22,9 @@ UNREACHABLE, NOT_READY = ((f"{LIFECYCLE}{key}", "", "NoExecute") for key in ("un
 DEFAULT_TOLERATION_S = 300
 """How long the API server by default lets a pod tolerate those two taints."""
 
+OUT_OF_SERVICE = (f"{LIFECYCLE}out-of-service", "nodeshutdown", "NoExecute")
+"""The taint with which an administrator confirms that a machine is off. Kubernetes recognises it by its key."""
+
 BARRING = ("NoSchedule", "NoExecute")
 
 ASKING = "PreferNoSchedule"
@@ -114,23 +117,29 @@ def tolerations(items: Any) -> tuple[node_constraints.Toleration, ...]:
     return tuple(sorted(set(kept)))
 
 
-def tolerates_unreachable_s(items: Sequence[JsonObject]) -> float:
+def tolerates_unreachable_s(items: Sequence[JsonObject]) -> float | None:
     """Return for how many seconds a pod's own tolerations keep it on an unreachable node, which may be infinity.
 
-    The first toleration that matches counts. The API server's default gives 0. It is recognised by its fields, and by
-    its position: the API server never adds it before the toleration for `NOT_READY`.
+    The first toleration that matches counts. The API server's default gives None. It is recognised by its fields, and
+    by its position: the API server never adds it before the toleration for `NOT_READY`.
     """
     unreachable, not_ready = (
         next((index for index, item in enumerate(items) if _toleration(item).tolerates(taint)), -1)
         for taint in (UNREACHABLE, NOT_READY)
     )
     if unreachable < 0:
-        return 0.0
+        return None
     item, default = items[unreachable], node_constraints.Toleration(UNREACHABLE[0], "Exists", "", "NoExecute")
     if not _is_timed(item):
         return math.inf
     is_default = _toleration(item) == default and item["tolerationSeconds"] == DEFAULT_TOLERATION_S
-    return 0.0 if is_default and not_ready < unreachable else float(max(0, item["tolerationSeconds"]))
+    return None if is_default and not_ready < unreachable else float(max(0, item["tolerationSeconds"]))
+
+
+def tolerates_out_of_service(items: Sequence[JsonObject]) -> bool:
+    """Return whether a pod's tolerations keep Kubernetes from evicting it at once for `OUT_OF_SERVICE`."""
+    candidates = (item for item in items if item.get("key") in (None, "", OUT_OF_SERVICE[0]))
+    return any(_toleration(item).tolerates(OUT_OF_SERVICE) for item in candidates)
 
 
 def _cut_short(

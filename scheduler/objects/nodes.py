@@ -101,6 +101,11 @@ class Node:
         """Return whether the node is being deleted or is not ready, which also explains any missing ResourceSlices."""
         return self.deleting or not self.ready
 
+    @property
+    def out_of_service(self) -> bool:
+        """Return whether an administrator has confirmed with a taint that the machine is off."""
+        return any(taint.key == node_selection.OUT_OF_SERVICE[0] for taint in self.taints)
+
 
 def read(item: JsonObject) -> Node:
     """Parse a Node. An invalid field raises a ValueError that names the node and the field."""

@@ -206,7 +206,7 @@ class Pod:
         Whether ``restartPolicy`` is Always, so that the pod never completes.
     gate_message : str
         The PodScheduled message of a gated pod, unless that is in `unbound`.
-    tolerates_unreachable_s : float
+    tolerates_unreachable_s : float or None
         See `node_selection.tolerates_unreachable_s`.
     """
 
@@ -273,7 +273,8 @@ class Pod:
     template_digest: str = field(default="", compare=False)
     restarts: bool = False
     gate_message: str = ""
-    tolerates_unreachable_s: float = 0.0
+    tolerates_unreachable_s: float | None = None
+    tolerates_out_of_service: bool = False
 
     @property
     def key(self) -> str:
@@ -537,6 +538,7 @@ def _read_rules(trimmed: bytes, planned: bool) -> Mapping[str, Any]:
         "spreads_of_others": pod_spreading.spreads_of_others(metadata, spec),
         "nodes": _nodes(metadata, spec, planned),
         "tolerates_unreachable_s": node_selection.tolerates_unreachable_s(spec.get("tolerations") or ()),
+        "tolerates_out_of_service": node_selection.tolerates_out_of_service(spec.get("tolerations") or ()),
     }
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
@@ -157,15 +158,16 @@ FAILS_ON_SIGTERM = {"rules": [{"action": "FailJob", "onExitCodes": {"operator": 
         ({"backoffLimit": 0}, []),
         ({"parallelism": 2, "completions": 2}, []),
         ({"parallelism": 2}, ["completions"]),
-        ({"podFailurePolicy": FAILS_ON_SIGTERM}, ["podFailurePolicy.rules:"]),
+        ({"podFailurePolicy": FAILS_ON_SIGTERM}, ["{action:"]),
     ],
 )
 def test_with_the_permission_to_suspend_only_jobs_that_an_eviction_can_end_are_warned(fields, remedies):
     container = {"name": "main", "resources": {"limits": {"nvidia.com/gpu": 8}}}
     job = {"metadata": {"name": "train"}, "spec": fields | {"template": {"spec": {"containers": [container]}}}}
     review = reviews.body(job, kind={"group": "batch", "version": "v1", "kind": "Job"})
-    _, verdict = owner_review.decided(review, may_suspend=True)
-    assert [text.partition(": add ")[2].split()[0] for text in verdict.warnings] == remedies
+    answer, _ = owner_review.decided(review, may_suspend=True)
+    lines = json.loads(answer)["response"].get("warnings", ())
+    assert [line.partition(": add ")[2].partition(" ")[0] for line in lines] == remedies, "one line for each"
 
 
 @pytest.mark.regression
@@ -181,6 +183,4 @@ def test_a_rule_that_fails_the_job_on_exit_code_1_is_warned_of(order, is_warned,
     spec = {"podFailurePolicy": policy, "template": {"spec": {"containers": [container]}}}
     review = reviews.body({"metadata": {"name": "train"}, "spec": spec}, kind={"group": "batch", "kind": "Job"})
     _, verdict = owner_review.decided(review, may_suspend=may_suspend)
-    assert [text.endswith("exits with 1") and "before its FailJob" in text for text in verdict.warnings] == [
-        True
-    ] * is_warned
+    assert [text.endswith("before its FailJob rule") for text in verdict.warnings] == [True] * is_warned

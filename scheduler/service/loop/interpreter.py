@@ -200,6 +200,7 @@ class Interpreter:
             stopped,
             by=effect.by,
             new_nodes=nodes,
+            may_fail=retry_limits.against_replacement(self.ctx, victims) is not None,
         )
         revocable = reason.rule.preempts and not effect.requested
         evictions.evict_gang(facts, lambda: revocable and outcomes.may_stay(self.ctx, gang, effect.by))

@@ -41,7 +41,8 @@ OWN_SIZES = (names.MIN_MEMBER, names.SEGMENT_SIZE, well_known.KUEUE_SLICE_SIZE, 
 DISRUPTED = "DisruptionTarget"
 """The condition of pods that are evicted."""
 
-POLICY = f"podFailurePolicy.rules: [{{action: Ignore, onPodConditions: [{{type: {DISRUPTED}}}]}}]"
+IGNORING_RULE = f"{{action: Ignore, onPodConditions: [{{type: {DISRUPTED}}}]}}"
+POLICY = f"podFailurePolicy.rules: [{IGNORING_RULE}]"
 NEVER = "restartPolicy: Never (a podFailurePolicy needs it)"
 COMPLETIONS = "completions (without it, no pod is recreated once another has succeeded)"
 PER_INDEX = "backoffLimitPerIndex"
@@ -334,11 +335,9 @@ def failure_reasons(item: JsonObject, evicted: Sequence[pods.Pod], spare: int = 
 
 
 def remedies(spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
-    """Return the fields without which Muster's evictions can end a Job."""
-    if fatal := [code for code in SIGNALLED if "FailJob" in _actions(spec, (code,))]:
-        lacks: tuple[str, ...] = (
-            f"{POLICY} before its FailJob rule, which matches an evicted pod that exits with {fatal[0]}",
-        )
+    """Return the fields without which Muster's evictions can end a Job. Each must fit into one line of a warning."""
+    if "FailJob" in _actions(spec, SIGNALLED):
+        lacks: tuple[str, ...] = (f"{IGNORING_RULE} before its FailJob rule",)
     else:
         lacks = () if may_suspend else missing_fields(spec)
     is_work_queue = defaulted(spec)["completions"] is None and spec.get("parallelism") not in (0, 1)

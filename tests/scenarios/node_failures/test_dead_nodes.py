@@ -9,9 +9,11 @@ from tests.support import custom_resources, mock_clusters, owner_objects
 from tests.support.permissions import without_suspension  # noqa: F401  a fixture
 from tests.writer import crashes
 
+LONG_AGO = "2020-01-01T00:00:00Z"
 SETTINGS = {"dead_node_after": "30s"}
 UNREACHABLE = mock_clusters.UNREACHABLE | {"operator": "Exists"}
 NOT_READY = UNREACHABLE | {"key": "node.kubernetes.io/not-ready"}
+OUT_OF_SERVICE = {"key": "node.kubernetes.io/out-of-service", "value": "nodeshutdown", "effect": "NoExecute"}
 DEFAULTS = [each | {"tolerationSeconds": 300} for each in (NOT_READY, UNREACHABLE)]
 
 pytestmark = [pytest.mark.regression, pytest.mark.slow]
@@ -217,13 +219,16 @@ def test_a_new_leader_completes_a_removal(returns):
     run(play)
 
 
-def test_a_longer_toleration_is_honoured():
+@pytest.mark.parametrize("seconds", [10, 200])
+def test_the_pod_is_removed_just_before_its_own_toleration_ends(seconds):
     async def play(site):
         job = await site.train("train", 2, 8, retries=0)
-        tolerate(site, lost := job.running()[0], [UNREACHABLE | {"tolerationSeconds": 200}])
+        tolerate(site, lost := job.running()[0], [UNREACHABLE | {"tolerationSeconds": seconds}])
         kill(site, lost)
-        await site.wait(194)
+        await site.wait(seconds - 5)
         assert exists(site, lost) and "its own toleration" in status(site)["message"]
+        await site.wait(4)
+        assert not exists(site, lost)
         await recovers(site, job, lost)
 
     run(play)
@@ -232,15 +237,16 @@ def test_a_longer_toleration_is_honoured():
 @pytest.mark.parametrize(
     ("tolerations", "seconds"),
     [
-        ([], 0),
-        (DEFAULTS, 0),
-        ([{"key": "nvidia.com/gpu", "operator": "Exists"}, *DEFAULTS], 0),
-        ([NOT_READY | {"tolerationSeconds": 900}, DEFAULTS[1]], 0),
+        ([], None),
+        (DEFAULTS, None),
+        ([{"key": "nvidia.com/gpu", "operator": "Exists"}, *DEFAULTS], None),
+        ([NOT_READY | {"tolerationSeconds": 900}, DEFAULTS[1]], None),
         (DEFAULTS[::-1], 300),
+        ([UNREACHABLE | {"tolerationSeconds": 0}], 0),
         ([{"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 300}], 300),
         ([UNREACHABLE | {"tolerationSeconds": 900}, UNREACHABLE | {"tolerationSeconds": 60}], 900),
         ([{"operator": "Exists"}], float("inf")),
-        ([{"operator": "Exists", "effect": "NoSchedule"}, *DEFAULTS], 0),
+        ([{"operator": "Exists", "effect": "NoSchedule"}, *DEFAULTS], None),
     ],
 )
 def test_the_default_toleration_is_not_the_pods_own(tolerations, seconds):
@@ -260,6 +266,55 @@ def test_a_statefulset_and_a_pod_that_tolerates_for_ever_are_spared():
         assert [exists(site, pod) for pod in every] == [True, True, False]
 
     run(play, "aaaaaa")
+
+
+@pytest.mark.parametrize("is_tainted_unreachable", [True, False])
+def test_a_pod_that_tolerates_everything_is_removed_once_its_node_is_out_of_service(is_tainted_unreachable):
+    async def play(site):
+        job = await site.train("train", 2, 8, retries=0)
+        tolerate(site, lost := job.running()[0], [{"operator": "Exists"}])
+        node = kill(site, lost)
+        site.cluster.taint(node, mock_clusters.UNREACHABLE | {"timeAdded": LONG_AGO}, is_tainted_unreachable)
+        await site.wait(40)
+        assert exists(site, lost) and status(site)["message"].endswith("out-of-service=nodeshutdown:NoExecute")
+        site.cluster.taint(node, OUT_OF_SERVICE, True)
+        await recovers(site, job, lost)
+
+    run(play)
+
+
+@pytest.mark.parametrize(
+    ("toleration", "needs_deletion"), [({"operator": "Exists"}, True), (OUT_OF_SERVICE, True), (UNREACHABLE, False)]
+)
+def test_with_the_setting_off_a_pod_that_outlasts_the_taint_has_to_be_deleted_too(toleration, needs_deletion):
+    async def play(site):
+        job = await site.train("train", 2, 8)
+        tolerate(site, lost := job.running()[0], [toleration])
+        node = kill(site, lost)
+        deletion = f"kubectl delete pod -n default {name_of(lost)}"
+        await site.wait(20)
+        assert status(site)["message"].endswith(f":NoExecute && {deletion}" if needs_deletion else ":NoExecute")
+        site.cluster.taint(node, OUT_OF_SERVICE, True)
+        await site.wait(20)
+        assert exists(site, lost) and status(site)["message"].endswith(f"run: {deletion}") is needs_deletion
+
+    sites.run(play, "aaa")
+
+
+def test_on_a_node_that_reports_a_fault_the_pod_stays_and_the_status_names_the_wait_and_the_remedy():
+    async def play(site):
+        job = await site.train("train", 2, 8, ignores_disruptions=True)
+        node = (stranded := job.running()[0])["spec"]["nodeName"]
+        site.cluster.patch("nodes", node, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}, "status")
+        site.cluster.taint(node, {"key": NOT_READY["key"], "effect": "NoExecute", "timeAdded": LONG_AGO}, True)
+        await site.wait(60)
+        message = status(site)["message"]
+        assert "waiting for the node to recover" in message and f"kubectl describe node {node}" in message
+        site.cluster.taint(node, OUT_OF_SERVICE, True)
+        await site.wait(20)
+        assert exists(site, stranded), "its kubelet still reports"
+
+    run(play)
 
 
 def test_a_pod_without_a_controller_is_removed_only_after_kubernetes_has_evicted_it():

@@ -213,6 +213,20 @@ def test_its_old_pods_are_removed_as_soon_as_they_have_ended():
     run(play)
 
 
+@pytest.mark.parametrize("exit_code", [1, 42])
+def test_the_event_promises_no_restart_if_the_eviction_may_fail_the_job(exit_code):
+    async def play(site):
+        await borrower(site)
+        rule = {"action": "FailJob", "onExitCodes": {"operator": "In", "values": [exit_code]}}
+        site.cluster.patch(JOBS, "train", {"spec": {"podFailurePolicy": {"rules": [rule]}}})
+        await site.wait(2)
+        await reclaim(site)
+        [message] = set(site.events("GangEvicted", "train"))
+        assert ("may fail" in message, "queued again" in message) == (exit_code == 1, exit_code != 1)
+
+    run(play)
+
+
 @pytest.mark.parametrize("spec", [{"backoffLimit": 6}, {"podReplacementPolicy": "Failed"}], ids=["retries", "own"])
 def test_other_jobs_keep_their_replacement_policy(spec):
     async def play(site):

@@ -143,7 +143,7 @@ async def test_pods_that_do_not_end_are_named_with_the_way_out(
     await home.api.patch(f"/api/v1/nodes/{node}/status", {"status": away})
     await told(home, "waits", f"node {node} is not ready")
     further = " ".join(home.further_causes("pod-waits"))
-    for words in (f"node {node} is unreachable", "kubectl delete pod --force", overdue_messages.OUT_OF_SERVICE):
+    for words in (f"node {node} is unreachable", overdue_messages.OUT_OF_SERVICE):
         assert words in further
 
 
