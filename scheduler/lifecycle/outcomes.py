@@ -1,6 +1,7 @@
 """Applies the decision machine's effects, and the results of API writes, to tracked gangs."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from scheduler.cluster import shared_claims
 from scheduler.gang import effects, events
@@ -27,14 +28,14 @@ from scheduler.lifecycle.views import held_devices
 from scheduler.lifecycle.views.binding import refused_nodes
 from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.lifecycle.views.planning import plan_members, write_checks
-from scheduler.model import reasons
+from scheduler.model import causes, reasons
 from scheduler.model.causes import Cause
 from scheduler.workloads import interfaces, plans, replacements
 
 
 def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -> Step[None]:
     """Carry out, in order, the scheduling decisions (start, wait, evict and others) that resulted from one event."""
-    for turn, effect in enumerate(decided):
+    for turn, effect in enumerate(_with_victims(decided)):
         if isinstance(effect, effects.EvictPods) and effect.reason.rule.untracked:
             yield EvictUntracked(
                 [pod for pod in map(ctx.cache.pod_of, effect.pods) if pod and not pod.node], effect.reason
@@ -54,6 +55,19 @@ def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -
         if preempted and gang.plan is not None:
             _note_preemptor(ctx, gang, decided[turn:])
         yield from _apply(ctx, gang, effect, now)
+
+
+def _with_victims(decided: Sequence[effects.Effect]) -> Iterator[effects.Effect]:
+    """Add `causes.PODS_TERMINATING` to a rejection that the same pass has overcome by evicting others for the gang."""
+    evictions = (each for each in decided if isinstance(each, effects.Evict | effects.EvictPods))
+    claimants = {each.by.gang for each in evictions if each.by}
+    starts = {each.gang.name: turn for turn, each in enumerate(decided) if isinstance(each, effects.Start)}
+    for turn, effect in enumerate(decided):
+        is_overcome = effect.gang.name in claimants and turn < starts.get(effect.gang.name, 0)
+        if isinstance(effect, effects.Wait) and is_overcome and not effect.rejection.ends_soon:
+            yield replace(effect, rejection=effect.rejection.followed_by(causes.PODS_TERMINATING))
+        else:
+            yield effect
 
 
 def write_succeeded(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:

@@ -227,6 +227,16 @@ def test_the_event_promises_no_restart_if_the_eviction_may_fail_the_job(exit_cod
     run(play)
 
 
+def test_the_owner_is_told_that_it_starts_when_its_victim_is_gone():
+    async def play(site):
+        await borrower(site)
+        await reclaim(site)
+        messages = " ".join(site.events("GangWaiting", "smoke"))
+        assert "it starts when they are gone" in messages and "request less" not in messages, messages
+
+    run(play)
+
+
 @pytest.mark.parametrize("spec", [{"backoffLimit": 6}, {"podReplacementPolicy": "Failed"}], ids=["retries", "own"])
 def test_other_jobs_keep_their_replacement_policy(spec):
     async def play(site):
