@@ -115,7 +115,7 @@ class QueueConfig:
     limits : TimeLimits
         The default time limits for tenants that set none.
     max_notice_s : float
-        The longest notice of eviction that a gang gets, and that a preemptor waits for. 0 turns notices off.
+        The longest notice of eviction that a gang gets. 0 turns notices off.
     reservation_idle_percent : float
         The share of GPU time that node reservations may leave idle in mode ``quick``; see `drain_debts`.
     fair_share_after_s : float

@@ -167,15 +167,18 @@ def test_an_idle_gang_gets_notice_and_is_evicted_only_if_it_stays_idle(preempt, 
     assert days.history() == (evicted if then is Activity.IDLE else [("idle", 0, math.inf, None)])
 
 
-def test_a_change_of_victims_does_not_prolong_the_wait():
+@pytest.mark.parametrize(("changes", "start"), [((350,), 350 + 300), ((350, 600), 100 + 2 * 300)])
+def test_a_later_victim_has_its_period_but_further_changes_do_not_prolong_the_wait(changes, start):
     days = busy(gang("a", 3, notice_s=300), gang("b", 3, notice_s=300))
     days.submit(gang("high", 3, priority=1))
-    [first] = days.since
-    days.until(350)
-    days.send(events.BudgetsChanged(first, 1))
-    days.send(events.QueueAged())
+    for time in changes:
+        days.until(time)
+        [spared] = days.since
+        for name in "ab":
+            days.send(events.BudgetsChanged(name, int(name == spared)))
+        days.send(events.QueueAged())
     days.until(math.inf)
-    assert days.running["high"].start == 400 and first in days.running and not days.since
+    assert days.running["high"].start == start and spared in days.running and not days.since
 
 
 @pytest.mark.parametrize("notice_s", [0, 60])

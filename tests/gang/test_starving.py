@@ -7,6 +7,7 @@ from scheduler.gang import decision_machine, events, queue_config
 from scheduler.gang.reservations import idle_budget
 from scheduler.model.advance_reservations import AdvanceReservation
 from scheduler.service.metrics import reservations
+from tests.gang.tenants.teams import quota, tenant
 from tests.gang.time_model import AgingDays
 from tests.placement import fleets
 from tests.support import installed
@@ -68,6 +69,20 @@ def test_short_jobs_use_the_reserved_nodes_while_an_earlier_job_overruns():
     assert days.waiting == {"large", "long"}
     days.until(3 * DAY)
     assert days.start("large") == 2 * DAY
+
+
+@pytest.mark.regression
+def test_short_jobs_use_the_reserved_nodes_while_an_owner_has_overtaken_the_starving_borrower():
+    days = AgingDays(core(mode="quick", tenants=(tenant("owners", quota(4)), tenant("idle", quota(20)))))
+    days.job("first", 1, HOUR)
+    days.job("large", 6, 5.0, expected_s=60.0)
+    days.until(HOUR / 2)
+    days.job("ends", 1, 2 * HOUR, tenant="owners")
+    days.until(2 * HOUR)
+    days.job("overtakes", 1, DAY, tenant="owners")
+    days.until(3 * HOUR)
+    days.job("short", 1, HOUR)
+    assert days.running.keys() == {"overtakes", "short"} and days.reserved_for() == "large"
 
 
 def test_a_job_that_has_backfilled_after_the_predicted_start_admits_nobody_when_it_overruns():

@@ -303,7 +303,11 @@ class _Check:
             for each in self.machine.held
             if each.gang.tenant != tenant
         ]
-        if others and blockers.Check(self.machine, self.gang).without(others):
+        if (
+            others
+            and self._ledger.is_within_unused(self.gang)
+            and blockers.Check(self.machine, self.gang).without(others)
+        ):
             yield self._blocked_by_requests() or Cause.of("CoveredInTheWay", tenant=tenant, borrowers=_tenants(loans))
 
     def _blocked_by_requests(self) -> Cause | None:

@@ -42,8 +42,6 @@ def commit(state: machine_state.MachineState, proposal: Proposal) -> bool:
 def _has_to_wait(state: machine_state.MachineState, proposal: Proposal) -> bool:
     """Give notice to those that are evicted, and return whether it is too early to evict them."""
     demand, evicted = proposal.demand, proposal.evicted
-    if demand.is_stalled:  # It has suffered a failure, and its GPUs would be idle during a notice.
-        return notice_periods.awaits_reading(state, (each.gang.name for each in evicted))
     if notice_periods.postpone(state, demand.gang, proposal.reason, evicted, proposal.needed if demand.entry else ()):
         return True
     return any(each.keeps and each.gang.name in state.outbox.refilled() for each in evicted)

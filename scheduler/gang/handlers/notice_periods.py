@@ -36,6 +36,13 @@ PERIODS_FOR_RETRY = 2
 That bounds the work that a victim loses if it has saved once, when the notice appeared. A later preemptor gives a new one.
 """
 
+MOST_PERIODS = 2
+"""A preemptor waits for at most so many of the longest notice periods.
+
+A victim that replaces another during the first one thus has its whole period, but a tenant cannot keep an owner waiting
+by protecting its gangs in turn.
+"""
+
 KNOWN_IN_ADVANCE = effects.Eviction.TIME_LIMIT, effects.Eviction.RESERVED
 
 
@@ -57,7 +64,7 @@ def postpone(
             continue
         given = notices.given.get(holding.gang.name)
         began, until = (given.since, given.until) if given else (now, math.inf)
-        until = min(until, began + period_s, since + state.config.max_notice_s)
+        until = min(until, began + period_s, since + MOST_PERIODS * state.config.max_notice_s)
         why = (
             reason
             if reason is effects.Eviction.MOVED

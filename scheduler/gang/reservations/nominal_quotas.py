@@ -113,11 +113,13 @@ def _for_owners(
             copies += 1
         # What it could reclaim at once is not lent first, only to be taken back in the same pass.
         reclaims = state.config.preempt and least.preempts and guarantor == least.tenant
+        # Nodes that it may not use are left to the rules of the starving gang's reservation, which allow backfill.
+        barred = exclusions.against(state, entry.gang, entry.key).of(Purpose.STARVING)
         yield Reservation(
             Purpose.NOMINAL,
             entry.gang,
             entry.key,
-            nearest.take(ranking, copies),
+            nearest.take(ranking, copies).difference(*(each.nodes for each in barred)),
             quota=copies * ledger.need(least),
             needed_at=ranking.start,
             guarantor=guarantor,

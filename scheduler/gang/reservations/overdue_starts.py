@@ -3,7 +3,8 @@
 Jobs often outlast their estimates by a day, and the other reserved nodes would be idle for all that time. A limit that
 simply followed the predictions would admit gangs that overrun in turn, for ever. So only the jobs that started before
 the first predicted start move the limit: they are finitely many, and the starving gang has to wait for them anyway.
-At worst, that delays it by the run time of one more job.
+At worst, that delays it by the run time of one more job. If the gang has to borrow, so do the jobs that other tenants'
+quotas cover. They may overtake it in any case.
 """
 
 import math
@@ -12,8 +13,10 @@ from dataclasses import replace
 
 from scheduler.gang import machine_state, state_views
 from scheduler.gang.parts.reserved_capacity import Reservation
+from scheduler.gang.preemption import covered_gangs
 from scheduler.gang.queries import gang_times, resumable_gangs
 from scheduler.gang.tenants import quotas
+from scheduler.model import gangs
 
 
 def extend_backfill(state: machine_state.MachineState, reserved: Reservation) -> Reservation:
@@ -53,9 +56,17 @@ def _earlier_jobs(state: state_views.StateView, reserved: Reservation, rows: set
     """Yield the expected end of each job that may move the limit, with its whole GPUs on the reserved nodes."""
     backfillers = resumable_gangs.backfillers(state, reserved.owner.name)
     for job in {each for row in rows for each in state.held.on_node(row)}:
-        if job.started_at >= reserved.predicted_at or job.ending or job.gang.name in backfillers:
+        is_earlier = job.started_at < reserved.predicted_at or _may_overtake(state, job.gang, reserved.owner)
+        if not is_earlier or job.ending or job.gang.name in backfillers:
             continue
         whole = (each for each in job.placement.grants if each.milli == quotas.WHOLE and not each.partitions)
         gpus = sum(each.mask.bit_count() for each in whole if each.node in rows)
         if gpus and (end := gang_times.expected_end(state, job)) < math.inf:
             yield end, gpus
+
+
+def _may_overtake(state: state_views.StateView, job: gangs.Gang, starving: gangs.Gang) -> bool:
+    """Return whether another tenant's quota covers a running job, while the starving gang has to borrow."""
+    if not state.ledger.quotas or job.tenant == starving.tenant or state.ledger.entitled(starving):
+        return False
+    return bool(covered_gangs.CoveredGangs(state.held, state.ledger, state.records.hidden).pods(job))

@@ -3,9 +3,12 @@
 import pytest
 
 from scheduler.gang import effects, events
+from tests.gang import time_model
 from tests.gang.small_sites import evicted, machine, run_on, submit
 from tests.gang.tenants.teams import quota, tenant
-from tests.support.small_core import gang
+from tests.support.small_core import core, gang
+
+HOUR = 3600
 
 
 @pytest.mark.regression
@@ -20,3 +23,14 @@ def test_the_covered_jobs_of_a_tenant_that_borrows_do_not_count_as_reclaimable()
     assert "lent" in core.held
     assert evicted(core.handle(events.GangFinished("covered"), 3000)) == [("lent", effects.Eviction.RECLAIMED)]
     assert "large" in core.held
+
+
+@pytest.mark.regression
+def test_an_owner_withholds_no_nodes_that_are_reserved_against_it():
+    days = time_model.AgingDays(core(tenants=(tenant("a", quota(4)), tenant("b", quota(20)))))
+    days.job("covered", 5, 20 * HOUR, tenant="b")
+    days.job("starving", 6, 60.0, tenant="a", priority=1)
+    days.until(HOUR)
+    days.job("owner", 1, 100 * HOUR, tenant="a")
+    days.job("short", 1, 600.0, tenant="guest", notice_s=60)
+    assert days.reserved_for() == "starving" and days.waiting == {"starving", "owner"}

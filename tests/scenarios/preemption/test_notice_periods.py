@@ -7,7 +7,9 @@ import pytest
 
 from scheduler.common.apiserver import timestamps
 from scheduler.model import names
-from tests.support import live, scenarios
+from tests.scenarios.differential import node_pools
+from tests.scenarios.preemption import team_sites
+from tests.support import live, mock_clusters, scenarios
 from tests.support.mock_clusters import Gang
 
 
@@ -160,3 +162,20 @@ async def test_a_growing_gang_gives_notice(tmp_path):
         assert names.EVICTION_TIME in (await home.pods())["low"]["metadata"]["annotations"]
         await asyncio.sleep(20)
         await home.bound("high-0", "high-1")
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("pods", [1, 2])
+def test_a_gang_that_has_lost_a_pod_gives_notice(pods):
+    async def play(teams):
+        await teams.job("own", "a", pods)
+        await teams.job("loan", "b", 1, annotations={names.NOTICE_PERIOD: "2m"})
+        lost = teams.cluster.pods("own")[0]
+        teams.cluster.taint(lost["spec"]["nodeName"], mock_clusters.CORDONED, True)
+        node_pools.evict(teams.cluster, lost, "EvictionByEvictionAPI")
+        assert await teams.lost(90) == {"own"}
+        assert names.EVICTION_TIME in teams.cluster.pods("loan")[0]["metadata"]["annotations"]
+        assert await teams.lost(150) == {"loan"}
+        assert teams.running("own") == [pods]
+
+    team_sites.run(play, nodes=pods + 1, a=8 * pods, b=0)
