@@ -162,9 +162,9 @@ def test_an_older_gang_gives_back_what_a_protected_one_has_borrowed(live: Live) 
     live(play, 2, HALVES)
 
 
-@pytest.mark.parametrize(("nominal", "starts"), [(4, True), (8, False), (12, False)])
-def test_quota_is_taken_back_only_on_a_node_without_a_covered_gang(live: Live, nominal: int, starts: bool) -> None:
-    """The two newest gangs of the borrower are on two machines."""
+@pytest.mark.parametrize(("nominal", "starts"), [(4, True), (8, True), (12, False)])
+def test_a_node_is_taken_back_only_if_its_tenant_has_borrowed_that_much(live: Live, nominal: int, starts: bool) -> None:
+    """The two newest gangs of the borrower are on two machines. With a quota of 8, one is exchanged."""
 
     async def play(cluster: mock_clusters.MockCluster) -> None:
         await submit(cluster, *(Gang(f"half-{number}", "job", 1, 4, tenant="b") for number in range(4)))
