@@ -332,11 +332,11 @@ async def test_a_head_stays_if_its_gang_would_not_gain(cluster, why):
 
 @pytest.mark.parametrize("head", ["new", "old", "without retries"])
 async def test_a_head_with_state_is_replaced_only_while_it_has_nothing_to_lose(cluster, monkeypatch, head):
+    if head == "without retries":
+        monkeypatch.setattr(well_known, "ONE_ATTEMPT", ("Training",))
     await with_head_ahead(cluster, case := KNOWN["zone"])
     identity = cluster.home.scheduler.loop.cache.gangs.gang_of(("default", "zone-0"))
     monkeypatch.setattr(type(operators.of(identity)), "keeps_companions", True)
-    if head == "without retries":
-        monkeypatch.setattr(well_known, "ONE_ATTEMPT", ("Training",))
     other(cluster, case, "service", Pod("", 1, 8), nodeName="zone-3")
     other(cluster, case, "job", Pod("", 1, 8), nodeName="zone-0")
     await asyncio.sleep(2)
