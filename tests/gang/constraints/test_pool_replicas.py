@@ -130,6 +130,7 @@ def test_a_wish_keeps_no_replica_waiting_and_gives_it_no_slower_links(data: stra
             continue
         pods, gpus = data.draw(strategies.sampled_from(((1, 1), (1, 2), (1, 4), (2, 4), (3, 2), (6, 4))))
         gang = replica(name, gpus, data.draw(strategies.sampled_from(("", "prefill", "decode"))), pods=pods)
+        gang = replace(gang, serves=True)  # A job may wait for faster links, with or without a wish.
         plain = machine.copy()
         plain.handle(events.GangSubmitted(replace(gang, replica=None)), step)
         machine.handle(events.GangSubmitted(gang), step)
