@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import io
+import os
 import subprocess
 import tarfile
 from pathlib import Path
@@ -41,6 +42,11 @@ RUN pip install --no-cache-dir --no-deps /src
 RUN echo 'import _ssl; _ssl.VERIFY_X509_STRICT = 0' \\
   > "$(python -c 'import site; print(site.getsitepackages()[0])')/lenient.pth"
 """
+HOOK_IMAGE = "localhost/muster-released:hook"
+WITH_HOOK = f"""COPY --from={HOOK_IMAGE} /out /
+RUN cp "$(command -v ldconfig)" /usr/libexec/muster/ldconfig
+"""
+"""For releases that bring NVIDIA's hook. Their driver would otherwise use the stand-in host's, which makes no links."""
 PIP = "pip install --no-cache-dir --require-hashes"
 INSTALL = {
     FIRST: f"{PIP} -r requirements/driver.txt -r requirements/scheduler.txt",
@@ -68,7 +74,8 @@ def unpack(commit: str, folder: Path, *only: str) -> None:
 
 def archive(commit: str, source: Path, report: build.Report = print) -> Path:
     """Return the archive of the image with both programs, built once."""
-    folder, text = images.folder(), RECIPE.format(install=INSTALL[commit])
+    has_hook = (source / "deploy/cdi-hook").exists()
+    folder, text = images.folder(), RECIPE.format(install=INSTALL[commit]) + WITH_HOOK * has_hook
     made = folder / f"release-{commit}-{hashlib.sha256(text.encode()).hexdigest()[:16]}.tar"
     if made.exists():
         return made
@@ -76,6 +83,8 @@ def archive(commit: str, source: Path, report: build.Report = print) -> Path:
         if not made.exists():
             variables = images.environment(report)
             report(f"building the image of commit {commit}")
+            if has_hook:
+                _build_hook(source, variables)
             recipe = folder / "Containerfile.released"
             recipe.write_text(text)
             options = variables["BUILD_OPTIONS"].split()
@@ -86,3 +95,13 @@ def archive(commit: str, source: Path, report: build.Report = print) -> Path:
             images.run(["buildah", "rmi", IMAGE], variables)
             new.replace(made)
     return made
+
+
+def _build_hook(source: Path, variables: dict[str, str]) -> None:
+    """Build the hook by the release's own recipe. The options are those of `deploy/images.sh`, so its layers are reused."""
+    command = ["env", "-u", "SOURCE_DATE_EPOCH", "buildah", "build", "--layers"]
+    options = ["--timestamp", variables["SOURCE_DATE_EPOCH"], *variables["BUILD_OPTIONS"].split()]
+    if proxy := os.environ.get("GOPROXY"):
+        options += ["--build-arg", f"GOPROXY={proxy}"]
+    recipe = ["-f", str(source / "deploy/Containerfile"), "--target", "hook"]
+    images.run([*command, *options, *recipe, "-t", HOOK_IMAGE, str(source)], variables)
