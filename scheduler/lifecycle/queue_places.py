@@ -142,6 +142,11 @@ class QueuePlaces:
         """Store `percent` with the position that a gang has just taken, unless that came with one. Return the stored one."""
         return self._percents.setdefault(key, percent)
 
+    def set_deadline_percent(self, key: str, percent: int) -> None:
+        """Replace what is stored with the position of a gang that is in the decision machine."""
+        if key in self._taken:
+            self._percents[key] = percent
+
     def deadline_percent(self, key: str) -> int:
         """Return the `MachineState.deadline_percent` that belongs to a gang's position."""
         percent = self._percents.get(key, self._kept[key].deadline_percent if key in self._kept else None)

@@ -79,7 +79,7 @@ WAITING: tuple[waits.Finder, ...] = (
     activity_messages.paused,
     plugin_messages.bypassed,
     eviction_advice.not_preempted,
-    longer_job_advice.first_hour,
+    longer_job_advice.undisturbed_time,
     queue_policy_advice.forbidden,
     eviction_advice.protected,
     retry_advice.not_moved,

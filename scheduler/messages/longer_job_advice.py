@@ -1,4 +1,4 @@
-"""Explains a wait for resumable jobs that will yield once they have run for an hour."""
+"""Explains a wait for resumable jobs that will yield once their undisturbed time is over."""
 
 from collections.abc import Iterator
 
@@ -10,16 +10,16 @@ from scheduler.model import gangs, reasons
 from scheduler.model.causes import Cause
 
 wording.define(
-    LongerJobsYield=lambda times: (
-        "resumable jobs with much longer to run yield to it only after their first hour: "
-        + reasons.some([f"{name} at {timestamps.timestamp(at)}" for name, at in times], eviction_advice.NAMED)
+    LongerJobsYield=lambda ends: (
+        "resumable jobs with much longer to run yield to it only after an hour, or more if they are much larger: "
+        + reasons.some([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], eviction_advice.NAMED)
     )
 )
 
 
 @waits.when(eviction_advice.LACKS_CAPACITY | {reasons.Reason.QUOTA})
-def first_hour(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
-    """Yield a cause if a gang would fit without the jobs that yield to it within the next hour."""
+def undisturbed_time(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield a cause if a gang would fit without the jobs that yield to it after their undisturbed time."""
     machine = wait.machine
     if not (machine.config.preempt and machine.held.resumable) or wait.refusal.permanent or wait.refusal.ends_soon:
         return
@@ -31,4 +31,4 @@ def first_hour(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         holders = machine.eviction_context(machine.now)
         after = Trial(machine, [holders.running(machine.held[name].gang) for name in times]).view
         if after.ledger.allows(gang) and placing.fits(after, after.capacity.open_to(gang), gang):
-            yield Cause.of("LongerJobsYield", times=tuple((name, round(wait.epoch_s + at)) for at, name in later))
+            yield Cause.of("LongerJobsYield", ends=tuple((name, round(wait.epoch_s + at)) for at, name in later))

@@ -322,7 +322,7 @@ Values: `"true"` (the default) or `"false"`
 RESUMABLE = "muster.dev/resumable"
 """With `"true"`, the job declares that it continues from a checkpoint. It may then start early on nodes that are
 reserved for another gang, until that gang can start, and may be moved so that a gang with larger pods fits. With
-`--preempt execute`, it also yields to a much shorter job once it has run for an hour since its last start.
+`--preempt execute`, it also yields to a much shorter job once it has run for at least an hour since its last start.
 
 Kind: annotation
 Object: workload, pod template or Pod

@@ -36,7 +36,9 @@ def under_new_leader(core, now, failed=()):
         times["before_moves_s"] = each.started_at - each.covered_from
         other.handle(events.Adopted(each.gang, each.placement.grants, queued_us=each.number, hosts=hosts, **times), now)
     for each in core.queue.in_order():
-        was_evicted = core.records.of(each.gang.name).was_evicted
-        other.handle(events.GangSubmitted(each.gang, now - each.since, each.number, was_evicted=was_evicted), now)
+        record = core.records.of(each.gang.name)
+        stored = {"was_evicted": record.was_evicted, "deadline_percent": record.deadline_percent}
+        waited_s = now - core.records.submitted(each.gang.name, each.since)
+        other.handle(events.GangSubmitted(each.gang, waited_s, each.number, **stored), now)
     other.handle(events.QueueAged(), now)
     return other

@@ -169,6 +169,49 @@ def test_a_job_that_kueue_has_admitted_yields_only_where_its_cluster_queue_allow
     assert submit(core, short_job(admitted_by=admitted), 2 * HOUR_S) == []
 
 
+@pytest.mark.regression
+@pytest.mark.parametrize("new_leader", [False, True])
+@pytest.mark.parametrize("notice_s", [0.0, 120.0])
+@pytest.mark.parametrize("gpus", [1, 4])
+@pytest.mark.parametrize("short_s", [5.0, 300.0])
+def test_a_job_that_could_not_have_displaced_the_long_one_does_not_follow_the_short_one(
+    short_s, gpus, notice_s, new_leader
+):
+    core = running(long_job(notice_s=notice_s))
+    submit(core, short_job("medium", gpus=gpus, expected_s=10 * HOUR_S), 200)
+    assert (submit(core, short_job(gpus=1, expected_s=short_s), 4000) or first_eviction(core)[1]) == YIELDS
+    core = under_new_leader(core, 4121) if new_leader else core
+    core.handle(events.GangFinished("short"), 4120 + short_s)
+    assert [each.gang.name for each in core.held] == ["long"]
+
+
+@pytest.mark.regression
+def test_a_stream_of_short_jobs_does_not_keep_the_long_one_out():
+    core = running(long_job())
+    assert submit(core, short_job("first", expected_s=3000.0), 3700) == YIELDS
+    submit(core, short_job("second", expected_s=3000.0), 6600)
+    core.handle(events.GangFinished("first"), 6700)
+    assert "long" in core.held and first_eviction(core) == (6700 + HOUR_S, YIELDS)
+
+
+def test_a_job_that_ends_before_the_short_one_uses_the_other_freed_gpus():
+    core = running(long_job())
+    assert submit(core, short_job(gpus=1, expected_s=3000.0), 4000) == YIELDS
+    submit(core, short_job("brief", gpus=1), 4100)
+    assert "brief" in core.held
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(("gpus", "least", "hours"), [(1, 4, 2), (1, 3, 1.5), (2, 4, 1), (4, 4, 1)])
+def test_a_job_with_over_eight_times_the_gpus_runs_undisturbed_for_longer(gpus, least, hours):
+    core = machine(4, patience_s=0.0)
+    submit(core, long_job(pods=4, min_member=least), 0)
+    submit(core, short_job(gpus=gpus), 100)
+    while "short" not in core.held:
+        core.handle(events.Tick(), core.next_tick())
+    assert core.now == hours * HOUR_S
+
+
 # With Tenants. The long job is of the tenant "a".
 
 OWNER = tenant("owner", quota(4))

@@ -31,4 +31,5 @@ def test_victims_are_spared_unless_the_later_stage_needs_them(scarce, gpus, late
     assert [each.gang.name for each in decided if isinstance(each, effects.Start)] == ["urgent"]
     assert [each.by.gang for each in decided if isinstance(each, effects.Evict)] == ["urgent"] * evictions
     assert len(machine.held) == 3 - evictions
+    assert not any(machine.records.of(each.gang.name).was_evicted for each in machine.held)
     machine.check_invariants()

@@ -29,7 +29,7 @@ def note_victim(state: machine_state.MachineState, holding: holdings.Holding) ->
     name = holding.gang.name
     is_reserved_for = any(each.owner.name == name for each in state.reservations)
     if not (is_reserved_for or holding.past_soft_or_idle_limit or holding.ending or name in state.notices.given):
-        state.outbox.add_victim(holding)
+        state.outbox.add_victim(holding, state.records.of(name))
 
 
 def spare(state: machine_state.MachineState, names: Iterable[str]) -> None:
@@ -40,7 +40,7 @@ def spare(state: machine_state.MachineState, names: Iterable[str]) -> None:
     started = [state.held[name].gang for name in state.outbox.started if name in state.held]
     placed = state.outbox.started.keys() | state.outbox.refilled()
     followed = [each for name, each in state.reservations.of(Purpose.FOLLOWERS).items() if name in placed]
-    for holding in filter(None, map(state.outbox.victims.get, names)):
+    for holding, record in filter(None, map(state.outbox.victims.get, names)):
         gang, grants = holding.gang, holding.placement.grants
         if gang.name not in state.queue.waiting or any(_may_exclude(gang, other) for other in started):
             continue
@@ -52,6 +52,8 @@ def spare(state: machine_state.MachineState, names: Iterable[str]) -> None:
             state.keep(holding, confirmed=True)
             if holding.resumable:
                 state.records.add_run(gang.name, -holding.ran_s(state.now))
+            state.records.set_evicted(gang.name, record.was_evicted)
+            state.records.set_deadline_percent(gang.name, record.deadline_percent)
             state.outbox.withdraw_eviction(gang.name)
 
 

@@ -237,8 +237,8 @@ class GangMemory:
     def set_first_start(self, name: str, at: float) -> None:
         self._set(name, "first_start", at)
 
-    def set_evicted(self, name: str) -> None:
-        self._set(name, "was_evicted", True)
+    def set_evicted(self, name: str, was_evicted: bool = True) -> None:
+        self._set(name, "was_evicted", was_evicted)
 
     def add_run(self, name: str, ran_s: float) -> None:
         self._set(name, "resumed_s", self.of(name).resumed_s + ran_s)

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from scheduler.gang import effects
-from scheduler.gang.parts import holdings
+from scheduler.gang.parts import gang_memory, holdings
 from scheduler.model import gangs
 
 
@@ -26,7 +26,7 @@ class Outbox:
     emitted: list[effects.Effect] = field(default_factory=list)
     queued: list[str] = field(default_factory=list)
     started: dict[str, Waited] = field(default_factory=dict)
-    victims: dict[str, holdings.Holding] = field(default_factory=dict)
+    victims: dict[str, tuple[holdings.Holding, gang_memory.Record]] = field(default_factory=dict)
 
     def copy(self) -> "Outbox":
         return Outbox(self.because, list(self.emitted), list(self.queued), dict(self.started), dict(self.victims))
@@ -69,8 +69,8 @@ class Outbox:
                     self.emitted[row] = replace(each, by=by, shrunk=reason(each.gang, each.shrunk))
         return self.started.pop(gang.name)
 
-    def add_victim(self, holding: holdings.Holding) -> None:
-        self.victims[holding.gang.name] = holding
+    def add_victim(self, holding: holdings.Holding, record: gang_memory.Record) -> None:
+        self.victims[holding.gang.name] = holding, record
 
     def withdraw_eviction(self, name: str) -> None:
         """Take back the `Evict` of one of the `victims`, and the reasons for its wait."""

@@ -34,23 +34,28 @@ class PassReservations:
     _seen: set[object] = field(default_factory=set)
 
     def update(self, is_first_round: bool) -> None:
-        """Reserve for missing pods, starving gangs and gangs whose pods are being recreated, and reopen the notices.
-
-        Quota is updated before and after the nodes: a gang gets no nodes if its quota is reserved for another, and
-        needs quota once it has nodes.
-        """
+        """Reserve for missing pods, starving gangs and gangs whose pods are being recreated, and reopen the notices."""
         state = self.state
         if is_first_round:
             gang_starts.reserve_for_missing_pods(state, state.now)
             reserved_quotas.give_up_overtaken(state)
         before, quota = state.reservations.starving, frozenset(state.reservations.of(Purpose.QUOTA))
         if is_first_round or self._is_new(len(state.queue.waiting), before, quota):
-            reserved_quotas.update(state)
-            reserved_nodes.update(state, state.now)
-            if state.reservations.starving != before:
-                reserved_quotas.update(state)
+            self.reserve_for_starving()
         notice_periods.reopen(state)
         absent_gangs.update(state)
+
+    def reserve_for_starving(self) -> None:
+        """Reserve quota and nodes for the starving gangs.
+
+        Quota is updated before and after the nodes: a gang gets no nodes if its quota is reserved for another, and
+        needs quota once it has nodes.
+        """
+        state, before = self.state, self.state.reservations.starving
+        reserved_quotas.update(state)
+        reserved_nodes.update(state, state.now)
+        if state.reservations.starving != before:
+            reserved_quotas.update(state)
 
     def _is_new(self, *situation: object) -> bool:
         """Reservations of nodes, quota and nominal quota affect each other. Following each state up once avoids a cycle."""

@@ -1,8 +1,9 @@
 """Which resumable jobs yield to a waiting job because they have much longer to run.
 
 No order of the queue helps a short job while long ones hold the nodes. So, as its last kind of preemption, a job that
-has never been evicted may preempt resumable jobs of its priority or below that have run for `UNDISTURBED_S`, and that
-belong to its tenant or borrow. The victims have been evicted then, so they displace nobody in turn.
+has never been evicted may preempt resumable jobs of its priority or below that have had their undisturbed time, and
+that belong to its tenant or borrow. The victims have been evicted then, so they displace nobody in turn.
+They starve at once instead, so that jobs which could not have displaced them do not take the freed GPUs.
 """
 
 import math
@@ -25,6 +26,12 @@ three and six.
 UNDISTURBED_S = 3600.0
 """How long a job runs after each start before it yields, so that its restarts cost it only a small part of its time."""
 
+TIMES_AS_LARGE = 8
+"""Up to how many times the waiting job's GPUs `UNDISTURBED_S` holds, as for one usual node against one GPU.
+
+Beyond that, the time grows in proportion to the victim's size, as does the work that its restart loses.
+"""
+
 
 @dataclass(eq=False)
 class LongerJobs:
@@ -39,6 +46,8 @@ class LongerJobs:
         if not victim.resumable or (entry := state.queue.waiting.get(gang.name)) is None:
             return False
         if not (may_displace(state, entry) and resumable_gangs.gives_way(state, victim.gang, entry.gang)):
+            return False
+        if max(at, state.now) < _undisturbed_until(victim, entry.gang.gpus):
             return False
         if self._left_s(victim, max(at, state.now)) < TIMES_AS_LONG * entry.shape.lasts_s:
             return False
@@ -91,9 +100,16 @@ def yielding_times(state: state_views.StateView, gang: gangs.Gang) -> dict[str, 
     entry, longer = state.queue.waiting.get(gang.name), LongerJobs(state)
     if entry is None or not may_displace(state, entry):
         return {}
-    times = {name: max(state.now, state.held[name].started_at + UNDISTURBED_S) for name in state.held.resumable}
+    gpus = entry.gang.gpus
+    times = {name: max(state.now, _undisturbed_until(state.held[name], gpus)) for name in state.held.resumable}
     allowed = (name for name in times if kueue_policies.allows(gang, state.held[name].gang))
     return {name: times[name] for name in allowed if longer.yields_to(gang, state.held[name], times[name])}
+
+
+def _undisturbed_until(job: holdings.Holding, gpus: int) -> float:
+    """Return from when a job yields to a gang of so many GPUs. An elastic job gives up its surplus pod by pod."""
+    least = job.gang.gpus * job.gang.minimum / job.gang.size
+    return job.started_at + UNDISTURBED_S * max(1.0, least / (TIMES_AS_LARGE * max(1, gpus)))
 
 
 def _awaits_nodes(state: state_views.StateView, entry: queues.Waiting) -> bool:
@@ -105,21 +121,26 @@ def next_review(state: state_views.StateView) -> float:
     """Return the first time at which a job may come to yield although nothing has happened, or infinity."""
     if not (state.config.preempt and state.held.resumable and state.config.rules.by_deadline):
         return math.inf
-    lengths = {each.lasts_s for each in state.queue.shapes.values() if 0 < each.lasts_s < deadlines.NO_END_S}
-    needs_s = [float(TIMES_AS_LONG * each) for each in lengths]
+    shapes = [each for each in state.queue.shapes.values() if 0 < each.lasts_s < deadlines.NO_END_S]
+    needs_s = [float(TIMES_AS_LONG * lasts_s) for lasts_s in {each.lasts_s for each in shapes}]
+    sizes = {first.gang.gpus for each in shapes if (first := each.head())}
     running = (state.held[name] for name in state.held.resumable) if needs_s else ()
-    return min((_next_review_of(state, each, needs_s) for each in running), default=math.inf)
+    return min((_next_review_of(state, each, needs_s, sizes) for each in running), default=math.inf)
 
 
-def _next_review_of(state: state_views.StateView, job: holdings.Holding, needs_s: list[float]) -> float:
-    """Return when a job's undisturbed time ends, or else when its expected remaining time next grows.
+def _next_review_of(
+    state: state_views.StateView, job: holdings.Holding, needs_s: list[float], sizes: set[int]
+) -> float:
+    """Return when a job's undisturbed time ends for one of the waiting `sizes`, or its remaining time next grows.
 
     It grows whenever the job outlasts one of the runs that predict it, and after the last of them it equals the time
     that the job has run; see `RunTimes.expected_s`. A second is added against rounding errors.
     """
-    if state.now < job.started_at + UNDISTURBED_S:
-        return job.started_at + UNDISTURBED_S
+    ends = [_undisturbed_until(job, gpus) for gpus in sizes]
+    next_end = min((each for each in ends if each > state.now), default=math.inf)
+    if all(each > state.now for each in ends):
+        return next_end
     ran_s = job.ran_s(state.now)
     steps_s = [each for each in state.runs.nearest(job.gang) or () if each > ran_s] or needs_s
     later_s = (each for each in (*steps_s, gang_times.endless_after_s(job.gang)) if each > ran_s)
-    return job.started_at + min(later_s, default=math.inf) + 1
+    return min(next_end, job.started_at + min(later_s, default=math.inf) + 1)

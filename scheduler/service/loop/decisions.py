@@ -6,6 +6,8 @@ from dataclasses import dataclass
 
 from scheduler.gang import decision_machine, effects, events
 from scheduler.gang.diagnosis import diagnoses
+from scheduler.gang.parts import deadlines
+from scheduler.gang.queries import gang_times
 from scheduler.lifecycle import (
     actions,
     context,
@@ -76,7 +78,11 @@ class Decisions(context.Context):
         took_s = time.perf_counter() - began
         if isinstance(event, events.GangCancelled | events.GangFinished):
             self.places.leave(event.name)
-        self.places.note_evicted(each.gang.name for each in follows if isinstance(each, effects.Evict))
+        evicted = [each.gang for each in follows if isinstance(each, effects.Evict)]
+        self.places.note_evicted(gang.name for gang in evicted)
+        for victim in evicted:
+            if gang_times.awaits_return(self.machine, victim):
+                self.places.set_deadline_percent(victim.name, deadlines.YIELDED_PERCENT)
         follows = [diagnoses.of_effect(self.machine, effect, event) for effect in follows]
         self.executor.observer.decided(event, self.reporter.as_reported(follows), took_s)
         self.capacity_appeared |= isinstance(event, ADDS_CAPACITY) or self.machine.reservations.has_opened(reserved)

@@ -33,6 +33,20 @@ def test_the_long_job_yields_once_and_returns(restart_s):
     sites.run(play, "a", preempt="execute")
 
 
+@pytest.mark.regression
+@pytest.mark.parametrize("restart_s", [None, 100])
+def test_the_long_job_returns_before_a_job_that_could_not_have_displaced_it(restart_s):
+    async def play(site):
+        long = await site.train("long", 1, 8, annotations=LONG)
+        medium = await site.train("medium", 1, 4, annotations={names.EXPECTED_S: "36000"})
+        short = site.add_job(cases.Workload("short", (1,), run_s=60, annotations=SHORT))
+        await site.wait_with_restart(190, restart_s)
+        assert short.end == "Completed" and long.running() and not medium.running()
+        assert site.cluster.get("gangplacements.muster.dev", "job-long")["spec"]["deadlinePercent"] == 0
+
+    sites.run(play, "a", preempt="execute")
+
+
 @pytest.mark.parametrize("restart_s", [None, 10])
 def test_no_job_yields_to_one_that_was_evicted(restart_s):
     async def play(site):
@@ -54,6 +68,6 @@ def test_the_status_names_the_first_hour_only_if_its_end_lets_the_short_job_star
         await site.train("fixed", 1, 8)
         await site.train("short", pods, 8, annotations=SHORT)
         message = site.cluster.get("gangplacements.muster.dev", "job-short")["status"]["message"]
-        assert ("yield to it only after their first hour: " in message) == (pods == 1), message
+        assert ("if they are much larger: Job default/long at " in message) == (pods == 1), message
 
     sites.run(play, "aa", preempt="execute")

@@ -79,7 +79,7 @@ spec:
                   minimum: 0
                   description: >-
                     The time until the gang's starvation deadline, in percent of the usual time. It is set if a sweep was
-                    waiting when the gang was submitted.
+                    waiting when the gang was submitted, and is 0 once the gang has yielded to a shorter job.
                 stopReason:
                   type: string
                   maxLength: 128
