@@ -115,10 +115,20 @@ class EvictionContext:
         """Return how much quota the eviction of `gang` would free for the preemptor."""
         if self.held_back is None:
             return 0
-        node = tenant_trees.FILE if self._pool_lacks else self.scope.node
+        node = tenant_trees.FILE if self._pool_lacks else self._giving_tenant()
         if node and node not in self.ledger.tree[gang.tenant].path:
             return 0
         return self.ledger.on_model(self.held[gang.name].counted(), self.scope.model)
+
+    def _giving_tenant(self) -> str:
+        """Return the tenant whose victims count towards the lacking quota.
+
+        If a department's limit is exceeded by more than the tenant uses, its other tenants must free the rest.
+        `candidates.is_fair` checks that the victims satisfy both limits.
+        """
+        milli, node, model = self.scope
+        path = self.ledger.tree[node].path if node else ()
+        return next((name for name in path if self.ledger.use.of(name, model) >= milli), node)
 
     def least_pods(self, victim: victim_search.Running) -> int:
         """Return how many pods a candidate must keep, unless it is evicted whole."""

@@ -4,7 +4,7 @@ import math
 from collections import Counter
 from types import SimpleNamespace
 
-from hypothesis import given, settings, strategies
+from hypothesis import example, given, settings, strategies
 
 from scheduler.gang import effects, events
 from scheduler.gang.diagnosis import verdicts
@@ -129,6 +129,7 @@ def test_no_borrower_outlasts_its_soft_limit_while_the_owner_waits(parents, user
     one_of(["", "east"]),
     strategies.booleans(),
 )
+@example([("b", 0, ""), ("a", 0, "")], {"a", "east"}, set(), "east", False)
 def test_a_wait_names_all_that_blocks_it(users, capped, with_minimum, parent_of_b, maintenance):
     """The waiting gang needs the whole cluster, so every gang that stays is in its way."""
 
@@ -157,6 +158,7 @@ def test_a_wait_names_all_that_blocks_it(users, capped, with_minimum, parent_of_
         objects=outlines.NOTHING,
         cooldown_end=lambda other: math.inf if running[other][2] == "cooldown" else 0,
         epoch_s=0,
+        is_far_back=False,
     )
     finders = eviction_advice.not_preempted, unavailable_nodes.booked
     verdict = verdicts.check(days.machine, wait.workload.gang, wait.refusal)
