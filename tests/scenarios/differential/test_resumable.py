@@ -4,6 +4,7 @@ import pytest
 
 from scheduler.gang.preemption import covered_gangs
 from scheduler.lifecycle.detectors import resumable_jobs
+from scheduler.lifecycle.views.eviction import retry_limits
 from scheduler.model import names
 from tests.scenarios.differential import cases, sites
 from tests.support import custom_resources, disruption_budgets, operator_manifests, volumes
@@ -174,5 +175,6 @@ class TestBothWays:
     @pytest.mark.usefixtures("without_suspension")
     def test_a_job_would_fail_without_the_check_of_its_retries(self, story, monkeypatch):
         monkeypatch.setattr(resumable_jobs, "_survives", lambda *_: True)
+        monkeypatch.setattr(retry_limits, "against_move", lambda *_: None)  # It protects every job from moves.
         with pytest.raises(AssertionError):
             play(story, retries=0)
