@@ -99,7 +99,7 @@ def _is_outranked(run, jobs, known, plans, queue, debts):  # type: ignore[no-unt
     own, now, held = plans.kept[JOB], run.time[NOW], False
     record = drains.record_of(debts, queue, own)
     before = debts.values[record, drains.OUTRANKED_AT]
-    since = max(plans.time[UNTIL], before)
+    since = max(plans.time[states.PREDICTED_AT], before)
     if queue.urgency[own] == 0 or now <= since or not queues.is_at_front(queue, own):
         return False
     for at in range(run.totals[replay.HEAP] + run.totals[replay.BEGUN]):
