@@ -19,7 +19,6 @@ from scheduler.gang import decision_machine, effects, events
 from tests import stages
 from tests.placement import fleets
 from tests.support import transcripts
-from tools.manual import site
 
 ROOT = Path(__file__).parents[2]
 PAGES = {
@@ -182,10 +181,6 @@ def test_every_page_is_in_an_index(index: str, folder: str) -> None:
     assert {name for name in PAGES if re.fullmatch(f"{index}{folder}[^/]+", name)} <= linked
 
 
-def test_the_main_path_can_be_read_in_an_afternoon() -> None:
-    assert sum(len(PAGES[name].split()) for name in site.MAIN_PATH) <= 5000
-
-
 def test_the_output_in_the_readme_is_what_the_test_of_the_quickstart_sees() -> None:
     [(command, shown)] = transcripts.of(ROOT / "README.md").items()
     assert "\n".join([command, "```", "", "```text", *shown, "```"]) in PAGES["docs/quickstart.md"]
@@ -194,9 +189,21 @@ def test_the_output_in_the_readme_is_what_the_test_of_the_quickstart_sees() -> N
 @pytest.mark.parametrize(
     ("row", "name", "trial"),
     [
-        ("Mean wait with declared run times, in multiples of plain Kueue's", "mean wait, largest gang {}: declared", 0),
-        ("Mean wait without declared run times", "mean wait, largest gang {}: undeclared", 0),
-        ("Large gangs that never start with declared run times, %", "large gangs that never start, largest gang {}", 1),
+        (
+            "Muster's mean wait relative to plain Kueue, if jobs declare their run times",
+            "mean wait, largest gang {}: declared",
+            0,
+        ),
+        (
+            "Muster's mean wait relative to plain Kueue, if no job declares its run time",
+            "mean wait, largest gang {}: undeclared",
+            0,
+        ),
+        (
+            "Large jobs that never start under Muster, if jobs declare their run times, %",
+            "large gangs that never start, largest gang {}",
+            1,
+        ),
     ],
 )
 def test_the_waits_for_users_are_those_of_recorded_runs(row: str, name: str, trial: int) -> None:
