@@ -37,7 +37,7 @@ clean: ## remove everything that was built
 
 # Demos
 
-demo: $(STAMP) ## a gang on exact devices, a refusal explained, then Muster beside Kueue in three cases; writes build/demo
+demo: $(STAMP) ## place a gang, explain a rejection, and compare Muster with Kueue on small samples; writes build/demo
 	$(BIN)/python -m tools.demo
 	$(BIN)/muster-sim demo --out build/demo
 

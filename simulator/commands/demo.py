@@ -23,9 +23,9 @@ with lazy_imports.deferred():
     from simulator.report.sheets import fleet_sheets
 
 CAUTION = (
-    "These samples are small and noisy, so they differ from the README's longer replays in docs/benchmarks.md."
-    " The last two were chosen to show a gain. The configured Kueue has priority classes by declared run time, and"
-    " requires a rack. Muster has its defaults."
+    "These are small, noisy samples of other workloads, so the figures differ from those in the README and in"
+    " docs/benchmarks.md. The last two cases were chosen to show a gain. The configured Kueue gives higher priority to"
+    " jobs that declare a short run time, and places each job in one rack. Muster runs with its default settings."
 )
 
 

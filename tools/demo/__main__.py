@@ -27,9 +27,7 @@ async def main() -> int:
     with tempfile.TemporaryDirectory(prefix="muster-demo-") as folder:
         async with stage.stage(Path(folder)) as scene:
             said = "two of them with the DRA driver on mock GPUs" if scene.drivers else "all simulated"
-            say(
-                f"A cluster of 8 HGX H100 nodes in two racks, {said}; kube-scheduler's part is played by the API server."
-            )
+            say(f"A cluster of 8 HGX H100 nodes in two racks, {said}; a mock API server binds the pods.")
             if scene.why_no_driver:
                 say(f"(The driver's mock GPUs can't be used here: {scene.why_no_driver})")
             await gang(scene)
@@ -59,7 +57,7 @@ async def devices(scene: stage.Stage) -> None:
     """Show what a container gets of its claim."""
     if not scene.drivers:
         return
-    act(2, "What the driver hands to the containers, in the plan's order")
+    act(2, "The devices that the driver passes to each container")
     for name, pod in sorted((await scene.home.pods()).items()):
         driver = scene.drivers.get(pod["spec"].get("nodeName", ""))
         if driver is None:
@@ -89,19 +87,19 @@ async def refusal(scene: stage.Stage) -> None:
 
 async def waiting(scene: stage.Stage) -> None:
     """Ask for more than is free, then make room."""
-    act(4, "A gang of 6 x 8 GPUs while 4 nodes are free: it waits whole, and starts when the first one ends")
+    act(4, "A gang of 6 x 8 GPUs while 4 nodes are free: all its pods wait until the first gang has ended")
     await scene.home.create(*(live.pod(f"next-{i}", "next", 6) for i in range(6)))
     record = await reported(scene, "gang-next", "Waiting")
     say(f"   {record['status']['reason']}: {record['status']['message']}")
     for rank in range(4):
         await scene.home.api.delete(f"/api/v1/namespaces/default/pods/train-workers-0-{rank}", grace_s=0)
     placed = await scene.home.bound(*(f"next-{i}" for i in range(6)))
-    say(f"   train is gone: next runs on {len(set(placed.values()))} nodes")
+    say(f"   The gang train has ended, and the gang next is running on {len(set(placed.values()))} nodes")
 
 
 def again(audit: Path) -> int:
     """Decide again from the log."""
-    act(5, "The decision log, decided again by the simulator's copy of the core")
+    act(5, "A replay of the decision log gives the same decisions")
     done = replays.replay(audit)
     same = "every byte is the same" if done.difference is None else f"line {done.difference.number} differs"
     say(f"   {done.events} events, {done.starts} starts, {done.refusals} refusals: {same}")
