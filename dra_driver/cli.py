@@ -209,10 +209,11 @@ def doctor_command(as_json: bool, verify: bool, change_gpu: str, **values: Any) 
 @click.option(
     "--output",
     "-o",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=click.Path(dir_okay=False, allow_dash=True, path_type=Path),
     default=Path("muster-recording.json.gz"),
     show_default=True,
-    help="File for the recording, as JSON. It is compressed if the name ends in .gz.",
+    help="File for the recording, as JSON. It is compressed if the name ends in .gz. With -, the recording goes to "
+    "standard output and the report to standard error. If the default file can't be written, a temporary directory is used.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the verdict and the findings as JSON.")
 @click.option(
@@ -230,4 +231,5 @@ def verify_command(output: Path, as_json: bool, change_gpu: str, **values: Any) 
     setting, writes a recording without serial numbers or host names, and exits with 1 unless the machine is proved.
     """
     app.set_up_logs("error")  # away from the report
-    verification.run(configured(values, "this-node"), output, as_json, change_gpu)
+    is_default = click.get_current_context().get_parameter_source("output") is core.ParameterSource.DEFAULT
+    verification.run(configured(values, "this-node"), output, as_json, change_gpu, may_move=is_default)

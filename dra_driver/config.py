@@ -72,7 +72,7 @@ class Config(pydantic.BaseModel):
         description=(
             "Directory on the host with the GPU driver's libraries and programs. By default, the first of these that "
             "has them: /, /run/nvidia/driver (GPU Operator), /home/kubernetes/bin/nvidia and /opt/nvidia (GKE), "
-            "/usr/local (Talos)."
+            "/usr/local (Talos), /usr/local/nvidia, and the directories in LD_LIBRARY_PATH."
         ),
     )
     library: Path | None = pydantic.Field(

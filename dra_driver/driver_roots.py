@@ -18,8 +18,9 @@ from pathlib import Path
 
 from dra_driver import searches
 
-KNOWN = ("/", "/run/nvidia/driver", "/home/kubernetes/bin/nvidia", "/opt/nvidia", "/usr/local")
-"""Packages of the host; the driver container of the GPU Operator; GKE with Container-Optimized OS and with Ubuntu; Talos."""
+KNOWN = ("/", "/run/nvidia/driver", "/home/kubernetes/bin/nvidia", "/opt/nvidia", "/usr/local", "/usr/local/nvidia")
+"""Packages of the host; the driver container of the GPU Operator; GKE with Container-Optimized OS and with Ubuntu; Talos;
+a container on GKE or Kaggle."""
 
 LIBRARY_FOLDERS = (
     "usr/lib64",  # Red Hat, SUSE, Amazon
@@ -38,6 +39,7 @@ LIBRARY_FOLDERS = (
     "glibc/usr/lib",
     "usr/lib",  # Arch
     "lib",
+    ".",  # the driver root is the folder of the libraries itself, such as Colab's /usr/lib64-nvidia
 )
 PROGRAM_FOLDERS = (
     "usr/bin",
@@ -97,7 +99,7 @@ def find(root: Path, path: str) -> Path | None:
         file = resolve(root, path)
     except OSError:
         return None
-    return file if file.is_file() else None
+    return file if os.path.isfile(file) else None
 
 
 def matching(root: Path, pattern: str) -> list[str]:
@@ -138,7 +140,8 @@ class DriverRoot:
     @functools.cached_property
     def programs(self) -> tuple[str, ...]:
         """The folders of programs that are there, each once, from `folder`."""
-        return _there(self.folder, PROGRAM_FOLDERS)
+        on_path = _of_variable("PATH", self.root) if self.folder == self.root else ()
+        return _there(self.folder, (*PROGRAM_FOLDERS, *on_path))
 
     @property
     def devices(self) -> Path:
@@ -170,19 +173,25 @@ class DriverRoot:
 def locate(root: Path, path: str = "") -> DriverRoot:
     """Return the GPU driver's folder; `path` is what the host calls it.
 
-    For "" it is the first of `KNOWN` whose NVML has the release of the kernel's module, as one that was left over from
-    another installation has not; else the first that has NVML. To be asked at each use: a driver container or an installer
-    may bring the folder later.
+    For "", the folders of `KNOWN` are searched for NVML, and then those of ``LD_LIBRARY_PATH``, which is all that names
+    them in a hosted notebook. A leftover is chosen last: a library of another release than the kernel's module, or the
+    empty file that a mount leaves in an image. To be asked at each use: a driver container or an installer may bring the
+    folder later.
     """
-    return DriverRoot(root, resolve(root, path)) if path else _search(root, loaded_release(root))
+    if path:
+        return DriverRoot(root, resolve(root, path))
+    return _search(root, loaded_release(root), (*KNOWN, *_of_variable("LD_LIBRARY_PATH", root)))
 
 
 @searches.kept
-def _search(root: Path, release: str) -> DriverRoot:
-    places = [place for known in KNOWN if (place := DriverRoot(root, resolve(root, known))).folder.is_dir()]
-    there = [(place, nvml) for place in places if (nvml := place.library(NVML)) is not None]
-    fitting = [place for place, nvml in there if _fits(nvml, release)]
-    chosen = next(iter((*fitting, *(place for place, _ in there))), DriverRoot(root, root))
+def _search(root: Path, release: str, folders: tuple[str, ...]) -> DriverRoot:
+    places = [DriverRoot(root, resolve(root, folder)) for folder in _there(root, folders)]
+    ranks = {
+        place: (not _fits(nvml, release), nvml.stat().st_size == 0)
+        for place in places
+        if (nvml := place.library(NVML)) is not None
+    }
+    chosen = min(ranks, key=ranks.__getitem__, default=DriverRoot(root, root))
     _ = chosen.libraries, chosen.programs  # read here, so that a change of their folders counts too
     return chosen
 
@@ -211,6 +220,15 @@ def _there(driver: Path, folders: tuple[str, ...]) -> tuple[str, ...]:
             if folder not in names and folder.is_dir():
                 names[folder] = name
     return tuple(names.values())
+
+
+def _of_variable(name: str, root: Path) -> tuple[str, ...]:
+    """Return the folders of one of our search paths that are below the host's root, from that root.
+
+    The others belong to the container in which the driver runs, and say nothing about the host.
+    """
+    folders = map(Path, os.environ.get(name, "").split(os.pathsep))
+    return tuple(str(folder.relative_to(root)) for folder in folders if folder.is_relative_to(root))
 
 
 def _of_loader(driver: Path) -> Iterator[str]:

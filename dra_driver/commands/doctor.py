@@ -22,9 +22,9 @@ def run(config: config.Config, as_json: bool, *, verify: bool = False, change_gp
     """Print the findings; ends the process with 1 if one of them is a failure."""
     verify = verify or bool(change_gpu)
     findings = list(_examine_machine(config) if verify and not cluster.is_named(config) else examine(config))
-    if verify:
+    if verify and hardware.ON_WSL not in findings:
         findings += proofs.check(config, proofs.matrix(config))
-    if change_gpu:
+    if change_gpu and hardware.ON_WSL not in findings:
         findings += trials.run(config, change_gpu)
     if as_json:
         click.echo(json.dumps(rows(findings), indent=1))
@@ -39,14 +39,14 @@ def rows(findings: Sequence[Finding]) -> list[dict[str, str]]:
     return [{**dataclasses.asdict(finding), "verdict": finding.verdict.value} for finding in findings]
 
 
-def print_table(findings: Sequence[Finding]) -> None:
+def print_table(findings: Sequence[Finding], *, stderr: bool = False) -> None:
     """Print the findings for people."""
     columns = (rich.table.Column(title, overflow="fold") for title in ("", "", "found", "remedy"))
     table = rich.table.Table(*columns, box=None, pad_edge=False)
     for finding in findings:
         # As text, since brackets in a message would be read as markup.
         table.add_row(*map(rich.text.Text, (finding.verdict.value, finding.what, finding.found, finding.remedy)))
-    rich.console.Console(width=200, highlight=False).print(table)
+    rich.console.Console(width=200, highlight=False, stderr=stderr).print(table)
 
 
 def _examine_machine(config: config.Config) -> Iterator[Finding]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 from dra_driver import driver_roots
@@ -13,6 +14,8 @@ LIBRARY = driver_roots.NVML
 
 REPAIR = "install or repair its driver, or name the library with --library"
 """What to do where there is a GPU, and NVML can't be used."""
+WSL = "WSL is not supported, because its GPUs belong to Windows and have no /dev/nvidia* device nodes"
+WSL_REMEDY = "use a machine on which Linux runs NVIDIA's GPU driver itself"
 
 
 class HostProbe(nvml.NvmlProbe):
@@ -46,11 +49,13 @@ def probe(
     Raises
     ------
     HardwareError, OSError
-        NVML can't be used, and there is an NVIDIA GPU, or no accelerator to publish instead.
+        NVML can't be used, and there is an NVIDIA GPU, or no accelerator to publish instead. Or the host is WSL.
     ValueError
         The mapping is malformed.
     """
     known = pci.mapping(mapping or pci.MAPPING)
+    if is_wsl(root):
+        raise mig_instances.HardwareError(f"{WSL}; {WSL_REMEDY}")
     try:
         return HostProbe(root, node_name, known, library or find_library(root, driver_root))
     except (mig_instances.HardwareError, OSError) as error:
@@ -58,6 +63,13 @@ def probe(
             kind = type(error) if isinstance(error, mig_instances.HardwareError) else mig_instances.HardwareError
             raise kind(f"{error}; {_remedy(root, known)}") from error
     return pci.PciProbe(root, node_name, known)
+
+
+def is_wsl(root: roots.Root) -> bool:
+    """Return whether the host is the Windows Subsystem for Linux, or a container in it. NVML may answer there."""
+    has_files = any(os.path.exists(root.at(name)) for name in ("dev/dxg", "usr/lib/wsl/lib"))
+    has_kernel = "microsoft" in roots.text(root.at("proc/sys/kernel/osrelease")).lower()
+    return (has_files or has_kernel) and not os.path.exists(root.at("dev/nvidiactl"))
 
 
 def find_library(root: roots.Root, driver_root: str = "") -> Path | None:

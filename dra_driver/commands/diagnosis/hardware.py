@@ -18,6 +18,9 @@ from dra_driver.findings import Finding, Verdict
 from dra_driver.probe import host, on_demand, probes, roots, sysfs
 from scheduler.model import nodes, reasons
 
+ON_WSL = Finding("hardware", Verdict.FAIL, host.WSL, host.WSL_REMEDY)
+"""No other check of the GPUs follows it, because none of their remedies could help."""
+
 
 @dataclass(frozen=True, slots=True)
 class Survey:
@@ -29,6 +32,8 @@ class Survey:
 
 def survey(config: config.Config) -> Survey | Finding:
     """Ask the hardware; the finding says why `run` would find no device."""
+    if not config.simulate and host.is_wsl(roots.Root(config.root)):
+        return ON_WSL
     try:
         with contextlib.closing(backends.of(config).probe()) as probe:
             discovered = on_demand.marked(probe.discover()) if config.mig_on_demand else probe.discover()
@@ -58,7 +63,7 @@ def check(config: config.Config, surveyed: Survey | Finding, publishers: Collect
     """Check the result of `survey`, and what containers need for its devices."""
     if isinstance(surveyed, Finding):
         yield surveyed
-        if sysfs.gpus(roots.Root(config.root)):
+        if surveyed != ON_WSL and sysfs.gpus(roots.Root(config.root)):
             yield from nvidia.gpu_driver(config, nodes.NodeTopology(config.node_name), "")
         return
     discovered = surveyed.discovered

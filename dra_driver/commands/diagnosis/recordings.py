@@ -113,9 +113,14 @@ def _survey(open_probe: Callable[[], probes.Probe]) -> tuple[probes.Discovered, 
     return found, {"driver": found.driver_release, "gpus": gpus, "nics": nics}
 
 
+def encode(recording: Recording) -> bytes:
+    """Return a recording as one line of JSON."""
+    return msgspec.json.encode(recording) + b"\n"
+
+
 def write(recording: Recording, path: Path) -> None:
     """Write JSON, compressed if the name ends in ``.gz``."""
-    text = msgspec.json.encode(recording) + b"\n"
+    text = encode(recording)
     path.write_bytes(gzip.compress(text, mtime=0) if path.suffix == ".gz" else text)
 
 

@@ -1,6 +1,9 @@
 """The command `verify` on machines without a cluster, and the replay of its recordings."""
 
 import json
+import os
+import shutil
+import tempfile
 from dataclasses import replace
 from pathlib import Path
 
@@ -115,13 +118,104 @@ def test_doctor_verifies_without_a_cluster(rented):
         (lambda it: (it.folder / "matrix").write_text(switched(4, 17)), "gpu-0 to gpu-1: NV18, not NV17"),
         (lambda it: (it.folder / "matrix").write_text(switched(5, 18)), "finds gpu-4"),
         (lambda it: machine.change(it.state, 2, remap_failed=1), "gpu-2: "),
-        (lambda it: setattr(it, "output", it.folder / "none/file"), "No such file"),
     ],
 )
 def test_a_fault_is_named_and_proves_nothing(rented, harm, words):
     harm(rented)
     report, found = rented.verify()
     assert not report["proved"] and any(words in text for text in found["fail"]), found
+
+
+def test_a_recording_that_cannot_be_written_only_warns(rented):
+    rented.output = rented.folder / "none/file"
+    report, found = rented.verify()
+    assert report["proved"] and report["recording"] is None and any("No such file" in text for text in found["warn"])
+
+
+def test_the_recording_can_be_the_only_standard_output(rented):
+    done = rented.run("verify", "--output", "-")
+    rented.output.write_bytes(done.stdout_bytes)
+    assert len(recordings.read(rented.output).summary["gpus"]) == 4
+    assert done.exit_code == 0 and "Proved on" in done.stderr and "on standard output" in done.stderr
+
+
+@pytest.mark.regression
+def test_a_read_only_working_directory_sends_the_recording_to_the_temporary_one(rented, monkeypatch):
+    """As in the driver's pod. Not even root can create a file in ``/proc``."""
+    monkeypatch.chdir("/proc")
+    monkeypatch.setattr(tempfile, "tempdir", str(rented.folder))
+    report = json.loads(rented.run("verify", "--json").stdout)
+    assert report["proved"] and report["findings"][-1]["verdict"] == "ok"
+    assert Path(report["recording"]).is_relative_to(rented.folder) and recordings.read(Path(report["recording"])).mock
+
+
+def move_gpu_driver(root: Path, libraries: str, programs: str) -> None:
+    """Move the GPU driver to where a hosted notebook has it, with the mock as its NVML."""
+    cuda, nvml, smi = (root / name for name in (*sysfs.LIBRARIES, sysfs.PROGRAM))
+    for folder in (libraries, programs):
+        (root / folder).mkdir(parents=True, exist_ok=True)
+    cuda.rename(root / libraries / cuda.name)
+    smi.rename(root / programs / smi.name)
+    for path in root.rglob("libnvidia-ml.so*"):
+        path.unlink()
+    shutil.copy(library.folder() / library.NAME, root / libraries / nvml.name)
+    (root / libraries / library.NAME).symlink_to(nvml.name)
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(
+    ("libraries", "programs", "named_by", "leftover"),
+    [
+        pytest.param("usr/lib64-nvidia", "opt/bin", "variable", None, id="colab"),
+        pytest.param("usr/lib64-nvidia", "opt/bin", "flag", None, id="colab-with-driver-root"),
+        pytest.param("usr/local/nvidia/lib64", "opt/bin", "variable", "", id="kaggle-with-an-empty-leftover"),
+        pytest.param("usr/local/nvidia/lib64", "usr/local/nvidia/bin", "nothing", None, id="gke"),
+        pytest.param("usr/local/nvidia/lib64", "usr/local/nvidia/bin", "flag", None, id="gke-with-driver-root"),
+        pytest.param("srv/gpu/libraries", "srv/gpu/programs", "variable", None, id="anywhere"),
+    ],
+)
+def test_a_hosted_notebook_is_proved(rented, monkeypatch, libraries, programs, named_by, leftover):
+    root = rented.root
+    move_gpu_driver(root, libraries, programs)
+    if leftover is not None:
+        for name in (*sysfs.LIBRARIES, f"usr/lib/{library.NAME}"):
+            (root / name).write_text(leftover)
+    if named_by == "variable":
+        monkeypatch.setenv("LD_LIBRARY_PATH", f":relative:{root}/missing:{root}/usr:{root / libraries}/")
+    if named_by != "nothing":
+        monkeypatch.setenv("PATH", f"{root / programs}:{os.environ['PATH']}")
+    report, found = rented.verify(*([f"--driver-root=/{libraries}"] if named_by == "flag" else []))
+    assert report["proved"] and "not compared" not in report["verdict"], found
+    assert any(text.endswith(f"in {root / libraries}") for text in found["ok"])
+
+
+def test_the_search_paths_of_the_drivers_own_container_say_nothing_about_the_host(rented, monkeypatch):
+    move_gpu_driver(rented.root, "usr/lib64-nvidia", "opt/bin")
+    monkeypatch.setenv("LD_LIBRARY_PATH", "/usr/lib64-nvidia")
+    report, found = rented.verify()
+    assert not report["proved"] and any("no libcuda.so" in text for text in found["fail"])
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(
+    "sign",
+    [
+        {"dev/dxg": ""},
+        {"usr/lib/wsl/lib/libcuda.so.1": ""},
+        {"proc/sys/kernel/osrelease": "6.6.87.2-microsoft-standard-WSL2\n"},
+    ],
+)
+def test_wsl_is_named_as_unsupported_without_other_remedies(rented, sign):
+    host.with_files(rented.root, sign)
+    assert "WSL" not in rented.run("doctor").output, "a host that has NVIDIA's device nodes is not WSL"
+    for node in rented.root.glob("dev/nvidia*"):
+        node.unlink()
+    report, _ = rented.verify()
+    assert report["verdict"] == "Not proved: WSL is not supported." and len(report["findings"]) == 1
+    discovered = click.testing.CliRunner().invoke(cli.main, ["discover", f"--root={rented.root}"])
+    for done in (rented.run("doctor", "--verify"), discovered):
+        assert done.exit_code == 1 and done.output.count("WSL is not supported") == 1 and "modprobe" not in done.output
+    assert "WSL" not in rented.run("doctor", "--simulate=hgx-h100").output
 
 
 def test_busy_gpus_are_left_alone(rented):
