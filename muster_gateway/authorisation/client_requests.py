@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from muster_gateway.authorisation import bodies, forms
-from muster_gateway.policies import model_routes, pool_access, spellings
+from muster_gateway.policies import mcp_calls, model_routes, pool_access, spellings
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 
@@ -62,7 +62,7 @@ def read(
         near=sent.get(near, "") if near else "",
         ambiguous=doubt,
         unread=unread,
-        traceparent=traceparent or sent.get("traceparent", ""),
+        traceparent=_traceparent(message, traceparent),
         credentials=credentials,
         context=route,
         target=message.target,
@@ -71,6 +71,13 @@ def read(
         is_whole=not body.ambiguous or body.is_whole,
         is_too_large=bool(unread) and body in (bodies.CUT, bodies.TOO_LONG),
     )
+
+
+def _traceparent(message: Message, of_gateway: str) -> str:
+    """Return a request's trace context. The gateway's own span continues the client's trace only if the header names it."""
+    if header := message.headers.get("traceparent"):
+        return of_gateway or header
+    return mcp_calls.traceparent(message.content) or of_gateway
 
 
 def may_use_tokens(request: GatewayRequest) -> bool:

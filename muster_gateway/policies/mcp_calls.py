@@ -6,6 +6,7 @@ input, under a new ID. Each such request is a *round* of the same call.
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import msgspec
@@ -13,6 +14,8 @@ import msgspec
 WITH_ROUNDS = ("tools/call", "prompts/get", "resources/read")
 ROUND_KEYS = ("inputResponses", "requestState")
 """The parameters that only later rounds have."""
+
+TRACEPARENT = re.compile(r"[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}")
 
 
 class Call(msgspec.Struct):
@@ -31,6 +34,13 @@ class Call(msgspec.Struct):
         """Return the URI of the resource or the name of the prompt that it is about, or ""."""
         named = self._parameter("name" if self.method == "prompts/get" else "uri")
         return named if isinstance(named, str) and self.method != "tools/call" else ""
+
+    @property
+    def traceparent(self) -> str:
+        """Return the trace context in ``_meta``, or "". It goes into a header and the log, so no other text counts."""
+        meta = self._parameter("_meta")
+        given = meta.get("traceparent") if isinstance(meta, dict) else None
+        return given if isinstance(given, str) and TRACEPARENT.fullmatch(given) else ""
 
     @property
     def is_later_round(self) -> bool:
@@ -59,6 +69,12 @@ def is_later_round(content: bytes) -> bool:
     """Return whether a body claims to continue a call."""
     call = read(content)
     return call is not None and call.is_later_round
+
+
+def traceparent(content: bytes) -> str:
+    """Return the trace context that a body carries, or ""."""
+    call = read(content) if b'"traceparent"' in content else None  # most bodies are long prompts
+    return call.traceparent if call else ""
 
 
 def resource(content: bytes) -> str:

@@ -2,7 +2,7 @@
 
 A gateway's route can name its pool, and the policy can list each pool's models. If the two disagree, the request is
 denied, because another filter may still change the route by the model. The exception is a gateway that compares the final
-route's pool with the authorised one: there the model decides.
+route's pool with the authorised one: there the model decides, and a request to a tool needs no pool at all.
 """
 
 from __future__ import annotations
@@ -17,6 +17,10 @@ from muster_gateway.policies.policy_documents import Pool
 
 NO_POOL = "-"
 """A route names this in place of a pool if it leads to none, as a route to an external provider does."""
+
+IF_NO_POOL = (
+    f'; if the route leads to no pool, name its pool "{NO_POOL}" (in Envoy Gateway, by the annotation muster-pool)'
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,10 +52,12 @@ class PoolAccess:
             request = dataclasses.replace(request, pool="")
         if not self.by_model or request.ambiguous or named in listing:
             return request
+        if may_reroute and not request.pool and not model_routes.runs_model(request.path, has_pool=False):
+            return request  # for a tool; the gateway refuses it if its final route leads to a pool after all
         if request.unread:
             if named or model_routes.NO_MODEL.search(request.path):
                 return request
-            return dataclasses.replace(request, ambiguous=f"the pool is not known: {request.unread}")
+            return dataclasses.replace(request, ambiguous=f"the pool is not known: {request.unread}{IF_NO_POOL}")
         if len(listing) == 1 and (may_reroute or not named):
             return dataclasses.replace(request, pool=listing[0])
         doubt = self._doubt(named, listing) if request.model else ""
@@ -64,7 +70,7 @@ class PoolAccess:
         if listing:
             return "several pools serve this model, so the route has to name one"
         if not named or (named in self.pools and self.pools[named].models):
-            return "the policy lists this model for no pool"
+            return f"the policy lists this model for no pool{'' if named else IF_NO_POOL}"
         return ""
 
     def admits(self, pool: str, tenant: str) -> bool:

@@ -1,11 +1,13 @@
 """Which pool a request is for, and who may call it."""
 
+import json
+
 import prometheus_client
 import pytest
 import yaml
 
 from muster_gateway.audit.reviews import replays
-from muster_gateway.authorisation import headers
+from muster_gateway.authorisation import bodies, client_requests, headers
 from muster_gateway.endpoints import hints
 from muster_gateway.policies import compiled_policies, policy_documents
 from muster_gateway.policies.gateway_requests import GatewayRequest
@@ -37,7 +39,7 @@ async def decided(folder, pools, tenant, pods=({},), request_id="1", **fields):
     view = {"pools": {"ml/chat": endpoints, "ml/code": endpoints}}
     decider.knowledge.hint = hints.Hints.load(view, decider.knowledge.policy.document.spec.pools, KEYS).choice
     credentials = Credentials(authorization=KEYS[tenant], request_id=request_id)
-    request = GatewayRequest(method="POST", path="/v1/chat/completions", credentials=credentials, **fields)
+    request = GatewayRequest(**{"method": "POST", "path": "/v1/chat/completions"} | fields, credentials=credentials)
     decision = await decider.decide(request, setups.NOW)
     [record] = decider.journal.kept
     assert replays.by_rules(record, policy(pools)) == decision.outcome
@@ -96,6 +98,56 @@ async def test_the_model_names_the_pool(tmp_path, tenant, route, model, context,
 async def test_a_body_that_hides_its_model_selects_no_pool(tmp_path) -> None:
     decision, *_ = await decided(tmp_path, TWO, "sales", unread="the body is compressed")
     assert (decision.status, "the pool is not known" in decision.reason) == (403, True)
+
+
+def posted(path: str, content: str, pool: str = "", of_gateway: str = "", **sent: str) -> dict:
+    """Return the fields of a request behind Envoy Gateway."""
+    sent |= {
+        "content-length": str(len(content)),
+        "content-type": "text/csv" if content == "a,b" else "application/json",
+    }
+    message = client_requests.Message("POST", "agents", path, sent, content.encode())
+    body = bodies.handed_over(message.content, "POST", sent)
+    request = client_requests.read(message, body, Credentials(), GUARDED, pool, of_gateway)
+    return {name: getattr(request, name) for name in ("path", "pool", "model", "unread", "context", "traceparent")}
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("route", ["", "-"])
+@pytest.mark.parametrize(
+    "content", ['{"model": "Corolla"}', '{"amount": 5, "method": "card"}', '[{"id": 1}]', "a,b", '{"model": "llama"}']
+)
+async def test_a_rest_tool_needs_no_pool(tmp_path, route, content) -> None:
+    decision, *_ = await decided(tmp_path, TWO, "sales", **posted("/api/things", content, route))
+    assert (decision.status, decision.pool) == (200, "")
+
+
+@pytest.mark.parametrize("content", ['{"model": "Corolla"}', '{"text": "a"}'])
+async def test_a_tool_with_the_path_of_a_model_is_told_to_name_no_pool(tmp_path, content) -> None:
+    refused, *_ = await decided(tmp_path, TWO, "sales", **posted("/api/classify", content))
+    allowed, *_ = await decided(tmp_path, TWO, "sales", **posted("/api/classify", content, "-"))
+    assert (refused.status, "muster-pool" in refused.reason, allowed.status) == (403, True, 200)
+
+
+IN_META, IN_HEADER, OF_GATEWAY = (f"00-{digit * 32}-{digit * 16}-01" for digit in "123")
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(
+    ("meta", "others", "expected"),
+    [
+        ({"traceparent": IN_META}, {}, IN_META),
+        ({"traceparent": IN_META}, {"of_gateway": OF_GATEWAY}, IN_META),
+        ({"traceparent": IN_META}, {"traceparent": IN_HEADER}, IN_HEADER),
+        ({"traceparent": f"{IN_META}\n"}, {"of_gateway": OF_GATEWAY}, OF_GATEWAY),
+        ({"traceparent": 7}, {}, ""),
+        ("traceparent", {}, ""),
+    ],
+)
+async def test_an_mcp_call_may_carry_its_trace_context_in_its_body(tmp_path, meta, others, expected) -> None:
+    call = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "search", "_meta": meta}}
+    _, record, _ = await decided(tmp_path, TWO, "sales", **posted("/mcp", json.dumps(call), **others))
+    assert record["traceparent"] == expected
 
 
 async def test_a_gateway_that_lacks_the_promised_filters_gets_nothing_allowed(tmp_path) -> None:
