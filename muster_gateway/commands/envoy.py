@@ -62,13 +62,13 @@ def check(file: Path, policy: Path | None) -> int:
     """Find Envoy settings that break hints, identities, accounting or inference.
 
     FILE is Envoy's bootstrap configuration or a dump from its admin interface (/config_dump), in YAML or JSON. Exits with
-    1 if there is a problem.
+    1 if there is a problem. Notes about weighted backends do not count as problems.
     """
     source = document.read(file, ConfigError)
     compiled = None if policy is None else compiled_policies.read(policy)
     faults = envoy_faults.faults(source.value, compiled is not None and compiled.reads_body)
     faults += envoy_limits.faults(source.value, None if compiled is None else compiled.document.spec)
-    for fault in faults:
+    for fault in (*faults, *envoy_limits.notes(source.value)):
         click.echo(str(source.fault(fault.place, fault.problem, remedy=fault.remedy)))
     if not faults:
         click.echo(f"{file}: no fault")

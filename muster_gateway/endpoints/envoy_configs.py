@@ -95,6 +95,10 @@ REQUEST_HEADER = "x-muster-request"
 HEDGE_HEADER = "x-envoy-hedge-on-per-try-timeout"
 """Makes Envoy keep a slow attempt open beside the next. Otherwise busy replicas would start over, and never finish."""
 
+LOG_BUFFER_BYTES = 16 << 20
+"""Envoy drops the entries of the access log that exceed this while Muster is busy. An entry has 1 to 8 KiB, depending on the
+size of its pool, and each open request has one every few seconds."""
+
 READY_PATH = "/readyz"
 ATTEMPTS = 4
 CHECK_TIMEOUT = "30s"
@@ -543,7 +547,7 @@ def _logs(gateway: Gateway) -> Iterable[Value]:
                 "transport_api_version": "V3",
                 "grpc_service": {"envoy_grpc": {"cluster_name": "muster"}},
                 "buffer_flush_interval": "0.2s",  # the next round of an approved call waits for it
-                "buffer_size_bytes": 256 << 10,  # the default would wake a worker for every few requests
+                "buffer_size_bytes": LOG_BUFFER_BYTES,
             },
         },
     }

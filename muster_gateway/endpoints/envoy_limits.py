@@ -12,6 +12,11 @@ from muster_gateway.policies.policy_documents import PolicySpec
 DEFAULT_BREAKER, DEFAULT_IDLE_S, CLIENT_S = 1024, 300.0, 600.0
 CHART_PORTS = (443, 9450, 9451, *range(9460, 9524))
 GRPC_LOG = ".HttpGrpcAccessLogConfig"
+DEFAULT_LOG_BYTES, LEAST_LOG_BYTES, MOST_LOG_BYTES = 16 << 10, 8 << 20, 32 << 20
+"""Sizes of the access log's buffer. The least holds the entries of 1,000 requests to a large pool. Envoy sends a full buffer as
+one message, and a worker accepts none that is much longer than the most."""
+
+LONGEST_FLUSH_S = 10.0
 
 
 def faults(value: Any, spec: PolicySpec | None = None) -> list[Fault]:
@@ -34,6 +39,37 @@ def faults(value: Any, spec: PolicySpec | None = None) -> list[Fault]:
     return listed
 
 
+def notes(value: Any) -> list[Fault]:
+    """Return the routes to pools whose weights have no effect. This is no fault: Envoy Gateway's patch removes the weights
+    from the configuration, so it does not show whether the HTTPRoute has any.
+    """
+    parts = envoy_parts.of(value)
+    picked = {part.get("name") for part in parts if _ignores_weights(part)}
+    managers = (part for part in parts if type_of(part.value).endswith(".HttpConnectionManager") and _asked(part))
+    routes = (scopes[0] for manager in managers for scopes in envoy_parts.routes(manager, parts))
+    by_cluster = {route.get("route", "cluster"): route for route in routes}
+    return [
+        Fault(
+            route.at("route", "cluster").place,
+            f"note: the endpoint picker chooses the pod for {name}, so weighted backends of this route are ignored",
+            "for a canary, put the pods of both versions into the pool",
+        )
+        for name, route in by_cluster.items()
+        if name and name in picked
+    ]
+
+
+def _ignores_weights(cluster: Part) -> bool:
+    """Return whether a picker chooses the hosts of a cluster that has weights, or may have had them before a patch."""
+    if cluster.get("type") == "ORIGINAL_DST":
+        return True
+    if not cluster.get("load_assignment"):
+        return False
+    inner = list(envoy_parts.walk(cluster, is_dump=False))
+    weights = [part for part in inner if part.get("load_balancing_weight")]
+    return len(weights) > 1 and any(type_of(part.value).endswith(".OverrideHost") for part in inner)
+
+
 def _filter_parts(manager: Part) -> Iterator[Part]:
     return envoy_parts.walk(manager.at("http_filters"), is_dump=False)
 
@@ -44,10 +80,15 @@ def _asked(manager: Part) -> list[Part]:
 
 def _is_short(duration: Any) -> bool:
     """Return whether an idle timeout ends before clients give up; 0 is none."""
+    return 0 < _seconds(duration or DEFAULT_IDLE_S) < CLIENT_S
+
+
+def _seconds(duration: Any) -> float:
+    """Return a duration of Envoy, or 0 if it is missing or malformed."""
     try:
-        return 0 < float(str(duration or DEFAULT_IDLE_S).removesuffix("s")) < CLIENT_S
+        return float(str(duration).removesuffix("s"))
     except ValueError:
-        return False
+        return 0.0
 
 
 def _of_manager(manager: Part, routes: list[Part]) -> Iterator[Fault]:
@@ -83,12 +124,32 @@ def _of_reports(manager: Part, logs: list[Part]) -> Iterator[Fault]:
     if ours and all(entry.get("filter") for entry in ours):
         problem = "the access log is filtered or sampled, so the requests that it leaves out are not charged"
         yield Fault((*ours[0].place, "filter"), problem, "remove the filter from Muster's access log")
+    for entry in ours:
+        yield from _of_log_buffer(entry.at("typed_config", "common_config"))
     current = envoy_configs.token_filter()["default_source_code"]["inline_string"]
     for part in _filter_parts(manager):
         script = str(part.get("inline_string"))
         if envoy_configs.USAGE in script and script.split() != current.split():
             problem = "the script that counts tokens is not that of this release, so its counts may be wrong"
             yield Fault(part.place, problem, "replace it with the filter `tokens` of `muster-gateway envoy example`")
+
+
+def _of_log_buffer(config: Part) -> Iterator[Fault]:
+    """Find a buffer with which entries of the access log reach Muster too late, or never. Size 0 means no limit."""
+    given, remedy = config.get("buffer_size_bytes"), f"set it to {envoy_configs.LOG_BUFFER_BYTES}"
+    size = int(str(given)) if str(given).isdecimal() else DEFAULT_LOG_BYTES
+    if 0 < size < LEAST_LOG_BYTES:
+        problem = (
+            f"the access log's buffer has only {size} bytes, so when many requests end together, Envoy drops their "
+            "records and they are not charged"
+        )
+        yield Fault((*config.place, "buffer_size_bytes"), problem, f"{remedy}, as envoy-gateway.yaml does")
+    elif size > MOST_LOG_BYTES:
+        problem = "a full buffer of the access log is a longer message than Muster accepts, so its records are lost"
+        yield Fault((*config.place, "buffer_size_bytes"), problem, remedy)
+    if _seconds(config.get("buffer_flush_interval")) > LONGEST_FLUSH_S:
+        problem = "Envoy holds the access log back for so long that requests may be reported too late to be charged"
+        yield Fault((*config.place, "buffer_flush_interval"), problem, "set it to 1s or less")
 
 
 def _refuses_compression(mutation: Part) -> bool:

@@ -255,6 +255,14 @@ spec:
         op: add
         path: /filter_chains/0/filters/0/typed_config/access_log_options
         value: {access_log_flush_interval: 5s}
+    # Envoy drops the entries of the access log that do not fit into this buffer, as when many requests end together.
+    - type: type.googleapis.com/envoy.config.listener.v3.Listener
+      name: ml/agents/https
+      operation:
+        op: add
+        jsonPath: $..access_log[?(@.name == 'envoy.access_loggers.http_grpc')]
+        path: typed_config/common_config/buffer_size_bytes
+        value: 16777216
     # Muster sees binary bodies unchanged.
     - type: type.googleapis.com/envoy.config.listener.v3.Listener
       name: ml/agents/https

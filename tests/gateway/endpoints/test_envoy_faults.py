@@ -132,6 +132,10 @@ def cluster(config, name):
     return next(each for each in config["static_resources"]["clusters"] if each["name"] == name)
 
 
+def log_config(config):
+    return manager(config)["access_log"][0]["typed_config"]["common_config"]
+
+
 def forget_served(config):
     del cluster(config, "models")["load_balancing_policy"]["policies"][0]["typed_extension_config"]["typed_config"][
         "selected_host_key"
@@ -165,6 +169,10 @@ def forget_served(config):
             lambda config: filters(config)["tokens"]["default_source_code"].update(inline_string="muster.usage"),
             "script",
         ),
+        (lambda config: log_config(config).pop("buffer_size_bytes"), "only 16384 bytes"),
+        (lambda config: log_config(config).update(buffer_size_bytes="262144"), "only 262144 bytes"),
+        (lambda config: log_config(config).update(buffer_size_bytes=64 << 20), "longer message"),
+        (lambda config: log_config(config).update(buffer_flush_interval="90s"), "too late"),
         (forget_served, "x-gateway-destination-endpoint-served"),
     ],
 )
@@ -183,6 +191,13 @@ def test_each_slip_is_found(config, slip, problem):
     changed = copy.deepcopy(config)
     slip(changed)
     assert any(problem in fault.problem for fault in envoy_faults.faults(changed)), envoy_faults.faults(changed)
+
+
+def test_weights_beside_a_picker_are_noted():
+    changed = copy.deepcopy(ONE_HOOK)
+    [locality] = cluster(changed, "models")["load_assignment"]["endpoints"]
+    locality["lb_endpoints"] = [locality["lb_endpoints"][0] | {"load_balancing_weight": weight} for weight in (9, 1)]
+    assert (len(envoy_limits.notes(ONE_HOOK)), len(envoy_limits.notes(changed))) == (0, 1)
 
 
 def test_camel_case_is_read_as_envoy_reads_it():

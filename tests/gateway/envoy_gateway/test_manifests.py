@@ -1,7 +1,10 @@
 """Envoy Gateway accepts the manifests, and `envoy check` its result. tests/gateway/test_chart_chain.py sends requests."""
 
+import json
+
 import pytest
 
+from muster_gateway import cli
 from muster_gateway.endpoints import envoy_configs, envoy_faults, envoy_limits, envoy_parts
 from muster_gateway.policies import policy_documents
 from tests.gateway.envoy_gateway import translations
@@ -30,6 +33,19 @@ def test_the_result_has_no_fault_and_counts_tokens_as_the_printed_configuration_
     values = [part.value for part in envoy_parts.of(XDS)]
     for lua in (envoy_configs.token_filter(), envoy_configs.guard_filter(), envoy_configs.hint_filter()):
         assert lua in values
+
+
+@pytest.mark.regression
+def test_envoy_check_reports_envoy_gateways_own_log_buffer_and_notes_ignored_weights(tmp_path, capsys) -> None:
+    xds, file = translations.stored(), tmp_path / "dump.json"
+    file.write_text(json.dumps(xds))
+    assert cli.main(["envoy", "check", str(file)]) == 0
+    noted = [line for line in capsys.readouterr().out.splitlines() if "weighted backends" in line]
+    assert len(noted) == 2 and "ml/tools" not in str(noted)
+    forget("buffer_size_bytes")(xds)
+    file.write_text(json.dumps(xds))
+    assert cli.main(["envoy", "check", str(file)]) == 1
+    assert "Envoy drops their records" in capsys.readouterr().out
 
 
 def filters(xds):
