@@ -1,7 +1,7 @@
 """GPU-seconds of pools, booked to the tenants whose requests used them.
 
-Each model server has its GPUs all the time. While it serves requests they belong to the tenants of these requests, by their
-request-seconds; the rest of the time is idle. Nothing is lost by rounding: what is booked for a server is its GPUs' time.
+A pod holds its GPUs from its binding until it ends. While it serves requests they belong to the tenants of these requests, by
+their request-seconds; the rest of the time is idle. Nothing is lost by rounding: what is booked for a pod is its GPUs' time.
 
 A request is known when the gateway reports it. So an interval is booked some time after its end, and a request that takes
 longer has to be reported while it runs, or only its last part counts.
@@ -10,6 +10,7 @@ longer has to be reported while it runs, or only its last part counts.
 from __future__ import annotations
 
 import itertools
+import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -30,10 +31,21 @@ Envoys report still have to be merged with them."""
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """A model server: the pool that it is in, and thousandths of GPUs that its pod has."""
+    """A pod of a pool, with the thousandths of GPUs that it holds.
+
+    Attributes
+    ----------
+    since, until : float
+        When it was bound (0 if that is unknown) and when it ended, in seconds since 1970.
+    leader : str
+        In a model server of several pods, the pod that receives the requests.
+    """
 
     pool: str
     gpu_milli: int
+    since: float = 0.0
+    until: float = math.inf
+    leader: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,17 +135,13 @@ class Accounts:
         """Add an interval with these servers, unless there is one up to `until`, and sort the uses into the intervals."""
         state, end = self.state, round(until * MICRO)
         if state.last is not None and end > state.last:
-            state.open.append(Interval(state.last, end, dict(servers)))
-        elif state.open and end == state.last:
-            state.open[-1].servers |= servers
+            state.open.append(Interval(state.last, end, {}))
         last = state.last = max(end, state.last or end)
         reaching = state.uses
         for age, interval in enumerate(reversed(state.open)):
             reaching = [use for use in reaching if use[2] < interval.end]
             _add_uses(interval, reaching, MOST_SPANS["recent" if age < 2 else "older"])
-            # A pod that became known after the last write in an interval may have served in it all the same.
-            for name in sorted(interval.busy.keys() & servers.keys()):
-                interval.servers.setdefault(name, servers[name])
+            _add_servers(interval, servers, is_current=interval.end == end)
         state.uses = [
             (server, tenant, max(start, last), end) for server, tenant, start, end in state.uses if end > last
         ]
@@ -150,11 +158,38 @@ def bookings(intervals: Iterable[Interval]) -> list[Booking]:
     sums: dict[tuple[str, str], int] = defaultdict(int)
     for interval in intervals:
         for name, server in interval.servers.items():
-            busy = sum(end - start for start, end in interval.busy.get(name, ()))
-            for tenant, amount in _divided(busy, interval.weights.get(name, {})).items():
+            first, last = _held(server, interval)
+            asked = name if name in interval.busy else server.leader
+            busy = sum(max(0, min(end, last) - max(start, first)) for start, end in interval.busy.get(asked, ()))
+            for tenant, amount in _divided(busy, interval.weights.get(asked, {})).items():
                 sums[server.pool, tenant] += amount * server.gpu_milli
-            sums[server.pool, IDLE] += (interval.end - interval.start - busy) * server.gpu_milli
+            sums[server.pool, IDLE] += (last - first - busy) * server.gpu_milli
     return [Booking(pool, tenant, amount) for (pool, tenant), amount in sorted(sums.items()) if amount]
+
+
+def _held(server: Server, interval: Interval) -> tuple[int, int]:
+    """Return the part of an interval in which a pod held its GPUs, from the interval's start. It may be empty."""
+    first = max(round(server.since * MICRO), interval.start)
+    last = max(first, round(min(server.until * MICRO, interval.end)))
+    return first - interval.start, last - interval.start
+
+
+def _add_servers(interval: Interval, servers: Mapping[str, Server], is_current: bool) -> None:
+    """Add what a replica knows of the pods. Another replica may have seen a pod's end, or its GPUs, before this one."""
+    for name, server in servers.items():
+        known = interval.servers.get(name)
+        if known is None:
+            first, last = _held(server, interval)
+            if first < last and (server.since or is_current or name in interval.busy):
+                interval.servers[name] = server
+        elif known != server:
+            interval.servers[name] = Server(
+                known.pool,
+                server.gpu_milli or known.gpu_milli,
+                server.since or known.since,
+                min(server.until, known.until),
+                server.leader or known.leader,
+            )
 
 
 def _add_uses(interval: Interval, uses: Iterable[tuple[str, str, int, int]], most: int) -> None:

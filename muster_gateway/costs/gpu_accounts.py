@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import secrets
 import socket
 import time
@@ -25,6 +26,7 @@ from muster_gateway.costs import (
     open_requests,
     served_requests,
 )
+from muster_gateway.endpoints import pool_pods
 from muster_gateway.policies.policy_documents import PolicySpec
 from scheduler.common.apiserver import errors
 
@@ -54,6 +56,8 @@ class GpuAccounts:
         The published view of the pools' endpoints.
     writer : str
         Name of this replica in the ledger.
+    may_charge : bool
+        False until the pods are known, and while the replica stops, when nobody would read its metrics any more.
     """
 
     registry: prometheus_client.CollectorRegistry
@@ -64,6 +68,7 @@ class GpuAccounts:
     delay_s: float = 60.0
     writer: str = "only"
     store: ledger_stores.Store | None = None
+    may_charge: bool = True
     _metrics: account_metrics.AccountMetrics = field(init=False)
     _own: ledger_stores.File = field(init=False)
     _former: budgets.Budgets = field(init=False)
@@ -102,6 +107,7 @@ class GpuAccounts:
             finally:
                 if workers is not None:
                     await asyncio.wait([workers])
+                self.may_charge = False
                 with contextlib.suppress(BlockingIOError):
                     while True:
                         uses.datagram_received(listener.recv(1 << 20), None)
@@ -187,8 +193,9 @@ class GpuAccounts:
         ledger.import_days(self.writer, self._former.days)
         ledger.add(self._sent, self._servers(), spec.tenants, now)
         ledger.sign(self.writer, self._sent.name, now)
-        self._charged = ledger.charge(now - self.delay_s, now) if now >= ledger.charge_from else []
-        self._lost = ledger.charge_lost(spec.tenants, now) if now >= ledger.charge_from else open_requests.Losses()
+        charges = self.may_charge and now >= ledger.charge_from
+        self._charged = ledger.charge(now - self.delay_s, now) if charges else []
+        self._lost = ledger.charge_lost(spec.tenants, now) if charges else open_requests.Losses()
         while len(changed := ledgers.encode(ledger)) > ledgers.LARGEST and len(ledger.gpu_time.open) > 1:
             self._charged += ledger.charge(ledger.gpu_time.open[0].end / accounts.MICRO, now)  # early, but not never
         return changed
@@ -218,13 +225,11 @@ class GpuAccounts:
             log.warning(message, problem=problem, replicas=self.replicas)
 
     def _servers(self) -> dict[str, accounts.Server]:
-        """Return the pods of all pools with their GPUs; a pod that several pools have counts for the first."""
-        servers: dict[str, accounts.Server] = {}
-        for name, pool in self.endpoints["pools"].items():
-            for endpoint in pool["endpoints"]:
-                if uid := endpoint.get("uid"):
-                    servers.setdefault(uid, accounts.Server(name, endpoint.get("gpu_milli", 0)))
-        return servers
+        """Return the pods of all pools with their GPUs, by UID."""
+        return {
+            uid: accounts.Server(pod.pool, pod.gpu_milli, pod.since, pod.until or math.inf, pod.leader)
+            for uid, pod in pool_pods.load(self.endpoints).items()
+        }
 
 
 class _Uses(asyncio.DatagramProtocol):

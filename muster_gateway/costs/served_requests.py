@@ -7,6 +7,7 @@ the requests of all workers.
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import socket
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -85,13 +86,10 @@ class ServedRequests:
     def served(self, requests: Iterable[access_logs.ServedRequest]) -> None:
         """Take note of requests that the access log reports."""
         known, records = self.hints(), []
-        for request in requests:
-            if not request.decision:
+        for reported in requests:
+            if not reported.decision:
                 continue  # the gateway refused it before it asked us
-            endpoint = (known.endpoint(request.endpoint) if known else None) or UNKNOWN
-            prefill = (known.endpoint(request.prefill) if known and request.endpoint else None) or UNKNOWN
-            if prefill.uid == endpoint.uid:
-                prefill = UNKNOWN
+            request, endpoint, prefill = _located(reported, known)
             if len(self._uses) < MOST:
                 use = Report(*self._use(request, endpoint))
                 self._uses.append(tuple(use))
@@ -181,6 +179,20 @@ class ServedRequests:
             self._send_soon()
             decisions = [record["decision"] for record in records]
             log.warning("it is not yet on record where requests were served", decisions=decisions, problem=str(error))
+
+
+def _located(
+    request: access_logs.ServedRequest, known: hints.Hints | None
+) -> tuple[access_logs.ServedRequest, pool_views.Endpoint, pool_views.Endpoint]:
+    """Return a request with its server and its prefill server. It keeps its server busy only until that pod ends."""
+    if known is None or not request.endpoint:
+        return request, UNKNOWN, UNKNOWN
+    start, end = request.busy or (request.start, request.end)
+    (endpoint, until), (prefill, _) = known.server(request.endpoint, start), known.server(request.prefill, start)
+    if 0 < until < end:
+        request = dataclasses.replace(request, busy=(start, max(start, until)))
+    endpoint = endpoint or UNKNOWN
+    return request, endpoint, prefill if prefill and prefill.uid != endpoint.uid else UNKNOWN
 
 
 def _prefill_end(request: access_logs.ServedRequest) -> float:

@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 from google.protobuf import struct_pb2
 
+from muster_gateway.endpoints import pool_pods
 from muster_gateway.endpoints.pool_views import Endpoint
 from muster_gateway.policies import policy_documents
 
@@ -98,6 +99,7 @@ class Hints:
     _candidates: dict[tuple[str, str], _Candidates] = field(default_factory=dict)
     _choices: dict[tuple[str, str, str], Choice] = field(default_factory=dict)
     tenants: Collection[str] | None = None
+    _owners: dict[str, list[pool_pods.Pod]] = field(default_factory=dict)
 
     @classmethod
     def load(
@@ -111,7 +113,8 @@ class Hints:
             name: msgspec.convert(pool["endpoints"], tuple[Endpoint, ...]) for name, pool in value["pools"].items()
         }
         by_address = {endpoint.address: endpoint for endpoints in pools.values() for endpoint in endpoints}
-        return cls(pools, {pool.name: pool for pool in policies}, by_address, tenants=tenants)
+        owners = pool_pods.by_address(pool_pods.load(value).values())
+        return cls(pools, {pool.name: pool for pool in policies}, by_address, tenants=tenants, _owners=owners)
 
     def subset(self, pool: str, tenant: str, near: str = "") -> tuple[str, ...]:
         """Return the endpoints that a request may go to.
@@ -146,6 +149,14 @@ class Hints:
     def endpoint(self, address: str) -> Endpoint | None:
         """Return what is known of an endpoint: its pod, claims and GPUs."""
         return self._by_address.get(address)
+
+    def server(self, address: str, time: float) -> tuple[Endpoint | None, float]:
+        """Return the model server that had an address at a time, ready or not, and when its pod ended (0 if it has not)."""
+        owners = self._owners.get(address)
+        if not owners:
+            return self.endpoint(address), 0.0
+        pod = next((pod for pod in reversed(owners) if pod.addressed <= time), owners[0])
+        return pod.server, pod.until
 
     def choice(self, pool: str, tenant: str, near: str) -> Choice:
         """Return the subset, with what tells whether a hint is needed."""

@@ -8,7 +8,7 @@ Gateway API Inference Extension: which pods count, and their active ports. An en
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import msgspec
@@ -95,6 +95,28 @@ class ClusterObjects:
     nodes: Sequence[JsonObject] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class Member:
+    """A pod of a pool in any state, or a pod that works for one in the same model server.
+
+    Attributes
+    ----------
+    server : Endpoint
+        What all of its endpoints have in common.
+    gpu_milli : int
+        Of this pod alone.
+    leader : str
+        UID of the first pod of its model server, unless it is that pod.
+    """
+
+    pod: JsonObject
+    pool: str
+    server: Endpoint
+    addresses: tuple[str, ...]
+    gpu_milli: int
+    leader: str = ""
+
+
 @dataclass(slots=True, eq=False)
 class _Cluster:
     """The objects, by what leads to them; pods by namespace and one label, since there are many."""
@@ -112,14 +134,38 @@ def view(objects: ClusterObjects) -> dict[str, Any]:
     """Return what is published as topic ``endpoints``: by namespace and name of each pool its selector, and its
     endpoints, sorted.
     """
+    return view_and_members(objects)[0]
+
+
+def view_and_members(objects: ClusterObjects) -> tuple[dict[str, Any], dict[str, Member]]:
+    """Return `view`, and the members of all pools by UID. A pod that several pools select counts for the first."""
+    cluster = _indexed(objects)
+    pools = {_key(pool): pool for pool in sorted(objects.pools, key=_is_present)}
+    listed = {
+        name: {
+            "selector": dict(_selector(pool)),
+            "endpoints": sorted(_endpoints(cluster, pool), key=lambda endpoint: endpoint.address),
+        }
+        for name, pool in pools.items()
+    }
+    members: dict[str, Member] = {}
+    for member in (member for pool in pools.values() for member in _members(cluster, pool)):
+        first = members.setdefault(member.server.uid, member)
+        if first is not member:
+            counted = member if member.leader else first
+            addresses = tuple(dict.fromkeys((*first.addresses, *member.addresses)))
+            members[member.server.uid] = replace(counted, pool=first.pool, addresses=addresses)
+    members.pop("", None)
+    return msgspec.json.decode(msgspec.json.encode({"pools": listed})), members
+
+
+def _indexed(objects: ClusterObjects) -> _Cluster:
     cluster = _Cluster(device_views.read(objects.slices, objects.taint_rules))
     first_labels = {next(iter(_selector(pool)), "") for pool in objects.pools}
-    for pod in filter(is_ready, objects.pods):
+    for pod in objects.pods:
         labels = pod["metadata"].get("labels") or {}
         for label in first_labels & labels.keys():
             cluster.pods.setdefault((_namespace(pod), label, labels[label]), []).append(pod)
-    for pod in objects.pods:
-        labels = pod["metadata"].get("labels") or {}
         if GROUP in labels and labels.get(NUMBER) != "0":
             cluster.workers.setdefault((_namespace(pod), labels[GROUP]), []).append(pod)
     cluster.nodes = {item["metadata"]["name"]: item["metadata"].get("labels") or {} for item in objects.nodes}
@@ -127,12 +173,7 @@ def view(objects: ClusterObjects) -> dict[str, Any]:
         cluster.claims[_key(claim)] = claim
         for user in (claim.get("status") or {}).get("reservedFor") or ():
             cluster.reserved.setdefault(str(user.get("uid")), []).append(_key(claim))
-    pools: dict[str, Any] = {}
-    for pool in sorted(objects.pools, key=_is_present):
-        endpoints = sorted(_endpoints(cluster, pool), key=lambda endpoint: endpoint.address)
-        pools[_key(pool)] = {"selector": dict(_selector(pool)), "endpoints": endpoints}
-    value: dict[str, Any] = msgspec.json.decode(msgspec.json.encode({"pools": pools}))
-    return value
+    return cluster
 
 
 def is_ready(pod: JsonObject) -> bool:
@@ -169,9 +210,14 @@ def _node(pod: JsonObject) -> str:
     return (pod.get("spec") or {}).get("nodeName") or ""
 
 
-def _endpoints(cluster: _Cluster, pool: JsonObject) -> Iterator[Endpoint]:
-    spec, wanted = pool.get("spec") or {}, _selector(pool)
-    ports = [port.get("number") for port in spec.get("targetPorts") or ()] or [spec.get("targetPortNumber")]
+def _ports(pool: JsonObject) -> list[int | None]:
+    spec = pool.get("spec") or {}
+    return [port.get("number") for port in spec.get("targetPorts") or ()] or [spec.get("targetPortNumber")]
+
+
+def _selected(cluster: _Cluster, pool: JsonObject) -> Iterator[tuple[JsonObject, Endpoint]]:
+    """Yield the pods that a pool selects, each with its `_facts`."""
+    wanted = _selector(pool)
     if not wanted:  # the API asks for one; an empty selector would take every pod of the namespace
         return
     for pod in cluster.pods.get((_namespace(pool), *next(iter(wanted.items()))), ()):
@@ -180,8 +226,33 @@ def _endpoints(cluster: _Cluster, pool: JsonObject) -> Iterator[Endpoint]:
             facts = cluster.facts.get(_key(pod))
             if facts is None:
                 facts = cluster.facts[_key(pod)] = _facts(cluster, pod)
-            for port in _active(pod, ports):
-                yield msgspec.structs.replace(facts, address=f"{facts.address}:{port}")
+            yield pod, facts
+
+
+def _endpoints(cluster: _Cluster, pool: JsonObject) -> Iterator[Endpoint]:
+    for pod, facts in _selected(cluster, pool):
+        for port in _active(pod, _ports(pool)) if is_ready(pod) else ():
+            yield msgspec.structs.replace(facts, address=f"{facts.address}:{port}")
+
+
+def _members(cluster: _Cluster, pool: JsonObject) -> Iterator[Member]:
+    for pod, facts in _selected(cluster, pool):
+        addresses = tuple(f"{facts.address}:{port}" for port in _ports(pool) if port and facts.address)
+        workers = _workers(cluster, pod)
+        own = _facts(cluster, pod, with_workers=False) if workers else facts
+        yield Member(pod, _key(pool), facts, addresses, own.gpu_milli)
+        counted = set(own.devices)  # the pods of a server may share a claim
+        for worker in workers:
+            own = _facts(cluster, worker)
+            is_shared = bool(own.gpus) and counted.issuperset(own.devices)
+            counted.update(own.devices)
+            yield Member(worker, _key(pool), own, (), 0 if is_shared else own.gpu_milli, facts.uid)
+
+
+def _workers(cluster: _Cluster, pod: JsonObject) -> list[JsonObject]:
+    """Return the other pods of the model server that a pod leads."""
+    labels = pod["metadata"].get("labels") or {}
+    return cluster.workers.get((_namespace(pod), labels.get(GROUP, "")), []) if labels.get(NUMBER) == "0" else []
 
 
 def _active(pod: JsonObject, ports: Iterable[int | None]) -> Iterator[int]:
@@ -193,12 +264,11 @@ def _active(pod: JsonObject, ports: Iterable[int | None]) -> Iterator[int]:
             yield port
 
 
-def _facts(cluster: _Cluster, pod: JsonObject) -> Endpoint:
+def _facts(cluster: _Cluster, pod: JsonObject, with_workers: bool = True) -> Endpoint:
     """Return what all endpoints of a pod have in common; the address lacks its port."""
     metadata, address, node = pod["metadata"], _ip(pod), _node(pod)
     labels, own_labels = cluster.nodes.get(node, {}), metadata.get("labels") or {}
-    is_first = own_labels.get(NUMBER) == "0"
-    workers = cluster.workers.get((_namespace(pod), own_labels.get(GROUP, "")), []) if is_first else []
+    workers = _workers(cluster, pod) if with_workers else []
     annotations = metadata.get("annotations") or {}
     own = dict.fromkeys(key for member in (pod, *workers) for key in _claims(cluster, member) if key in cluster.claims)
     used = {_device(result): result for key in own for result in _results(cluster.claims[key])}

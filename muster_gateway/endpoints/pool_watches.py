@@ -11,7 +11,7 @@ from typing import Any
 
 import structlog
 
-from muster_gateway.endpoints import pool_views
+from muster_gateway.endpoints import pool_pods, pool_views
 from scheduler.common import bad_input, document
 from scheduler.common.apiserver import client, errors, paths, served_versions, watch
 from scheduler.common.apiserver.json_objects import JsonDict
@@ -132,6 +132,7 @@ class PoolWatches:
         self._api, self._publish, self._devices_s = api, publish, devices_s
         self._mirrors = [_Mirror(kind) for kind in KINDS]
         self._ended = dict(ended or {})
+        self._history = pool_pods.History()
         self._changed = asyncio.Event()
         self._versions = served_versions.ServedVersions(api)
 
@@ -222,8 +223,9 @@ class PoolWatches:
             away = [mirror.stale_since or now for mirror in self._mirrors if mirror.is_needed and mirror.is_reported]
             confirmed = min(away, default=now + LEASE_S)
             try:
-                view = await asyncio.to_thread(pool_views.view, self._objects(now))
-                for topic, value in {"endpoints": view, "pods": self._recent(now)}.items():
+                ended = self._recent(now)
+                view = await asyncio.to_thread(self._history.view, self._objects(now), ended, now)
+                for topic, value in {"endpoints": view, "pods": ended}.items():
                     if last.get(topic) != (bool(away), value):
                         self._publish(topic, value, confirmed)
                         last[topic] = bool(away), value
@@ -270,14 +272,16 @@ def read_file(path: Path) -> pool_views.ClusterObjects:
         items.setdefault(OBJECT_KINDS[item["kind"]], []).append(item)
         try:
             pool_views.view(pool_views.ClusterObjects(**{OBJECT_KINDS[item["kind"]]: [item]}))
+            if item["kind"] == "Pod":
+                pool_views.is_ready(item)  # without a pool, the view does not read the status
         except (AttributeError, KeyError, TypeError, ValueError) as error:
             raise source.fault(place, f"not as the API has it ({type(error).__name__}: {error})") from error
     return pool_views.ClusterObjects(**items)
 
 
-def publish_file(path: Path, publish: Publish, now: float) -> None:
-    """Publish the endpoints of a file; no pod of it has ended."""
-    publish("endpoints", pool_views.view(read_file(path)), now + LEASE_S)
+def publish_file(path: Path, publish: Publish, now: float, history: pool_pods.History | None = None) -> None:
+    """Publish the endpoints of a file. The tokens of its pods stay valid, also if a pod is removed from the file."""
+    publish("endpoints", (history or pool_pods.History()).view(read_file(path), {}, now), now + LEASE_S)
     publish("pods", {}, now + LEASE_S)
 
 
@@ -294,7 +298,8 @@ def _kept(item: JsonDict, kind: Kind, version: str) -> JsonDict:
         spec = item.get("spec") or {}
         containers = [_only(container, ("resources",)) for container in spec.get("containers") or ()]
         item["spec"] = _only(spec, ("nodeName", "resourceClaims")) | {"containers": containers}
-        statuses = ("podIP", "conditions", "resourceClaimStatuses", "extendedResourceClaimStatus")
+        statuses = ["phase", "podIP", "conditions", "resourceClaimStatuses", "extendedResourceClaimStatus"]
+        statuses += ["containerStatuses"] * pool_pods.has_finished(item)  # they say when
         item["status"] = _only(item.get("status") or {}, statuses)
     elif kind.field == "nodes":
         item = {"metadata": _only(item["metadata"], ("name", "uid", "labels"))}

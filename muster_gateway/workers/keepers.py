@@ -19,7 +19,7 @@ import structlog
 from muster_gateway.audit import records
 from muster_gateway.config import Config
 from muster_gateway.costs import gpu_accounts, ledger_stores
-from muster_gateway.endpoints import pool_watches
+from muster_gateway.endpoints import pool_pods, pool_watches
 from muster_gateway.policies import compiled_policies, policy_checks
 from muster_gateway.principals import trust_sources
 from muster_gateway.workers import (
@@ -90,6 +90,7 @@ class Keeper:
             delay_s=self.config.accounts_delay_s,
             writer=self.audit.integrator.checkpoint.origin,  # outlasts a restart, as the disk does
             store=self._ledger_store(),
+            may_charge=False,
         )
         audit_logs.watch_disk(self.registry, self.audit.folder)
         self.registry.register(trust_sources.FAILING)
@@ -129,7 +130,7 @@ class Keeper:
     def publish(self, topic: str, value: Any, now: float) -> None:
         """Hand a state to the workers."""
         if topic == "endpoints":
-            self.accounts.endpoints = value
+            self.accounts.endpoints, self.accounts.may_charge = value, True
         state_files.publish(self.run_folder, topic, value, now)
 
     def _present(self) -> compiled_policies.CompiledPolicy:
@@ -192,14 +193,14 @@ class Keeper:
             await pool_watches.PoolWatches(self.api, self.publish, ended, self._devices_s).run()
         if not self.config.cluster_file:
             return
-        path, read = Path(self.config.cluster_file), None
-        pool_watches.publish_file(path, self.publish, time.time())
+        path, read, history = Path(self.config.cluster_file), None, pool_pods.History()
+        pool_watches.publish_file(path, self.publish, time.time(), history)
         while True:  # a file does not go away as an API server does
             version = path.stat().st_mtime_ns, time.monotonic() // pool_watches.CONFIRM_S
             # A file that has only just changed may still be half written.
             if version != read and abs(time.time() - version[0] / 1e9) > FILE_S:
                 read = version
-                pool_watches.publish_file(path, self.publish, time.time())
+                pool_watches.publish_file(path, self.publish, time.time(), history)
             await asyncio.sleep(FILE_S)
 
     def _devices_s(self) -> float:
