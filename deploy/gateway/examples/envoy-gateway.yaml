@@ -2,7 +2,8 @@
 # docs/reference/gateway-attach.md explains what to change. It expects
 #   - Muster's chart in muster-system, with gateway.enabled;
 #   - Envoy Gateway with config.envoyGateway.extensionApis.enableEnvoyPatchPolicy=true;
-#   - in namespace ml: pods with the label app=chat, the Service chat-picker, and the TLS Secret agents-tls;
+#   - in namespace ml: pods with the label app=chat, and the TLS Secret agents-tls;
+#   - the InferencePool chat and the Service chat-epp, which the chart of llm-d's router creates;
 #   - for the route `tools`, the Service tools.
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
@@ -85,15 +86,7 @@ spec:
     hostname: muster-gateway.muster-system.svc
     caCertificateRefs: [{group: "", kind: ConfigMap, name: muster-gateway-ca}]
 ---
-# Muster and the picker read the pool. Envoy Gateway routes to one only with an extension, so the route names a Service.
-apiVersion: inference.networking.k8s.io/v1
-kind: InferencePool
-metadata: {name: chat, namespace: ml}
-spec:
-  selector: {matchLabels: {app: chat}}
-  targetPorts: [{number: 8000}]
-  endpointPickerRef: {name: chat-picker, port: {number: 9002}}
----
+# Envoy Gateway routes to an InferencePool only with an extension, so the route names this Service.
 apiVersion: v1
 kind: Service
 metadata: {name: chat, namespace: ml}
@@ -128,7 +121,7 @@ metadata: {name: chat, namespace: ml}
 spec:
   targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: chat}]
   extProc:
-    - backendRefs: [{name: chat-picker, port: 9002}]
+    - backendRefs: [{name: chat-epp, port: 9002}]
       backendSettings:
         circuitBreaker: {maxConnections: 100000, maxPendingRequests: 100000, maxParallelRequests: 100000}
       metadata:

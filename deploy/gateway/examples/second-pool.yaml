@@ -1,15 +1,8 @@
 # A second pool behind the URL of envoy-gateway.yaml. List its models in the policy, under the pool ml/code.
-# It expects pods with the label app=code, and the Service code-picker.
+# It expects pods with the label app=code, and llm-d's router, whose chart creates the InferencePool code and the
+# Service code-epp.
 ---
-# Muster and the picker read the pool. Envoy Gateway routes to one only with an extension, so the route names a Service.
-apiVersion: inference.networking.k8s.io/v1
-kind: InferencePool
-metadata: {name: code, namespace: ml}
-spec:
-  selector: {matchLabels: {app: code}}
-  targetPorts: [{number: 8000}]
-  endpointPickerRef: {name: code-picker, port: {number: 9002}}
----
+# Envoy Gateway routes to an InferencePool only with an extension, so the route names this Service.
 apiVersion: v1
 kind: Service
 metadata: {name: code, namespace: ml}
@@ -45,7 +38,7 @@ metadata: {name: code, namespace: ml}
 spec:
   targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: code}]
   extProc:
-    - backendRefs: [{name: code-picker, port: 9002}]
+    - backendRefs: [{name: code-epp, port: 9002}]
       backendSettings:
         circuitBreaker: {maxConnections: 100000, maxPendingRequests: 100000, maxParallelRequests: 100000}
       metadata:

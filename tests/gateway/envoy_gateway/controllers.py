@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import itertools
 import json
+import re
 import socket
 import urllib.request
 from collections.abc import Sequence
@@ -16,13 +17,16 @@ from typing import Any
 
 import yaml
 
+from tests.chart import releases
 from tests.gateway import picked_chains
 from tests.gateway.envoy_gateway import programs
 from tests.patience import patient
 from tests.testbed import build, clusters
 from tests.testbed.machine import networks, ports, process
-from tests.testbed.parts import envoy, pki
+from tests.testbed.parts import envoy, kubeconfig, pki
 
+ROOT = Path(__file__).parents[3]
+GUIDE = (ROOT / "docs/guides/shared-model.md").read_text()
 SPACE = "envoy-gateway-system"
 XDS_PORT, HTTPS_PORT = 18000, 10443
 """Envoy Gateway adds 10,000 to a listener's privileged port."""
@@ -119,23 +123,53 @@ def start_proxy(home: clusters.Cluster, folder: Path) -> envoy.Envoy:
     return envoy.start(home.parts, folder, config, deadline_s=patient(60))
 
 
+def router_installation() -> list[str]:
+    """Return the arguments of the command with which the guide installs the router's chart."""
+    [command] = re.findall(r"(?m)^helm (install .*)", GUIDE.replace("\\\n", ""))
+    return command.split()
+
+
+def _install_router(home: clusters.Cluster, pool: str, config: Path) -> None:
+    """Run the guide's command for a pool, with the chart from the router's source and with another configuration."""
+    source = programs.ROUTER.download(config.parent / "source")
+    command = re.sub(r"\bchat\b", pool, " ".join(router_installation())).replace("../llm-d-router", str(source))
+    command = command.replace("deploy/gateway/examples/shared-model/router.yaml", str(config))
+    releases.helm(home, *(str(ROOT / word) if word.startswith("deploy/") else word for word in command.split()))
+
+
 class Router:
-    """llm-d's router for the pool of a name in ``ml``, behind the Service NAME-picker."""
+    """llm-d's router for the pool of a name in ``ml``, installed from its chart.
+
+    The process has the arguments, the configuration and the service account of the chart's pod. Only its ports differ, and
+    its metrics need no token.
+    """
 
     def __init__(self, home: clusters.Cluster, pool: str, config: str) -> None:
-        port, health, self._metrics = ports.free(3)
-        options = {"pool-name": pool, "pool-namespace": "ml", "config-text": config, "secure-serving": "false"}
-        options |= {"grpc-port": port, "grpc-health-port": health, "metrics-port": self._metrics}
-        argv = [programs.ROUTER.path(), "--metrics-endpoint-auth=false", "--tracing=false"]
-        argv += [f"--{name}={value}" for name, value in options.items()]
-        variables = {"KUBECONFIG": str(home.kubeconfig)}
-        home.parts.start(f"{pool}-picker", argv, variables, ready=lambda: _listens(port), deadline_s=patient(60))
-        metadata, spec = {"name": f"{pool}-picker", "namespace": "ml"}, {"ports": [{"name": "grpc", "port": 9002}]}
-        apply(home, {"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec})
-        lead_to(home, f"ml/{pool}-picker", "grpc", [port])
+        name, folder = f"{pool}-epp", home.folder / f"{pool}-router"
+        folder.mkdir()
+        (folder / "given.yaml").write_text(config)
+        _install_router(home, pool, folder / "given.yaml")
+        home.kubectl("-n", "ml", "scale", f"deployment/{name}", "--replicas=0")
+        deployment, files = (
+            json.loads(home.kubectl("-n", "ml", "get", kind, name, "-o", "json")) for kind in ("deploy", "configmap")
+        )
+        for file, text in files["data"].items():
+            (folder / file).write_text(text)
+        pod = deployment["spec"]["template"]["spec"]
+        token = home.kubectl("-n", "ml", "create", "token", pod["serviceAccountName"], "--duration=24h").strip()
+        variables = {"KUBECONFIG": str(kubeconfig.write(folder / "kubeconfig", home.server, home.authority.ca, token))}
+        port, health, self.metrics_port = ports.free(3)
+        argv = [
+            programs.ROUTER.path(),
+            *(word.replace("/config/", f"{folder}/") for word in pod["containers"][0]["args"]),
+        ]
+        argv += [f"--grpc-port={port}", f"--grpc-health-port={health}", f"--metrics-port={self.metrics_port}"]
+        argv.append("--metrics-endpoint-auth=false")
+        home.parts.start(name, argv, variables, ready=lambda: _listens(port), deadline_s=patient(60))
+        lead_to(home, f"ml/{name}", "grpc-ext-proc", [port])
 
     def queued(self) -> int:
         """Return how many requests wait."""
-        with urllib.request.urlopen(f"http://127.0.0.1:{self._metrics}/metrics", timeout=patient(10)) as page:
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.metrics_port}/metrics", timeout=patient(10)) as page:
             lines = page.read().decode().splitlines()
         return sum(int(line.split()[-1]) for line in lines if line.startswith("llm_d_epp_flow_control_queue_size{"))

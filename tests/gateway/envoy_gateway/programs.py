@@ -72,12 +72,16 @@ class Program:
                 shutil.rmtree(source)
         return folder / self.name
 
+    def download(self, folder: Path) -> Path:
+        """Copy the module's unchanged source to a place below a folder, and return that place."""
+        _place({self.module: self.version}, f"{self.module} {self.version} {self.checksum}\n", folder)
+        return folder / self.module
+
     def _copy(self, source: Path) -> Path:
         source.mkdir(parents=True)
         sums = SHARED.with_suffix(".sum").read_text() + OLDER.read_text()
         sums += f"{self.module} {self.version} {self.checksum}\n"
-        _place({self.module: self.version}, sums, source.parent / "download")
-        shutil.copytree(source.parent / "download" / self.module, source, dirs_exist_ok=True)
+        shutil.copytree(self.download(source.parent / "download"), source, dirs_exist_ok=True)
         shutil.rmtree(source.parent / "download")
         (source / "go.sum").write_text(sums + (source / "go.sum").read_text())
         self._edit(source, vendored=False)

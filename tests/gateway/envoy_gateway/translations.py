@@ -29,8 +29,8 @@ MANIFESTS = [HERE.parents[2] / f"deploy/gateway/examples/{name}.yaml" for name i
 XDS = HERE / "xds.json"
 SERVICES = {
     "muster-system/muster-gateway-replicas": 9450,
-    "ml/chat-picker": 9002,
-    "ml/code-picker": 9002,
+    "ml/chat-epp": 9002,
+    "ml/code-epp": 9002,
     "ml/tools": 8000,
 }
 """Those that the manifests expect."""
@@ -76,7 +76,7 @@ def _objects(folder: Path) -> Iterator[dict[str, Any]]:
         name: base64.b64encode(path.read_bytes()).decode()
         for name, path in (("tls.crt", pair.cert), ("tls.key", pair.key))
     }
-    items = [item for item in objects() if item["kind"] != "InferencePool"]
+    items = objects()
 
     def core(kind: str, name: str, **content: Any) -> dict[str, Any]:
         namespace, _, name = name.rpartition("/")

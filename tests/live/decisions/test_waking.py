@@ -96,7 +96,7 @@ def names(waking_site: sites.Site, monkeypatch: pytest.MonkeyPatch) -> Iterator[
     bootstrap = envoy_configs.bootstrap
 
     def by_name(gateway: envoy_configs.Gateway) -> Any:
-        config = bootstrap(dataclasses.replace(gateway, servers=(("llama.ml.test", PORT),)))
+        config = bootstrap(dataclasses.replace(gateway, servers=(("chat.ml.test", PORT),)))
         return config | {"typed_dns_resolver_config": resolver}
 
     monkeypatch.setattr(envoy_configs, "bootstrap", by_name)
@@ -133,11 +133,11 @@ async def deploy(team: teams.Team, metrics: str, folder: Path) -> None:
     load, capacity = (trigger["metadata"] for trigger in scaled["spec"]["triggers"])
     capacity["scalerAddress"], _ = await scalers.start(team.site, team.api, tls=False)
     load["serverAddress"] = prometheus.start(team.site.home.parts, folder, [prometheus.static("router", metrics)]).url
-    pool = objects.pool(selector={"app": "llama"})
-    await team.apply(work.deployment("llama", 0), documented("Service"), pool, scaled)
+    pool = objects.pool()
+    await team.apply(work.deployment("chat", 0), documented("Service"), pool, scaled)
 
     async def is_idle() -> bool:
-        status = (await team.get("keda.sh/v1alpha1", "scaledobjects", "llama")).get("status", {})
+        status = (await team.get("keda.sh/v1alpha1", "scaledobjects", "chat")).get("status", {})
         conditions = {(each["type"], each["status"]) for each in status.get("conditions", ())}
         return conditions >= {("Ready", "True"), ("Active", "False")}
 
@@ -181,7 +181,7 @@ async def test_the_request_that_wakes_a_service_is_served(
                     return answer.status, await answer.text()
 
             assert (await ask("Bearer unknown"))[0] == 401
-            assert (await team.get("apps/v1", "deployments", "llama"))["spec"]["replicas"] == 0
+            assert (await team.get("apps/v1", "deployments", "chat"))["spec"]["replicas"] == 0
             async with asyncio.TaskGroup() as group:
                 loading = group.create_task(load_model(team, names))
                 loading.add_done_callback(lambda _: setattr(picker, "own_choice", f"{networks.NODE}:{PORT}"))

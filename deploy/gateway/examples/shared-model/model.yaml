@@ -31,9 +31,9 @@ spec:
       tolerations:
         - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
 ---
-apiVersion: llm-d.ai/v1alpha2
+apiVersion: llm-d.ai/v1
 kind: InferenceObjective
 metadata: {name: urgent, namespace: ml}
 spec:
   priority: 10
-  poolRef: {name: chat}
+  poolRefs: [{name: chat}]
