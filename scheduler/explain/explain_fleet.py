@@ -199,7 +199,7 @@ def _vertex(names: tuple[str, ...], under: str) -> int:
     if not under:
         return 0
     if under not in names:
-        raise problems.NotFound(f"domain {under}: the cluster has no such domain; ask without `under` for all of them")
+        raise problems.NotFound(f"domain {under}: the cluster has no such domain; omit `under` to list all domains")
     return names.index(under)
 
 

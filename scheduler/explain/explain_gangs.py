@@ -164,7 +164,8 @@ class Explain:
         pod = self._cache.pod((namespace, name))
         if pod is None:
             raise problems.NotFound(
-                f"pod {namespace}/{name}: this replica sees no such pod; check the name and the namespace (-n)"
+                f"pod {namespace}/{name}: there is no such pod in the scheduler's cache; check the name and the "
+                "namespace (-n)"
             )
         gang = self._gang_of(pod)
         member = self._member(gang, pod)
@@ -243,7 +244,9 @@ class Explain:
         if identity is None:
             here = (gang.workload for gang in self.seen() if gang.workload.identity.namespace == namespace)
             raise problems.NotFound(missing_gangs.why(self._cache, namespace, kind, name, here))
-        return self._without_pods(self.past.ended_gang(identity.key), ENDED, "none of its pods is left")
+        return self._without_pods(
+            self.past.ended_gang(identity.key), ENDED, "all its pods have finished or were deleted"
+        )
 
     def _without_pods(
         self, workload: observed_gangs.ObservedGang, state: str, why: str, since: str = ""
@@ -424,7 +427,9 @@ class Explain:
         alone = not pod.node and ownership.foreign(pod, self._cache) and any(ownership.watched(pod, self._cache))
         if not alone or ownership.barred(pod, self._cache):
             return ""
-        return "it asks for admin access to Muster's devices, which takes none of them: kube-scheduler places it alone"
+        return (
+            "it requests only admin access to devices, which allocates none, so kube-scheduler places it without Muster"
+        )
 
     def _member(self, gang: tracked_gangs.TrackedGang | None, pod: pods.Pod) -> answer_types.Member | None:
         placed = members(gang, self.node_names()) if gang else []
@@ -598,7 +603,7 @@ def _named(
     named = named or [identity for identity in suited if identity.owner == name]
     if len(named) > 1:
         listed = ", ".join(sorted(identity.name for identity in named)[:8])
-        raise Ambiguous(f"{kind} {namespace}/{name} is several gangs: {listed}; name one of them")
+        raise Ambiguous(f"{kind} {namespace}/{name} matches several gangs: {listed}; specify one of them")
     return named[0] if named else None
 
 
@@ -652,19 +657,17 @@ def _pod_text(
     if pod.finished:
         return f"it has finished ({pod.phase})"
     if pod.node:
-        return f"it runs on {pod.node}" if pod.phase == "Running" else f"it is bound to {pod.node}"
+        return f"it is running on {pod.node}" if pod.phase == "Running" else f"it is bound to {pod.node}"
     if member is not None and member.node:
-        return f"its gang's plan puts it on {member.node}; it is not bound yet"
+        return f"Muster has chosen node {member.node} for it, but it is not bound yet"
     if problem:
-        return f"it can't be planned yet: {problem}"
+        return f"it can't be scheduled yet: {problem}"
     if not asks and pod.binds_directly:
-        return pod.unbound or "it asks for no devices: Muster binds it when its gang can start; see its Events"
+        return pod.unbound or "it requests no devices: Muster binds it when its gang can start; see its Events"
     if not asks:
-        return "it asks for none of Muster's devices: kube-scheduler places it alone"
+        return "it requests no devices that Muster manages, so kube-scheduler places it without Muster"
     if gang is not None and gang.plan is not None and pod.gates:
-        return (
-            gang.workload.problem or gang.status.message or "its gang has a plan, which does not include this pod yet"
-        )
+        return gang.workload.problem or gang.status.message or "its gang has been placed, but this pod has no node yet"
     if gang is not None and pod.gates:
-        return _why(gang) or "its gang waits for capacity"
+        return _why(gang) or "its gang is waiting for capacity"
     return ""

@@ -46,10 +46,10 @@ async def usage(explainer: explain_gangs.Explain, since: str, by: str) -> Usage:
     try:
         since_s = time_limits.duration_s(since)
     except ValueError as error:
-        raise bad_input.BadInput("is no duration", field="since", value=since, remedy=str(error)) from error
+        raise bad_input.BadInput("is not a duration", field="since", value=since, remedy=str(error)) from error
     if not set(by.split(",")) <= set(statements.DIMENSIONS):
-        remedy = "write tenant, workload or model, or several with commas"
-        raise bad_input.BadInput("is no grouping", field="by", value=by, remedy=remedy)
+        remedy = "use tenant, workload or model, or several of them separated by commas"
+        raise bad_input.BadInput("is not a valid grouping", field="by", value=by, remedy=remedy)
     loop, readable, account = explainer.loop, explainer.readable, explainer.loop.current_account()
     if readable.limits is not None:
         names = {key.workload for period in account.periods.values() for key in period.gpu_s}
@@ -59,9 +59,9 @@ async def usage(explainer: explain_gangs.Explain, since: str, by: str) -> Usage:
     if readable.limits is not None:
         notes.append("Only the workloads of namespaces that you may read are counted.")
     elif ignored := len(loop.compiled.rejected):
-        notes.append(f"Hours are missing for the nodes that Muster ignores, at present {ignored}.")
+        notes.append(f"Nodes that Muster cannot use are not counted (currently {ignored}).")
     if loop.account_problem:
-        notes.append(f"The account is not being saved: {loop.account_problem}.")
+        notes.append(f"The usage data is not being saved: {loop.account_problem}.")
     return Usage(
         by=explainer.by(),
         since=timestamps.timestamp(summed.since),
@@ -77,26 +77,32 @@ async def usage(explainer: explain_gangs.Explain, since: str, by: str) -> Usage:
             UsagePeriod(start=timestamps.micro_timestamp(start), end=timestamps.micro_timestamp(end), hours=hours)
             for (start, end), hours in summed.periods.items()
         ],
-        notes=notes if loop.leads else ["Only the leader has the account."],
+        notes=notes if loop.leads else ["This replica is a standby. Only the leader has the usage data."],
     )
 
 
 def _notes(summed: statements.Statement) -> list[str]:
     notes, span_s = [], summed.until - summed.since
     if not summed.idle_measured_s:
-        notes.append("Idle hours are missing and count as used: they need GPU metrics from --prometheus.")
+        notes.append(
+            "Idle hours are not measured, and count as used. To measure them, set the scheduler's --prometheus."
+        )
     else:
         share = summed.idle_measured_s / max(span_s, summed.idle_measured_s)
         notes.append(
-            f"Idle hours are a lower bound: they cover gangs with GPU metrics, during {share:.0%} of this time."
+            "Idle hours are a lower bound: they are measured only for gangs with GPU metrics, and were measured "
+            f"during {share:.0%} of this period."
         )
     if summed.total["lostToFailures"] or summed.total["lostToEvictions"]:
         notes.append("Lost hours are estimates: the time since a gang's last reported checkpoint, or since its start.")
     if summed.estimated_s >= 1:
-        notes.append(f"Estimated around changes of leader: {time_limits.duration(round(summed.estimated_s))}.")
+        notes.append(
+            f"For {time_limits.duration(round(summed.estimated_s))} of this period, usage is estimated, because the "
+            "scheduler's leader changed."
+        )
     if summed.omitted:
         kinds = ", ".join(summed.omitted)
-        notes.append(f"Hours are missing, also from the total, for time slices, partitions or other devices: {kinds}.")
+        notes.append(f"These time slices, partitions or other devices are not counted, not even in the total: {kinds}.")
     if summed.total["missing"]:
-        notes.append("Hours are missing for the time in which no leader kept the account.")
+        notes.append("Missing hours are those in which no scheduler was recording usage.")
     return notes

@@ -320,7 +320,9 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
     news = [loop.cache.look_for(rule) for rule in nodes]
     if any(news) or (loop.cache.pending.fleet_changed and any(rule.keys or rule.tolerations for rule in nodes)):
         loop.cache.pending.wake.set()
-        raise FleetChanged("the node labels and taints that it needs are still being read: retry")
+        raise FleetChanged(
+            "the scheduler is still reading the node labels and taints that this manifest needs; try again"
+        )
     machine = core.copy(loop.clock())
     if asked.policies:
         proposed_policies = explain_policies.proposal(list(asked.policies), machine)
@@ -377,7 +379,7 @@ class _Names:
         cache, node = self.explainer.loop.cache, self.nodes[grant.node]
         machine = cache.live.machine(node)
         if machine is None:
-            raise FleetChanged(f"node {node} has left the cluster meanwhile; retry")
+            raise FleetChanged(f"node {node} left the cluster during this request; try again")
         named = {name: each for (_, name), each in cache.store["classes"].items()}
         held = self._held.setdefault(node, set())
         specs = asked.specs.get(role.request)
@@ -388,7 +390,7 @@ class _Names:
             granted = device_assignment.Granted(grant, ids, held)
             assignment = device_assignment.assign(specs, named, cache.live.catalog(), machine, granted)
         except needs.RequestError as problem:
-            raise FleetChanged(f"node {node} has changed meanwhile ({problem}); retry") from problem
+            raise FleetChanged(f"node {node} changed during this request ({problem}); try again") from problem
         if grant.accelerators:
             held.update(row.device for given in assignment.values() for row in given)
         return [plans.PlannedClaim(name, "", given) for name, given in assignment.items()]

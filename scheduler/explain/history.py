@@ -152,7 +152,7 @@ def _after(timeline: timelines.Timeline) -> str:
         return "its pods are gone"
     minutes, seconds = divmod(int(time.monotonic() - timeline.written), 60)
     hours, minutes = divmod(minutes, 60)
-    return f"its pods are gone, {hours}:{minutes:02}:{seconds:02} h after they were ungated"
+    return f"its pods are gone; it ran for {hours}:{minutes:02}:{seconds:02} (h:mm:ss)"
 
 
 def text(effect: effects.Effect) -> str:
@@ -170,7 +170,7 @@ def text(effect: effects.Effect) -> str:
             why = gang_messages.why_evicted(reason, lost_gpu_s, spared)
             return f"{_with_detail(why, effect.detail)}; it held {_held(placement)}{gang_messages.for_whom(effect.by)}"
         case effects.EvictPods(_, pods, reason, _, detail):
-            deleted = reasons.counted(len(pods), "pod is deleted", "pods are deleted")
+            deleted = reasons.counted(len(pods), "pod was deleted", "pods were deleted")
             return f"{deleted}: {_with_detail(gang_messages.why_evicted(reason, 0), detail)}"
         case effects.Notice():
             return notice_messages.given(effect)

@@ -103,7 +103,7 @@ def parse(body: bytes, namespace: str) -> Manifest:
         if isinstance(problem, bad_input.BadInput):
             raise
         text = str(problem).replace("\n", " ")[:300]
-        raise _bad(f"is neither YAML nor JSON: {text}", remedy="send what kubectl apply takes") from None
+        raise _bad(f"is neither YAML nor JSON: {text}", remedy="use a manifest that kubectl apply accepts") from None
     if not items or len(items) > MAX_OBJECTS:
         raise _bad(f"has {len(items)} objects", remedy=f"send from 1 to {MAX_OBJECTS}")
     scoring = [item for item in items if (item.get("apiVersion"), item.get("kind")) == SCORING_POLICY]
@@ -153,7 +153,7 @@ def gangs(
             if supposed.pending.fleet_changed:
                 cache.pending.mark_fleet()
         if len(asked) > MAX_GANGS:
-            raise _bad(f"makes more than {MAX_GANGS} gangs", remedy="ask for fewer at a time")
+            raise _bad(f"contains more than {MAX_GANGS} gangs", remedy="send fewer workloads at a time")
     if not asked:
         named = f"; ignored: {', '.join(manifest.ignored[:8])}" if manifest.ignored else ""
         raise _bad(
@@ -187,7 +187,11 @@ class _Reader:
         for pod in self.manifest.members:
             identity = identities.gang_of(pod, self.objects)
             if identity is None:
-                raise bad_input.BadInput("has no gang yet", file=f"pod {pod.key}", remedy="ask with its owner")
+                raise bad_input.BadInput(
+                    "does not form a gang by itself",
+                    file=f"pod {pod.key}",
+                    remedy="include the workload that owns it in the manifest",
+                )
             grouped.setdefault(identity, []).append(pod)
         for own, members in grouped.items():
             yield f"pod {members[0].key}", partial(self._of_pods, own, members)
@@ -234,7 +238,7 @@ class _Reader:
                 raise outlines.NotYet(queue)
             pod = registry.filter_nodes(replace(self._with_volumes(pod), uid=uid), self.view.context(self.compiled))
         except outlines.NotYet as missing:
-            why = f"it waits for {missing}"
+            why = f"it would wait for {missing}"
             nowhere = node_constraints.only((), why, causes.Source.NONE)
             pod = replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted((*pod.nodes.selector, nowhere)))))
         return pod_requests.of(pod, self._specs(pod), self.cache.device_classes(), self.cache.live)
@@ -313,7 +317,7 @@ def _whole(where: str, workload: observed_gangs.ObservedGang) -> observed_gangs.
 def _documents(body: bytes) -> Iterator[Any]:
     loader, text = getattr(yaml, "CSafeLoader", yaml.SafeLoader), body.decode()
     if document.too_deep(text, loader, MAX_DEPTH):
-        raise _bad(f"is nested more than {MAX_DEPTH} levels deep", remedy="take the nesting out")
+        raise _bad(f"is nested more than {MAX_DEPTH} levels deep", remedy="reduce the nesting")
     for top in yaml.load_all(text, loader):
         if top is not None:
             _measure(top)
@@ -336,13 +340,15 @@ def _measure(document: object) -> None:
         if not below:
             return
         level = below
-    raise _bad(f"is nested more than {MAX_DEPTH} levels deep", remedy="take the nesting out")
+    raise _bad(f"is nested more than {MAX_DEPTH} levels deep", remedy="reduce the nesting")
 
 
 def _objects(document: object) -> Iterator[JsonObject]:
     """Yield the objects of a document, those of a List one by one."""
     if not isinstance(document, dict) or not isinstance(document.get("kind"), str):
-        raise _bad("has a document that is not an object", field="kind", remedy="write apiVersion and kind")
+        raise _bad(
+            "has a document that is not an object", field="kind", remedy="every document needs apiVersion and kind"
+        )
     if not document["kind"].endswith("List"):
         yield document
         return
@@ -479,7 +485,7 @@ def _name(item: JsonObject) -> str:
     if not name and metadata.get("generateName"):
         name = f"{metadata['generateName']}what-if"
     if not name or not isinstance(name, str):
-        raise _bad("has no name", _where(item), "write metadata.name")
+        raise _bad("has no name", _where(item), "set metadata.name")
     return name
 
 

@@ -93,7 +93,7 @@ def _below(value: Any, fields: Mapping[str, str], place: Place) -> Iterator[bad_
             if name not in fields:
                 if near := _nearest(str(name), fields):
                     path, remedy = place.below(f".{name}").path, f"did you mean {near}?"
-                    yield bad_input.BadInput("is not a field of it", file=place.where, field=path, remedy=remedy)
+                    yield bad_input.BadInput("is not a known field", file=place.where, field=path, remedy=remedy)
             elif fields[name]:
                 yield from _below(content, FIELDS[fields[name]], place.below(f".{name}"))
 

@@ -21,14 +21,17 @@ def why(
     others = sorted({str(workload_names.of(each, whole=True)) for each in here})
     missing = f"{kind} {namespace}/{name}: no such gang"
     if not others and not cache.managed(namespace):
-        return f"{missing}; Muster does not manage this namespace: check -n, or give it the label {names.MANAGED}=true"
+        return (
+            f"{missing}; Muster does not manage this namespace: check -n, or label the namespace with "
+            f"{names.MANAGED}=true"
+        )
     for known, operator in operators.registry().workloads.items():
         item = cache.store[operator.watches[0].store].get((namespace, name))
         if item is not None and kind.lower() in ("gang", known.lower()):
             return _of_existing(
                 observed_gangs.called(known, namespace, name), f"{known.lower()} {name} -n {namespace}", item
             )
-    return f"{missing}; check the name and -n. The namespace has {reasons.some(others, NAMED) or 'no gangs'}"
+    return f"{missing}; check the name and -n. Workloads in this namespace: {reasons.some(others, NAMED) or 'none'}"
 
 
 def _of_existing(called: str, arguments: str, item: JsonObject) -> str:

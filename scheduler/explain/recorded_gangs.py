@@ -21,10 +21,10 @@ OPERATORS = {each.prefix: each for each in operators.registry().gangs.values()}
 
 DESCRIPTIONS = {
     events.Bound.__name__: ("Released", "all pods ungated"),
-    events.BindFailed.__name__: ("RolledBack", "its plan could not be written"),
+    events.BindFailed.__name__: ("RolledBack", "its placement could not be written to the API server"),
     events.GangFinished.__name__: ("Ended", "all its pods have ended"),
     events.GangCancelled.__name__: ("Ended", "its pods are gone, or failed"),
-    events.Adopted.__name__: ("Adopted", "it was running when this leader started"),
+    events.Adopted.__name__: ("Adopted", "it was already running when the scheduler's leader changed"),
 }
 
 
@@ -79,7 +79,7 @@ def _answer(record: gang_records.GangRecord, folder: Path, by: answer_types.Repl
             bandwidth_mb_s=placement.bandwidth_mb_s if placement else 0,
             links_assumed=bool(placement and placement.links_assumed),
             policy=placement.policy if placement else "",
-            why="it is known from the decision log",
+            why="this information comes from the decision log",
             since=timestamp(last.at),
         ),
         roles=explain_gangs.roles(gang),

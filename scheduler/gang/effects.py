@@ -43,7 +43,7 @@ class Eviction(Enum):
         "QuotaReclaimed",
         EvictionRule(
             "another tenant reclaimed the GPUs that its tenant had borrowed",
-            because="its tenant had borrowed GPUs, which their owner has reclaimed",
+            because="its tenant has borrowed GPUs from another tenant, which now needs them back",
             caps_grace=True,
             chosen=True,
             preempts=True,
@@ -60,7 +60,7 @@ class Eviction(Enum):
     SHORTAGE = (
         "QuotasExceedCapacity",
         EvictionRule(
-            "the quotas exceed the usable GPUs, so it yields to another tenant's service",
+            "the tenants' quotas add up to more than the usable GPUs, and another tenant's service needs its GPUs",
             chosen=True,
             preempts=True,
             for_capacity=True,
@@ -75,7 +75,7 @@ class Eviction(Enum):
     FAIR_SHARE = (
         "FairSharing",
         EvictionRule(
-            "its tenant borrows more than its fair share, and another tenant is waiting",
+            "its tenant is borrowing more than its fair share, and another tenant is waiting",
             caps_grace=True,
             chosen=True,
             preempts=True,
@@ -98,8 +98,8 @@ class Eviction(Enum):
         "NodeUnreachable",
         EvictionRule(
             "one of its nodes is unreachable",
-            pod_condition="the node of this pod is unreachable, so Muster removes the pod without its kubelet's confirmation",
-            pods_message="{workload} loses {pods}, because node {nodes} is unreachable. {recreation}.",
+            pod_condition="the node of this pod is unreachable, so Muster is removing the pod without waiting for its kubelet",
+            pods_message="{workload} is losing {pods}, because node {nodes} is unreachable. {recreation}.",
             in_metric=False,
             uses_budget=False,
             by_force=True,
@@ -132,7 +132,7 @@ class Eviction(Enum):
     UNHEALTHY = (
         "Unhealthy",
         EvictionRule(
-            "a GPU or node is faulty, and the workload requests replacements",
+            "a GPU or node is faulty, and the workload is annotated to have its unhealthy pods replaced",
             pod_condition="this pod's GPU or node is faulty; Muster keeps the rest of its gang running",
             in_metric=False,
             waits_for_budget=True,
@@ -148,7 +148,7 @@ class Eviction(Enum):
         EvictionRule(
             "one of its nodes or devices is no longer in the cluster",
             pod_condition="the node of this pod left the cluster; Muster keeps the rest of its gang running",
-            pods_message="{workload} loses {pods}, because {nodes} {left_or_closed}. {new_place}.",
+            pods_message="{workload} is losing {pods}, because {nodes} {left_or_closed}. {new_place}.",
             uses_budget=False,
         ),
     )
@@ -161,8 +161,8 @@ class Eviction(Enum):
     MOVED = (
         "MovedToMakeRoom",
         EvictionRule(
-            "it is moved so that another gang fits, and its new devices are already reserved",
-            gang_message="{workload} is moved to free its nodes{for_whom}. {restart}.",
+            "it is being moved so that another gang fits, and its new devices are already reserved",
+            gang_message="{workload} is being moved to free its nodes{for_whom}. {restart}.",
             chosen=True,
             for_capacity=True,
             waits_for_budget=True,
@@ -177,7 +177,8 @@ class Eviction(Enum):
     BACKFILL = (
         "BackfillEnded",
         EvictionRule(
-            "it is resumable and ran on nodes that are reserved for another gang, which can start now",
+            "it can resume from a checkpoint and was running on nodes that are reserved for another gang, which can "
+            "start now",
             chosen=True,
             preempts=True,
             for_capacity=True,
@@ -192,8 +193,8 @@ class Eviction(Enum):
     YIELDED = (
         "YieldedToShorterJob",
         EvictionRule(
-            "it is resumable, and yields to a job that is expected to be much shorter",
-            because="it is resumable and is expected to run on for much longer than that workload",
+            "it can resume from a checkpoint, and was preempted for a job that is expected to be much shorter",
+            because="it can resume from a checkpoint and is expected to keep running for much longer than that workload",
             caps_grace=True,
             chosen=True,
             preempts=True,
@@ -208,7 +209,7 @@ class Eviction(Enum):
 
     MEMBER_LOST = (
         "MemberNotReplaceable",
-        EvictionRule("a pod was lost and its domain has no capacity for a replacement"),
+        EvictionRule("a pod was lost, and the gang's topology domain has no capacity for a replacement"),
     )
     """The gang lost a pod, and its replacement does not fit into the domain in which the other pods run. The whole gang
     is placed again.
@@ -253,8 +254,8 @@ class Eviction(Enum):
     CLAIM_REFUSED = (
         "ClaimRefused",
         EvictionRule(
-            "the driver refuses one of its claims",
-            pod_condition="the node's driver refuses a claim of this pod, so it can't start; its replacement avoids the node",
+            "the DRA driver refuses to prepare one of its ResourceClaims",
+            pod_condition="the node's driver refuses this pod's claim, so the pod can't start; its replacement avoids the node",
             pods_message="{workload} could not start, because the driver keeps refusing a claim of a bound pod. {given_up}.",
             in_metric=False,
             uses_budget=False,
@@ -268,8 +269,11 @@ class Eviction(Enum):
     STRANDED = (
         "MemberStranded",
         EvictionRule(
-            "the gang does not fit beside its pods without devices, and fits elsewhere once they are recreated",
-            pod_condition="the rest of this pod's gang does not fit beside it; its replacement is planned with them",
+            "the gang does not fit next to its CPU-only pods, but fits elsewhere once those pods are recreated",
+            pod_condition=(
+                "the rest of the gang does not fit next to this pod; its replacement will be placed together with "
+                "the gang"
+            ),
             in_metric=False,
             waits_for_budget=True,
         ),
@@ -283,12 +287,12 @@ class Eviction(Enum):
     STALE_SUBGROUP = (
         "SubgroupBelowMinimum",
         EvictionRule(
-            "a subgroup is below its minimum while other gangs wait",
+            "a subgroup is below its minimum while other gangs are waiting",
             pod_condition="the subgroup of this pod is below its minimum; its gang continues without that subgroup",
             pods_event="GangShrunk",
             pods_message=(
-                "{workload} loses {pods}{for_whom}, because subgroup {detail} is below its minimum while other gangs wait. "
-                "The subgroup rejoins when its pods exist and fit."
+                "{workload} is losing {pods}{for_whom}, because subgroup {detail} is below its minimum while other "
+                "gangs are waiting. The subgroup rejoins when its pods exist and fit."
             ),
             in_metric=False,
         ),
@@ -305,8 +309,8 @@ class Eviction(Enum):
             "they were created without Muster's webhook",
             pod_condition="this pod was created without Muster's webhook; its replacement gets its devices",
             pods_message=(
-                "pending pods were created without Muster's webhook (it did not answer, or the namespace was "
-                "labelled or Muster upgraded later), so Muster deletes them to have them recreated: {names}"
+                "pending pods were created without Muster's webhook (it was down, or the pods are older than the "
+                "namespace's label or Muster's upgrade), so Muster is deleting them to have them recreated: {names}"
             ),
             in_metric=False,
             uses_budget=False,
@@ -324,7 +328,7 @@ class Eviction(Enum):
         "TimeLimitExceeded",
         EvictionRule(
             "it has reached its time limit",
-            gang_message="{workload} is evicted, because {why} of {detail}. {outlook}.",
+            gang_message="{workload} is being evicted, because {why} of {detail}. {outlook}.",
             status="TimeLimitExceeded",
             requeues=False,
             caps_grace=True,
@@ -338,7 +342,7 @@ class Eviction(Enum):
 
     SOFT_LIMIT = (
         "SoftTimeLimitExceeded",
-        EvictionRule("it is past its soft time limit, and another gang waits", for_capacity=True, caps_grace=True),
+        EvictionRule("it is past its soft time limit, and another gang is waiting", for_capacity=True, caps_grace=True),
     )
     """The gang had run past its soft time limit, and another gang was waiting. It is queued again.
 
@@ -347,7 +351,7 @@ class Eviction(Enum):
 
     IDLE = (
         "IdleTimeLimitExceeded",
-        EvictionRule("its GPUs are idle, and another gang waits", for_capacity=True, caps_grace=True),
+        EvictionRule("its GPUs are idle, and another gang is waiting", for_capacity=True, caps_grace=True),
     )
     """The gang's GPUs stayed idle after a warning, and a waiting gang could start on them. It is queued again, and
     reserves nothing and preempts nobody until that gang ends, for at most a day.
@@ -358,8 +362,11 @@ class Eviction(Enum):
     RESERVED = (
         "NodesReserved",
         EvictionRule(
-            "its nodes are reserved",
-            gang_message="{workload} is evicted{for_whom}, because Reservation {detail} has started on its nodes. {outlook}.",
+            "a Reservation has started on its nodes",
+            gang_message=(
+                "{workload} is being evicted{for_whom}, because Reservation {detail} has started on its nodes. "
+                "{outlook}."
+            ),
             caps_grace=True,
             for_capacity=True,
         ),

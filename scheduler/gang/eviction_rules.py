@@ -55,10 +55,10 @@ class EvictionRule:
     _: KW_ONLY
     because: str = ""
     gang_event: EventReason = "GangEvicted"
-    gang_message: str = "{workload} is evicted{for_whom}, because {why}. {outlook}."
+    gang_message: str = "{workload} is being evicted{for_whom}, because {why}. {outlook}."
     pods_event: EventReason = "PodsReplaced"
-    pods_message: str = "{workload} loses {pods}{for_whom}, because {why}."
-    pod_condition: str = "Muster evicts this pod, and keeps the rest of its gang running"
+    pods_message: str = "{workload} is losing {pods}{for_whom}, because {why}."
+    pod_condition: str = "Muster is evicting this pod, and keeps the rest of its gang running"
     status: str = ""
     in_metric: bool = True
     waits_for_budget: bool = False

@@ -91,10 +91,12 @@ class Tool:
                 raise BadArguments(f"{self.name} needs the argument {name}")
         for name, value in given.items():
             if name not in self.arguments:
-                raise BadArguments(f"{self.name} has no argument {name!r}; there are {', '.join(self.arguments)}")
+                raise BadArguments(
+                    f"{self.name} has no argument {name!r}; its arguments are {', '.join(self.arguments)}"
+                )
             wanted = self.arguments[name]["type"]
             if type(value) is not TYPES[wanted]:
-                raise BadArguments(f"{self.name}: {name} is no {wanted}")
+                raise BadArguments(f"{self.name}: {name} must be of type {wanted}")
         usual = {name: schema["default"] for name, schema in self.arguments.items() if "default" in schema}
         every = {"namespace": namespace} | usual | given
         words = {name: str(value) for name, value in every.items() if name != self.body}
@@ -133,8 +135,9 @@ LISTED = 50
 TOOLS = (
     Tool(
         "count_startable_replicas",
-        "How many copies of a workload could start now as a whole on this cluster's GPUs, when and after which gangs the next "
-        "one could, or why it never can. Nothing is changed.",
+        "Reports how many complete copies of a workload could start now on this cluster's GPUs. It also reports "
+        "when the next copy could start and which gangs must finish first, or why it can never start. Nothing is "
+        "changed.",
         "/explain/capacity",
         {"manifest": MANIFEST, "namespace": NAMESPACE, "replicas": REPLICAS, "priority": PRIORITY},
         ("manifest",),
@@ -142,8 +145,8 @@ TOOLS = (
     ),
     Tool(
         "try_manifest",
-        "Where the gangs of a manifest would go now, on which devices, or what is missing and which gangs would have "
-        "to be preempted. Nothing is changed.",
+        "Reports on which nodes and devices the gangs of a manifest would be placed now, or what is missing and "
+        "which gangs would have to be preempted. Nothing is changed.",
         "/explain/whatif",
         {"manifest": MANIFEST, "namespace": NAMESPACE, "priority": PRIORITY},
         ("manifest",),
@@ -151,7 +154,8 @@ TOOLS = (
     ),
     Tool(
         "list_gangs",
-        "Gangs of GPU pods that run or wait: where, why they wait, and when they are expected to start.",
+        "Lists the running and waiting gangs of GPU pods: where they are running, or why they are waiting and when "
+        "they are expected to start.",
         "/explain/gangs",
         {
             "namespace": NAMESPACE,
@@ -163,7 +167,7 @@ TOOLS = (
     ),
     Tool(
         "explain_gang",
-        "One gang in full: its devices and why there, or what blocks it and when it is expected to start.",
+        "Describes one gang: its devices and why they were chosen, or what blocks it and when it is expected to start.",
         "/explain/gangs/{namespace}/gang/{name}",
         {
             "namespace": NAMESPACE,
@@ -200,7 +204,7 @@ class Server:
         try:
             message = orjson.loads(line)
         except orjson.JSONDecodeError as problem:
-            return _refusal(None, BadCall(PARSE, f"this is no JSON: {problem}"))
+            return _refusal(None, BadCall(PARSE, f"the request is not valid JSON: {problem}"))
         if isinstance(message, list) and message:
             return [answer for each in message if (answer := self._answer(each)) is not None] or None
         return self._answer(message)
@@ -208,7 +212,7 @@ class Server:
     def _answer(self, message: Any) -> Answer | None:
         if not isinstance(message, dict) or not isinstance(message.get("method"), str):
             is_answer = isinstance(message, dict) and not message.keys().isdisjoint(("result", "error"))
-            return None if is_answer else _refusal(None, BadCall(INVALID, "this is no request of JSON-RPC 2.0"))
+            return None if is_answer else _refusal(None, BadCall(INVALID, "this is not a JSON-RPC 2.0 request"))
         number = message.get("id")
         if number is None:  # a notification, which is never answered
             return None
@@ -235,16 +239,18 @@ class Server:
             case "tools/call":
                 result = self._call(given)
             case _ if method != "ping":
-                raise BadCall(NO_METHOD, f"{method[:80]} is no method of this server")
+                raise BadCall(NO_METHOD, f"{method[:80]} is not a method of this server")
         return result | {"resultType": "complete", "_meta": {f"{ABOUT}serverInfo": server}} if stateless else result
 
     def _call(self, given: Mapping[str, Any]) -> Answer:
         tool = next((tool for tool in TOOLS if tool.name == given.get("name")), None)
         arguments = given.get("arguments") or {}
         if tool is None:
-            raise BadCall(BAD_PARAMETERS, f"there is no such tool; there are {', '.join(tool.name for tool in TOOLS)}")
+            raise BadCall(
+                BAD_PARAMETERS, f"there is no such tool; the tools are {', '.join(tool.name for tool in TOOLS)}"
+            )
         if not isinstance(arguments, dict):
-            raise BadCall(BAD_PARAMETERS, "arguments is no object")
+            raise BadCall(BAD_PARAMETERS, "arguments must be an object")
         problems: tuple[type[Exception], ...] = (BadArguments, *self.problems)
         try:
             answer = _shortened(tool.ask(self.scheduler, arguments, self.namespace))
@@ -272,7 +278,7 @@ def _parameters(message: Answer) -> Answer:
     """Return a request's `params`. Raises `BadCall` if it or its `_meta` is not an object."""
     given = message.get("params") or {}
     if not isinstance(given, dict) or not isinstance(given.get("_meta") or {}, dict):
-        raise BadCall(BAD_PARAMETERS, "params or its _meta is no object")
+        raise BadCall(BAD_PARAMETERS, "params and its _meta must be objects")
     return given
 
 
@@ -287,7 +293,7 @@ def _is_stateless(given: Mapping[str, Any]) -> bool:
         return False
     if version != STATELESS:
         known = {"supported": [STATELESS, *VERSIONS], "requested": version}
-        raise BadCall(NO_VERSION, "this version of the protocol is not known here", known)
+        raise BadCall(NO_VERSION, "this protocol version is not supported", known)
     if not isinstance(about.get(f"{ABOUT}clientCapabilities"), dict):
         raise BadCall(BAD_PARAMETERS, f"_meta lacks {ABOUT}clientCapabilities")
     return True

@@ -40,7 +40,7 @@ async def answered(api: client.Client, namespace: str, ticket: str, state: str, 
         raise scheduler_client.Refused(problem, missing=True) from error
     if _state(item):
         raise scheduler_client.Refused(
-            f"approval {namespace}/{ticket}: {item['status']['by']} has answered it: {_state(item)}"
+            f"approval {namespace}/{ticket}: {item['status']['by']} has already answered it: {_state(item)}"
         )
     review = {"apiVersion": AUTHENTICATION, "kind": "SelfSubjectReview"}
     user = (await api.create(paths.of(AUTHENTICATION, "selfsubjectreviews"), review))["status"]["userInfo"]["username"]
@@ -53,7 +53,7 @@ async def answered(api: client.Client, namespace: str, ticket: str, state: str, 
 def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
     """Print AI agents' approval requests as a table, followed by the details of the pending ones."""
     if not answer["approvals"]:
-        paper.line("Nothing waits for an approval.")
+        paper.line("There are no approval requests.")
         return
     rows = [
         [

@@ -176,7 +176,7 @@ class Call:
         except scheduler_client.Unreachable as problem:
             if fallback is None:
                 raise
-            click.echo(f"kubectl-muster: {problem}; read from GangPlacements and Events instead", err=True)
+            click.echo(f"kubectl-muster: {problem}; showing data from GangPlacements and Events instead", err=True)
             async with scheduler_client.api_server(self.where) as api:
                 return await fallback(api)
 
@@ -200,7 +200,7 @@ class Call:
 )
 @click.version_option(package_name="muster-scheduler", prog_name="kubectl-muster")
 def group() -> None:
-    """Inspect Muster's placements and pending gangs.
+    """Show where GPU jobs are running, and why others are waiting.
 
     \b
     kubectl muster assess
@@ -226,7 +226,7 @@ group.add_command(options.assess)
 )
 @common
 def gangs(all_namespaces: bool, state: str, limit: int, **values: Any) -> None:
-    """List gangs with their state, pods, nodes and wait reason."""
+    """List gangs, the groups of pods that start together."""
     call = Call(values)
     space = "" if all_namespaces else call.namespace
     params = {"namespace": space, "state": state, "limit": str(limit)}
@@ -299,7 +299,7 @@ class Explain(click.Group):
 
 @group.group(cls=Explain, subcommand_metavar="KIND/NAME | COMMAND [ARGS]...")
 def explain() -> None:
-    """Explain why a workload waits, or where it runs.
+    """Explain why a workload is waiting, or where it is running.
 
     KIND/NAME, such as job/train, is short for: gang KIND/NAME
     """
@@ -401,7 +401,9 @@ def _path_of_domain(name: str, domains: Sequence[Mapping[str, Any]], refused: sc
     if not paths:
         raise refused
     if len(paths) > 1:
-        raise click.UsageError(f"--under {name}: {len(paths)} domains have this name; name one: {', '.join(paths[:8])}")
+        raise click.UsageError(
+            f"--under {name}: {len(paths)} domains have this name; specify one of these: {', '.join(paths[:8])}"
+        )
     return paths[0]
 
 
@@ -425,7 +427,10 @@ def top(limit: int, **values: Any) -> None:
     help="How far to look back. The start is rounded down to a full hour, or beyond two days to midnight UTC.",
 )
 @click.option(
-    "--by", default="tenant,model", show_default=True, help="Group by tenant, workload or model, or several of them."
+    "--by",
+    default="tenant,model",
+    show_default=True,
+    help="Group by tenant, workload or model. Separate several with commas.",
 )
 @click.option(
     "--price",
@@ -440,7 +445,9 @@ def usage(since: str, by: str, price: tuple[str, ...], **values: Any) -> None:
     names = list(dict.fromkeys(by.split(",") + (["model"] if prices else [])))
     answer = call.ask("/explain/usage", {"since": since, "by": ",".join(names)})
     if not answer["by"]["leads"]:
-        raise scheduler_client.Unreachable("a standby answered, and only the leader has the account; try again")
+        raise scheduler_client.Unreachable(
+            "a standby replica answered, but only the leader has the usage data; try again"
+        )
     answer = usage_views.priced(answer, prices) if prices else answer
     if call.output == "csv":
         usage_views.as_csv(sys.stdout, answer, names)
@@ -453,7 +460,7 @@ def usage(since: str, by: str, price: tuple[str, ...], **values: Any) -> None:
 @group.command()
 @common
 def mix(**values: Any) -> None:
-    """Show the pod mix that Muster has learned."""
+    """Show the typical pod sizes that Muster has learned."""
     call = Call(values)
     answer = call.ask("/explain/mix", {})
     call.write(answer, lambda paper: policy_views.mix(paper, answer))
@@ -513,7 +520,7 @@ def whatif(files: Sequence[BinaryIO], policy: str | None, priority: int, replica
     """
     call = Call(values)
     if not files and (policy is None or replicas or priority):
-        raise click.UsageError("give a manifest with -f, or --policy alone")
+        raise click.UsageError("specify a manifest with -f, a scoring policy with --policy, or both")
     proposed = [] if policy is None else _policies(policy)
     body = b"\n---\n".join([*(file.read(MAX_MANIFEST + 1) for file in files), *proposed])
     if not files:
@@ -724,7 +731,10 @@ def history(
     "-n", "--namespace", default="", help="Namespace of the observer. Defaults to the namespace of --service."
 )
 @click.option(
-    "--policy", default="", metavar="FILE", help="ScoringPolicy of the replay. Its costs of crossing change run times."
+    "--policy",
+    default="",
+    metavar="FILE",
+    help="ScoringPolicy to use in the replay. Its runTime.crossingPercent changes the simulated run times.",
 )
 @click.option(
     "--resumable",
@@ -735,10 +745,11 @@ def history(
 )
 @common
 def report(folder: Path | None, observer: str, save: Path | None, policy: str, resumable: int, **values: Any) -> None:
-    """Show how the recorded jobs fared, and save the record.
+    """Report on the recorded jobs, and save the record.
 
-    In observe mode, they are compared with a replay under Muster. While Muster schedules, they are compared before and
-    after the latest changes of its set-up. Needs the Python extra `sim`. See docs/reference/observe.md.
+    In observe mode, it compares the recorded jobs with a simulation of the same jobs under Muster. If Muster is
+    scheduling, it compares the jobs before and after the latest configuration changes. Needs the Python extra `sim`.
+    See docs/reference/observe.md.
     """
     from scheduler.kubectl import record_files, reports  # the other commands start sooner without them
 
@@ -806,14 +817,14 @@ def release(workload: str, **values: Any) -> None:
 @group.command(context_settings={"ignore_unknown_options": True})  # for negative numbers
 @click.argument("workload", metavar="KIND/NAME")
 @click.argument("value", type=click.IntRange(-(10**9), 10**9), required=False)
-@click.option("--reset", is_flag=True, help="Give the workload its own priority again.")
+@click.option("--reset", is_flag=True, help="Restore the workload's original priority.")
 @namespaced
 @common
 def priority(workload: str, value: int | None, reset: bool, **values: Any) -> None:
     """Change a workload's priority (administrators).
 
-    VALUE is on the scale of PriorityClasses, and higher goes first. A raised workload can preempt lower
-    priorities, as it could with that PriorityClass.
+    VALUE is a number like that of a PriorityClass, and higher values go first. If you raise it, the workload can
+    preempt workloads of lower priority, as it could with such a PriorityClass.
     """
     if reset == (value is not None):
         raise click.UsageError("give either a VALUE or --reset, as in: kubectl muster priority job/train 1000")
@@ -829,7 +840,7 @@ def _one_scope(tenant: str, cluster: bool) -> None:
 @group.command()
 @click.argument("tenant", default="")
 @click.option("--cluster", is_flag=True, help="Stop all tenants.")
-@click.option("--reason", default="", help="One line that users read in the status of their waiting gangs.")
+@click.option("--reason", default="", help="A one-line reason that users see in the status of their waiting gangs.")
 @common
 def stop(tenant: str, cluster: bool, reason: str, **values: Any) -> None:
     """Stop new starts for a tenant or the cluster (administrators).
@@ -845,10 +856,14 @@ def stop(tenant: str, cluster: bool, reason: str, **values: Any) -> None:
 
 @group.command()
 @click.argument("tenant", default="")
-@click.option("--cluster", is_flag=True, help="End the stop of the cluster. Stops of single tenants remain.")
+@click.option(
+    "--cluster",
+    is_flag=True,
+    help="Resume starts in the whole cluster. Tenants that were stopped individually stay stopped.",
+)
 @common
 def resume(tenant: str, cluster: bool, **values: Any) -> None:
-    """End a stop of new starts (administrators)."""
+    """Allow new starts again after `stop` (administrators)."""
     _one_scope(tenant, cluster)
     _control(Call(values), lambda api: controls.resume(api, tenant))
 

@@ -23,12 +23,12 @@ async def hold(api: client.Client, namespace: str, workload: str) -> Answer:
         await _annotate(api, each, "true")
     specs = [line[-1].item["spec"] for line in lines]
     if running := sum("nodeName" in each for each in specs):
-        note += f" It keeps its {reasons.counted(running, 'running pod')}. An evicted job stays held until you release"
-        note += " it, and a service that runs ignores the hold."
+        note += f" Its {reasons.counted(running, 'running pod is', 'running pods are')} not affected."
+        note += " If the job is evicted, it stays on hold until you release it. A running service ignores the hold."
     elif not specs:
         note += " It has no pods now. The hold will apply to them only if Muster manages them."
     elif not any(map(_waits_for_muster, specs)):
-        note += " That has no effect now, because none of its pods waits in Muster's queue."
+        note += " The hold has no effect now, because none of its pods is waiting in Muster's queue."
     return _answer(f"{top} is on hold.{note}", targets)
 
 
@@ -42,7 +42,7 @@ async def release(api: client.Client, namespace: str, workload: str) -> Answer:
     held = [each for each in _family(top, lines).values() if each.hold]
     for each in held:
         await errors.ignore_not_found(_annotate(api, each, None))
-    return _answer(f"{top} is released." if held else f"{top} has no hold of its own.", held)
+    return _answer(f"{top} is no longer on hold." if held else f"{top} has no hold of its own.", held)
 
 
 async def set_priority(api: client.Client, namespace: str, workload: str, priority: int | None) -> Answer:
@@ -60,7 +60,7 @@ async def set_priority(api: client.Client, namespace: str, workload: str, priori
             await _put(api, OVERRIDES, "PriorityOverride", name, spec)
         for name in sorted(former - written.keys()):
             await errors.ignore_not_found(api.delete(f"{OVERRIDES}/{name}"))
-    state = "its own priority" if priority is None else f"priority {priority}"
+    state = "its original priority" if priority is None else f"priority {priority}"
     return _answer(f"{top} has {state}.{note}", (f"PriorityOverride {name}" for name in sorted({*former, *written})))
 
 
@@ -70,7 +70,9 @@ async def stop(api: client.Client, tenant: str, reason: str) -> Answer:
     scope: JsonDict = {"tenant": tenant} if tenant else {"cluster": True}
     with _as_administrator("stop the queue", "QueueStop"):
         await _put(api, STOPS, "QueueStop", made.name, scope | {"reason": reason})
-    text = f"{_sentence(control_messages.stopped(made))} Running jobs go on, and existing services can still scale up."
+    text = (
+        f"{_sentence(control_messages.stopped(made))} Running jobs continue, and existing services can still scale up."
+    )
     text += f" To end the stop, run: {control_messages.resume_command(made)}"
     with contextlib.suppress(errors.ApiError):  # A tenant needs no object, so this is only a warning.
         lists = (paths.of(names.API_VERSION, "tenants"), paths.of("v1", "namespaces")) if tenant else ()
@@ -90,7 +92,9 @@ async def resume(api: client.Client, tenant: str) -> Answer:
     others = sorted({each.tenant or "the cluster" for each in stops if each not in own})
     left = f" Still stopped: {', '.join(others)}." if others else ""
     if not own:
-        raise Refused(f"no QueueStop names {f'tenant {tenant}' if tenant else 'the cluster'}.{left}", missing=True)
+        raise Refused(
+            f"there is no QueueStop for {f'tenant {tenant}' if tenant else 'the cluster'}.{left}", missing=True
+        )
     return _answer(_sentence(control_messages.resumed(own[0])) + left, (f"QueueStop {each.name}" for each in own))
 
 
@@ -110,8 +114,10 @@ def _targets(top: Object, lines: list[list[Object]]) -> tuple[list[Object], str]
         return [top], ""
     highest = (next(each for each in line if each.is_read) for line in lines)
     if not (found := {str(each): each for each in highest}):
-        raise Refused(f"{top} has no pods, and Muster does not read its kind; try again when it has pods")
-    return [*found.values()], f" That applies to {reasons.some(sorted(found), 3)}, and not to what it creates later."
+        raise Refused(f"{top} has no pods, and Muster does not support its kind directly; try again when it has pods")
+    return [
+        *found.values()
+    ], f" This applies to {reasons.some(sorted(found), 3)}, but not to objects that the workload creates later."
 
 
 async def _annotate(api: client.Client, target: Object, value: str | None) -> None:
@@ -136,7 +142,7 @@ def _as_administrator(action: str, kind: str) -> Iterator[None]:
     except errors.ApiError as error:
         if error.status != 403:
             raise
-        remedy = "ask one, or ask for the ClusterRole muster-queue-admin"
+        remedy = "ask an administrator, or request the ClusterRole muster-queue-admin"
         raise Refused(f"only administrators may {action}: {remedy} ({error.message})") from error
 
 

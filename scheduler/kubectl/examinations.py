@@ -73,7 +73,7 @@ def _of_jobs(where: scheduler_client.Location, preempts: bool | None) -> list[Fi
     try:
         assessment = runs.assess(where, preempts=bool(preempts))
     except (bad_input.BadInput, *errors.FAILED) as error:
-        return [Finding("gangs", "warn", f"they were not checked: {error}")]
+        return [Finding("gangs", "warn", f"the existing jobs could not be checked: {error}")]
     found = [
         Finding("gangs", "warn", f"{job.kind} {job.namespace}/{job.name} {job.message}", job.remedy)
         for job in assessment.differences
@@ -110,5 +110,7 @@ def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
         )
         paper.line(f"{verdict} Nothing was changed.")
     if "bundle" in answer:
-        lacks = f"; it lacks {len(answer['missing'])} things that could not be read" if answer["missing"] else ""
-        paper.line(f"{answer['bundle']} has no secrets, but the names of nodes, pods and images{lacks}.")
+        lacks = f"; {len(answer['missing'])} of its items could not be read" if answer["missing"] else ""
+        paper.line(
+            f"{answer['bundle']} contains no secrets, but it does contain the names of nodes, pods and images{lacks}."
+        )

@@ -27,15 +27,18 @@ PARTS = {
 }
 """Display names of Muster's components, by `app.kubernetes.io/name` label."""
 
-IMAGES = "set image.registry of the chart to where your images are, and image.pullSecrets if it asks for a password"
+IMAGES = (
+    "set the chart value image.registry to the registry that has your images, and image.pullSecrets if it needs a "
+    "password"
+)
 
 REMEDIES = {
     "ErrImagePull": IMAGES,
     "ImagePullBackOff": IMAGES,
-    "InvalidImageName": "correct image.registry of the chart",
+    "InvalidImageName": "correct the chart value image.registry",
     "CreateContainerConfigError": "check that the Secrets and ConfigMaps that the pod names exist",
-    "OOMKilled": "raise resources.limits.memory of this part in the chart's values",
-    "Unschedulable": "see nodeSelector and tolerations of this part in the chart's values",
+    "OOMKilled": "raise resources.limits.memory of this component in the chart's values",
+    "Unschedulable": "see nodeSelector and tolerations of this component in the chart's values",
 }
 
 STUCK_S = 600.0
@@ -111,9 +114,10 @@ async def _pods(examined: Examined) -> AsyncIterator[Finding]:
             yield Finding(part, "ok", ready)
         elif label == "muster-scheduler":
             remedy = (
-                f"name Muster's namespace by --service, or install it: helm install muster ... -n {examined.namespace}"
+                "specify Muster's namespace with --service, or install Muster: helm install muster ... -n "
+                f"{examined.namespace}"
             )
-            yield Finding(part, "fail", f"namespace {examined.namespace} has no pod of it", remedy)
+            yield Finding(part, "fail", f"namespace {examined.namespace} has no pod of this component", remedy)
     tags = {tag for every in versions.values() for tag in every if tag}
     if len(tags) > 1:
         listed = "; ".join(f"{label} {', '.join(sorted(every))}" for label, every in sorted(versions.items()))
@@ -121,7 +125,7 @@ async def _pods(examined: Examined) -> AsyncIterator[Finding]:
             "versions",
             "warn",
             f"the components have different versions: {listed}",
-            "wait for the upgrade, or finish it by helm upgrade",
+            "wait for the upgrade, or finish it with helm upgrade",
         )
 
 
@@ -135,7 +139,7 @@ def _trouble(pod: JsonObject, namespace: str) -> tuple[str, str] | None:
     scheduled = conditions.get("PodScheduled") or {}
     if scheduled.get("status") == "False":
         reason = scheduled.get("reason", "")
-        return f"{name} has no node: {scheduled.get('message', reason)}", REMEDIES.get(
+        return f"{name} is not scheduled: {scheduled.get('message', reason)}", REMEDIES.get(
             reason, REMEDIES["Unschedulable"]
         )
     for container in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
@@ -143,7 +147,7 @@ def _trouble(pod: JsonObject, namespace: str) -> tuple[str, str] | None:
         waiting = (container.get("state") or {}).get("waiting") or {}
         reason = last["reason"] if last.get("reason") in REMEDIES else waiting.get("reason", "")
         if reason:
-            ended = f", ended with {last['exitCode']}" if "exitCode" in last else ""
+            ended = f", exited with code {last['exitCode']}" if "exitCode" in last else ""
             text = f"{name}: {reason}{ended} {waiting.get('message', '')}".rstrip()
             return text, REMEDIES.get(reason, f"{logs} --previous")
     return f"{name} is not ready", logs
@@ -156,13 +160,13 @@ async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
     if not by.get("leads"):
         yield Finding("fleet", "warn", "only a standby replica answers", "see the finding about the leader")
     if left_out:
-        remedy = "correct the labels or slices that are named: docs/reference/topology.md"
+        remedy = "correct the node labels or ResourceSlices that this finding names; see docs/reference/topology.md"
         why = f"{left_out[0]['node']}: {left_out[0]['why']}"
         yield Finding(
             "fleet", "warn", f"{reasons.counted(len(left_out), 'node')} can't be used by Muster; {why}", remedy
         )
     if devices["failed"]:
-        remedy = "kubectl muster topology shows where; docs/reference/driver.md has the remedy of each fault"
+        remedy = "kubectl muster topology shows the nodes; docs/reference/driver.md has the remedy for each fault"
         yield Finding("fleet", "warn", f"{devices['failed']} of {devices['gpus']} GPUs have failed", remedy)
     if not devices["gpus"]:
         yield Finding(
@@ -175,7 +179,7 @@ async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
         if each["kind"] != "Tainted":  # A taint usually sets nodes aside on purpose.
             yield Finding("fleet", "warn", each["text"], each["remedy"])
     if problem := top.get("metricsProblem"):
-        remedy = "check the server at --prometheus, and that the scheduler may reach it"
+        remedy = "check the server at --prometheus, and that the scheduler can reach it"
         yield Finding("prometheus", "warn", f"idle and hung gangs are not detected: {problem}", remedy)
 
 
@@ -193,11 +197,20 @@ async def _gangs(examined: Examined) -> AsyncIterator[Finding]:
         space, _, name = rejected[0].partition("/")
         remedy = f"kubectl muster explain gang {name} -n {space}"
         yield Finding(
-            "gangs", "warn", f"{len(rejected)} can never start as they are: {findings.some(rejected)}", remedy
+            "gangs",
+            "warn",
+            f"{len(rejected)} cannot start unless the workload or the cluster is changed: {findings.some(rejected)}",
+            remedy,
         )
     if stuck:
         remedy = f"kubectl -n {examined.namespace} logs deployment/muster-scheduler"
-        yield Finding("gangs", "fail", f"{len(stuck)} have devices and do not start: {findings.some(stuck)}", remedy)
+        yield Finding(
+            "gangs",
+            "fail",
+            f"{reasons.counted(len(stuck), 'has devices but is', 'have devices but are')} not starting: "
+            f"{findings.some(stuck)}",
+            remedy,
+        )
     if not rejected and not stuck:
         states = Counter(gang["state"].lower() for gang in gangs)
         yield Finding("gangs", "ok", ", ".join(f"{count} {state}" for state, count in sorted(states.items())) or "none")

@@ -168,7 +168,7 @@ def _findings(cluster: Cluster) -> Iterator[Finding]:
     yield from ownership_findings.other_devices(others, cluster.gated, cluster.protection.rules)
     if cluster.gated:
         yield Finding(
-            "namespaces", "ok", f"new pods that ask for GPUs would be gated in {findings.some(cluster.gated)}"
+            "namespaces", "ok", f"new pods that request GPUs would be gated in {findings.some(cluster.gated)}"
         )
     else:
         yield Finding(
@@ -177,7 +177,10 @@ def _findings(cluster: Cluster) -> Iterator[Finding]:
     if cluster.driver:
         yield ownership_findings.other_schedulers(cluster.protection.schedulers, cluster.tainting)
     if cluster.taken_classes:
-        observation = f"Helm would stop at DeviceClasses that exist already: {findings.some(cluster.taken_classes)}"
+        observation = (
+            "the Helm installation would fail, because these DeviceClasses already exist: "
+            f"{findings.some(cluster.taken_classes)}"
+        )
         yield Finding("classes", "fail", observation, "delete them, or uninstall the release that they belong to")
     if cluster.driver:
         yield _pod_security(cluster)
@@ -186,14 +189,16 @@ def _findings(cluster: Cluster) -> Iterator[Finding]:
 def _unserved(cluster: Cluster) -> Iterator[Finding]:
     if nodes := [node.name for node in cluster.nodes.values() if _action(node) == "TakeOver"]:
         remedy = "install a device plugin, or Muster's driver, which kubectl muster doctor --driver previews"
-        yield Finding("driver", "warn", f"nothing serves the GPUs of {findings.some(nodes)}", remedy)
+        yield Finding(
+            "driver", "warn", f"no device plugin or DRA driver serves the GPUs of {findings.some(nodes)}", remedy
+        )
 
 
 def _driver(cluster: Cluster) -> Iterator[Finding]:
     selected = [node for node in cluster.nodes.values() if _action(node) != "NoPod"]
     if not selected:
         remedy = "kubectl label node NODE muster.dev/gpu=true, for each node that Muster's driver is to serve"
-        yield Finding("driver", "warn", "would run on no node: none has a label that says that it has GPUs", remedy)
+        yield Finding("driver", "warn", "would run on no node: no node has a label that marks it as a GPU node", remedy)
         return
     standing_by = [node for node in selected if node.others]
     observation = (
@@ -222,7 +227,9 @@ def _pod_security(cluster: Cluster) -> Finding:
     # The cluster's default is in a file of the API server. Only a dry run would show it, and that needs write permission.
     create = "" if cluster.namespace in cluster.namespaces else f"kubectl create namespace {cluster.namespace}; "
     remedy = f"if the cluster's default refuses privileged pods: {create}{label}"
-    return Finding("pod security", "ok", f"no label sets a level for namespace {cluster.namespace}", remedy)
+    return Finding(
+        "pod security", "ok", f"no label sets a Pod Security level for namespace {cluster.namespace}", remedy
+    )
 
 
 def _changes(cluster: Cluster) -> JsonDict:
@@ -269,7 +276,7 @@ def table(paper: tables.Paper, changes: Mapping[str, Any]) -> None:
         paper.table(["DRIVER", "NODES", "NAMES", "TODAY"], rows)
     paper.line()
     paper.table(
-        ["WEBHOOK", "WHAT IT DOES (WHILE MUSTER IS DOWN, REQUESTS PASS)"],
+        ["WEBHOOK", "WHAT IT DOES (REQUESTS ARE ALLOWED WHILE MUSTER IS DOWN)"],
         [[hook["name"], hook["does"]] for hook in changes["webhooks"]],
     )
     if "MutatingAdmissionPolicy" in changes["clusterObjects"]:

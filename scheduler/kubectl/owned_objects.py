@@ -64,7 +64,7 @@ class Finder:
         word, _, group = called.lower().partition(".")
         if not (word and name.strip(".")):
             raise Refused(f"{text!r}: write the workload as KIND/NAME, such as job/train")
-        problem = f"the cluster has no kind {called}; kubectl api-resources --namespaced lists them"
+        problem = f"the cluster has no kind {called}; kubectl api-resources --namespaced lists the kinds"
         async for version in self._versions():
             for each in await self._served(version) if version.startswith(group) else ():
                 if word in (each["name"], each["kind"].lower(), *(each.get("shortNames") or ())):

@@ -9,25 +9,30 @@ LISTED = 20
 
 def trial(paper: tables.Paper, answer: Answer) -> None:
     """Print a comparison of the current and proposed scoring policies, and the largest gangs that they affect."""
-    paper.line(f"Tried: {answer['tried']}.", "bold")
+    paper.line(f"Proposed: {answer['tried']}.", "bold")
     if not answer["gangs"]:
-        paper.line("No gang runs or waits, so there is nothing to compare. Add -f to try a manifest.")
+        paper.line("No gangs are running or waiting, so there is nothing to compare. Add -f to try a manifest.")
         return
     paper.line(_verdict(answer["before"], answer["after"]), "bold")
-    gangs = reasons.counted(answer["gangs"], "gang that runs or waits", "gangs that run or wait")
-    paper.line(f"Of {gangs}, {answer['elsewhere']} would get other nodes. Running gangs are never moved for a policy.")
+    gangs = reasons.counted(answer["gangs"], "running or waiting gang", "running or waiting gangs")
+    paper.line(
+        f"Of {gangs}, {answer['elsewhere']} would get different nodes. Changing the policy never moves running gangs."
+    )
     paper.line()
     before, after = _figures(answer["before"]), _figures(answer["after"])
-    paper.table(["FIGURE", "IN FORCE", "TRIED"], [(name, before[name], after[name]) for name in before])
+    paper.table(["METRIC", "CURRENT", "PROPOSED"], [(name, before[name], after[name]) for name in before])
     if answer["differences"]:
         rows = [
             (each["gang"], each["gpus"], _start(each["before"]), _start(each["after"]))
             for each in answer["differences"]
         ]
         paper.line()
-        paper.table(["GANG", "GPUS", "IN FORCE", "TRIED"], rows[:LISTED])
+        paper.table(["GANG", "GPUS", "CURRENT", "PROPOSED"], rows[:LISTED])
     if answer["differing"] > LISTED:
-        paper.line(f"{answer['differing'] - LISTED} more differ; -o json lists {len(answer['differences'])}.")
+        paper.line(
+            f"{answer['differing'] - LISTED} more gangs would be placed differently; -o json lists "
+            f"{len(answer['differences'])}."
+        )
 
 
 def mix(paper: tables.Paper, answer: Answer) -> None:
@@ -38,7 +43,10 @@ def mix(paper: tables.Paper, answer: Answer) -> None:
         paper.line()
     if answer["learned"]:
         paper.line(f"Learned from {reasons.counted(answer['gangs'], 'gang', 'gangs')}; recent ones count most.")
-        paper.line("The latest may not count yet. Where nodes differ in size, a few large pods are presumed at first.")
+        paper.line(
+            "The newest gangs may not be included yet. If nodes differ in size, Muster starts by assuming a few "
+            "large pods."
+        )
         _kinds(paper, answer["learned"])
     else:
         paper.line("No pod mix has been learned yet. Muster learns it from the gangs that are submitted.")
@@ -62,7 +70,7 @@ def _verdict(before: Answer, after: Answer) -> str:
         return "Completion times can't be compared: no gang has a declared or learned run time."
     gain_s = before["meanCompletionS"] - after["meanCompletionS"]
     if abs(gain_s) < 1:
-        return "Gangs would complete no sooner and no later, on average."
+        return "The mean completion time would not change."
     return f"Gangs would complete {_duration(abs(gain_s))} {'sooner' if gain_s > 0 else 'later'}, on average."
 
 
@@ -70,7 +78,7 @@ def _figures(side: Answer) -> dict[str, str]:
     ends = side.get("meanCompletionS")
     return {
         "mean completion time from now": _duration(ends) if ends else "-",
-        "GPU-hours until then": f"{side['gpuHours']:.1f}" if ends else "-",
+        "GPU-hours until completion": f"{side['gpuHours']:.1f}" if ends else "-",
         "gangs that start": str(side["started"]),
         "mean bandwidth": f"{side['meanBandwidthMbS'] / 1000:.0f} GB/s" if side["meanBandwidthMbS"] else "-",
         "mean wait from now": _duration(side["meanWaitS"]),

@@ -25,7 +25,7 @@ def read_prices(given: Iterable[str]) -> dict[str, float]:
         except ValueError:
             price = math.nan
         if not 0 <= price < math.inf:
-            raise click.UsageError(f"--price {text}: write the price of a GPU-hour, as in 2.50 or MODEL=2.50")
+            raise click.UsageError(f"--price {text}: give the price of a GPU-hour, such as 2.50 or MODEL=2.50")
         prices[model] = price
     return prices
 
@@ -41,7 +41,7 @@ def priced(answer: scheduler_client.Answer, prices: Mapping[str, float]) -> sche
     if unpriced := sorted({row["model"] for row in rows if row["cost"] is None}):
         notes.append(f"No --price is given for {', '.join(unpriced)}.")
     if unknown := sorted(prices.keys() - {"", *(row["model"] for row in rows)}):
-        notes.append(f"--price names models without GPU-hours: {', '.join(unknown)}.")
+        notes.append(f"--price names GPU models that have no hours in this period: {', '.join(unknown)}.")
     costs = {name: None if unpriced else round(math.fsum(row[name] for row in rows), 4) for name in COSTS}
     return {**answer, "rows": rows, "notes": notes, **costs}
 

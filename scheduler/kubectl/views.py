@@ -31,7 +31,7 @@ def gangs(paper: tables.Paper, answer: Answer, everywhere: bool) -> None:
         heads, rows = ["NAMESPACE", *heads], [[gang["namespace"], *row] for gang, row in zip(lines, rows, strict=True)]
     paper.table(heads, rows)
     if answer["total"] > len(lines):
-        paper.line(f"{answer['total'] - len(lines)} more; list them with --limit {answer['total']}.")
+        paper.line(f"{answer['total'] - len(lines)} more not shown; to list all, use --limit {answer['total']}.")
 
 
 def gang_briefly(paper: tables.Paper, answer: Answer) -> None:
@@ -103,7 +103,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
             "tenant": f"{gang['tenant']}, priority {gang['priority']}",
             "quota": answer.get("charge", ""),
             "replica of": gang.get("pool", ""),
-            "asks": "; ".join(_role(each) for each in answer["roles"]),
+            "requests": "; ".join(_role(each) for each in answer["roles"]),
             "domain": " ".join(dict.fromkeys((gang["level"], gang["domain"]))).strip(),
             "bandwidth": _bandwidth(gang),
             "policy": gang.get("policy", ""),
@@ -114,7 +114,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
     _further_causes(paper, gang)
     if queue:
         paper.line()
-        paper.line(f"Why it has position {queue['position']}:", "bold")
+        paper.line(f"Why it is at position {queue['position']} in the queue:", "bold")
         for line in queue["why"]:
             paper.line(f"  {line}")
     _kept(paper, answer.get("kept", ()))
@@ -125,7 +125,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
         paper.line()
         paper.line("What happened:", "bold")
         rows = [[entry["at"], entry["what"], entry["because"], entry["text"]] for entry in answer["history"]]
-        paper.table(["AT", "WHAT", "TRIGGER", "DETAILS"], rows)
+        paper.table(["TIME", "ACTION", "TRIGGER", "DETAILS"], rows)
 
 
 def pod(paper: tables.Paper, answer: Answer) -> None:
@@ -136,12 +136,12 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
         paper,
         {
             "phase": answer["phase"],
-            "answer": answer["text"],
-            "asks": answer["asks"],
+            "status": answer["text"],
+            "requests": answer["asks"],
             "gates": ", ".join(answer["gates"]),
             "gang": f"{gang['name']} ({gang['state']}): {gang['why']}" if gang else "",
             "rank": f"{member['rank']} of role {member['role']}" if member else "",
-            "planned on": member["node"] if member else "",
+            "chosen node": member["node"] if member else "",
             "devices": ", ".join(each["device"] for each in member["devices"]) if member else "",
         },
     )
@@ -152,7 +152,7 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
         paper.line(f"It fits on {answer['feasible']} of {reasons.counted(answer['nodes'], 'node')}{best}.")
     if answer["refused"]:
         rows = [[group["nodes"], ", ".join(group["examples"]), group["reason"]] for group in answer["refused"]]
-        paper.table(["NODES", "SUCH AS", "REASON"], rows)
+        paper.table(["NODES", "EXAMPLES", "REASON"], rows)
 
 
 def topology(paper: tables.Paper, answer: Answer) -> None:
@@ -180,7 +180,7 @@ def topology(paper: tables.Paper, answer: Answer) -> None:
         ["DOMAIN", "LEVEL", "NODES", "GPUS", "FREE", "USED", "FAILED", "UNSCHEDULABLE NODES", *held.values()], rows
     )
     if answer["cut"]:
-        paper.line("Deeper domains are left out; see --depth and --under.")
+        paper.line("Lower levels are not shown; use --depth or --under to see them.")
     _left_out(paper, answer)
 
 
@@ -200,7 +200,7 @@ def calendar(paper: tables.Paper, answer: Answer) -> None:
         paper.table(["NAME", "PHASE", "START", "END", "TENANT", "GPUS", "NODES", "MESSAGE"], rows)
     else:
         paper.line(
-            "No nodes are reserved. `kubectl explain reservations.muster.dev.spec` describes how to reserve some."
+            "There are no Reservations. To learn how to create one, run `kubectl explain reservations.muster.dev.spec`."
         )
 
 
@@ -212,11 +212,12 @@ def top(paper: tables.Paper, answer: Answer) -> None:
     held = _held([use])
     paper.table([*heads, *held.values()], [[use[name] for name in (*names, *held)]], last_wraps=False)
     shares = [
-        f"{share['unusable']} ({share['share']:.0%}) with {reasons.counted(share['size'], 'GPU')} per pod"
-        for share in answer["fragmentation"]
+        f"{share['unusable']} ({share['share']:.0%}) for {share['size']}-GPU pods" for share in answer["fragmentation"]
     ]
-    paper.line("WHOLE, SHARED and PARTITIONED are in use: by one pod, by several, or as MIG partitions.")
-    paper.line(f"Free GPUs that pods of one size would leave unused: {', '.join(shares)}.")
+    paper.line(
+        "GPUs in use are WHOLE (allocated whole), SHARED (allocated in fractions) or PARTITIONED (split with MIG)."
+    )
+    paper.line(f"Free GPUs that are too scattered to use: {', '.join(shares)}.")
     if free := answer.get("freeGpus"):  # An older scheduler and a standby do not split them.
         paper.line()
         paper.line(
@@ -232,16 +233,21 @@ def top(paper: tables.Paper, answer: Answer) -> None:
                 heads.append(head)
                 rows = [[*row, f"{own[key] / unit:g}"] for row, own in zip(rows, answer["tenants"], strict=True)]
         paper.table(heads, rows)
+        if "NOMINAL" in heads:
+            paper.line("RUNNING and WAITING count gangs. NOMINAL is the number of GPUs that the tenant is guaranteed.")
         if "SHARE" in heads:
-            paper.line("SHARE is the GPUs borrowed now and lately, over the tenant's weight. The lowest borrows next.")
+            paper.line(
+                "SHARE is current and recent borrowing, divided by the tenant's weight. The lowest share borrows first."
+            )
     if answer["nodes"]:
         paper.line()
         heads = ["NODE", "DOMAIN", "GPUS", "FREE", "WHOLE", "SHARED", "PARTITIONED", "FAILED", "CPU", "MEMORY", "GANGS"]
         paper.table(heads, [_node(node) for node in answer["nodes"]])
     if answer["totalNodes"] > len(answer["nodes"]):
-        paper.line(
-            f"{reasons.counted(answer['totalNodes'] - len(answer['nodes']), 'more node')}, less busy; list them with --limit."
+        others = reasons.counted(
+            answer["totalNodes"] - len(answer["nodes"]), "less busy node is", "less busy nodes are"
         )
+        paper.line(f"{others} not shown; raise --limit to see more.")
     _left_out(paper, answer)
 
 
@@ -259,10 +265,15 @@ def whatif(paper: tables.Paper, answer: Answer) -> None:
             fits = "would not fit now"
         style = "bold green" if gang["fits"] else "bold red"
         paper.line(f"{_title(gang)}: {fits}", style)
-        others = reasons.counted(gang["ahead"] or 0, "gang waits", "gangs wait")
+        others = reasons.counted(gang["ahead"] or 0, "gang is waiting", "gangs are waiting")
         ahead = f"{others} with the same or a higher priority" if gang["ahead"] else ""
         asks = "; ".join(_role(each) for each in gang["roles"])
-        facts = {"answer": gang["text"], "asks": asks, "bandwidth": _bandwidth(gang), "policy": gang.get("policy", "")}
+        facts = {
+            "result": gang["text"],
+            "requests": asks,
+            "bandwidth": _bandwidth(gang),
+            "policy": gang.get("policy", ""),
+        }
         _facts(paper, facts | {"queue": ahead})
         _refusal(paper, gang["refusal"])
         _clearing(paper, gang["needsToGo"])
@@ -270,7 +281,7 @@ def whatif(paper: tables.Paper, answer: Answer) -> None:
         _compared(paper, gang["compared"])
         _passed_over(paper, gang["passedOver"] if not gang["fits"] else [])
     if answer["ignored"]:
-        paper.line(f"Muster reads no devices in: {', '.join(answer['ignored'])}.")
+        paper.line(f"Ignored, because Muster does not schedule objects of these kinds: {', '.join(answer['ignored'])}.")
 
 
 def capacity(paper: tables.Paper, answer: Answer) -> None:
@@ -278,19 +289,19 @@ def capacity(paper: tables.Paper, answer: Answer) -> None:
     for gang in answer["gangs"]:
         paper.line(_title(gang), "bold")
         facts = {
-            "starts now": f"{gang['now']} of {answer['wanted']}",
+            "can start now": f"{gang['now']} of {answer['wanted']}",
             "maximum at once": _most(gang, answer["wanted"]),
-            "the next one": _next_start(gang),
-            "after": ", ".join(gang["after"]),
-            "or without": ", ".join(gang.get("without", ())),
-            "evicts": ", ".join(gang.get("evicts", ())),
+            "next copy starts": _next_start(gang),
+            "after the end of": ", ".join(gang["after"]),
+            "or by stopping": ", ".join(gang.get("without", ())),
+            "would evict": ", ".join(gang.get("evicts", ())),
             "why": gang["refusal"]["text"] if gang["refusal"] else "",
         }
         _facts(paper, facts)
     if answer.get("starts") == "later" and all(gang["starts"] == "now" for gang in answer["gangs"]):
-        paper.line("Each of them fits, but not all at once.", "bold red")
+        paper.line("Each of these workloads fits by itself, but they do not all fit together.", "bold red")
     if answer["ignored"]:
-        paper.line(f"Muster reads no devices in: {', '.join(answer['ignored'])}.")
+        paper.line(f"Ignored, because Muster does not schedule objects of these kinds: {', '.join(answer['ignored'])}.")
 
 
 def _next_start(gang: Answer) -> str:
@@ -298,7 +309,7 @@ def _next_start(gang: Answer) -> str:
     if gang["starts"] == "now":
         return ""
     never = gang["starts"] == "never" and (gang["refusal"] or {"permanent": True})["permanent"]
-    return "never" if never else gang["expectedAt"] or "later; the estimated start is unknown"
+    return "never" if never else gang["expectedAt"] or "later, at an unknown time"
 
 
 def _most(gang: Answer, wanted: int) -> str:
@@ -395,7 +406,7 @@ def _further_causes(paper: tables.Paper, gang: Answer) -> None:
     """Print the causes that a gang's message only counts. Older schedulers put all into the message."""
     if further := gang.get("furtherCauses"):
         paper.line()
-        paper.line("Further causes:", "bold")
+        paper.line("Other causes:", "bold")
         for cause in further:
             paper.line(f"  - {cause}")
 
@@ -403,7 +414,7 @@ def _further_causes(paper: tables.Paper, gang: Answer) -> None:
 def _clearing(paper: tables.Paper, clearing: Answer | None) -> None:
     if clearing is None:
         return
-    who = "Muster would preempt" if clearing["allowed"] else "It would fit without"
+    who = "Muster would preempt" if clearing["allowed"] else "It would fit if these workloads were stopped"
     listed = (
         f"{each.get('workload') or each['gang']} ({reasons.counted(each['gpus'], 'GPU')}, priority {each['priority']})"
         for each in clearing["gangs"]
@@ -417,7 +428,7 @@ def _kept(paper: tables.Paper, nodes: Sequence[Answer]) -> None:
     if nodes:
         paper.line()
         paper.line("Reserved nodes (gangs that finish in time can still run there):", "bold")
-        rows = [[node["node"], node["freeAt"], ", ".join(node["usedBy"]) or "nobody"] for node in nodes]
+        rows = [[node["node"], node["freeAt"], ", ".join(node["usedBy"]) or "-"] for node in nodes]
         paper.table(["NODE", "FREE AT", "USED BY"], rows)
 
 
@@ -443,7 +454,7 @@ def _compared(paper: tables.Paper, compared: Sequence[Answer]) -> None:
     if not any(candidate["terms"] for candidate in compared):
         return
     paper.line()
-    paper.line("Score (lower is better; terms in order of precedence):", "bold")
+    paper.line("Scores of the best placements (lower is better; earlier terms take precedence):", "bold")
     rows = [
         [
             at or "chosen",
@@ -460,7 +471,7 @@ def _passed_over(paper: tables.Paper, passed: Sequence[Answer]) -> None:
     if not passed:
         return
     paper.line()
-    paper.line("Rejected domains:", "bold")
+    paper.line("Topology domains that were not chosen:", "bold")
     paper.table(["LEVEL", "DOMAIN", "WHY"], [[domain["level"], domain["domain"], domain["why"]] for domain in passed])
 
 

@@ -283,21 +283,23 @@ def amount(number: int, resource: str) -> str:
     ('1 GPU', '1 pod slot', '1 example.com/nics')
     >>> amount(1, "ephemeral-storage"), amount(1, "a node's port 80/TCP"), amount(2, "a node's port 80/TCP")
     ('1 MiB of ephemeral-storage', 'port 80/TCP on 1 node', 'port 80/TCP on 2 nodes')
-    >>> amount(28000, "milli-CPU"), amount(1500, "milli-CPU")
-    ('28 CPUs', '1500 milli-CPU')
+    >>> amount(1000, "milli-CPU"), amount(1500, "milli-CPU"), amount(462848, "MiB of memory")
+    ('1 CPU', '1.5 CPUs', '452 GiB of memory')
     """
-    if resource == "milli-CPU" and not number % 1000:
-        return counted(number // 1000, "CPU")
+    if resource == "milli-CPU":
+        return f"{number / 1000:.12g} CPU{'s' * (number != 1000)}"
+    if resource == "MiB of memory":
+        return f"{memory(number)} of memory"
     if resource.endswith(PARTITION_SETS):
         return f"capacity for {counted(number, 'set')} of {_partitions(resource)} on one GPU"
     what = requests.decoded(resource)
     match what.kind:
         case ResourceKind.HUGE_PAGES | ResourceKind.STORAGE:
-            return f"{number} MiB of {resource}"
+            return f"{memory(number)} of {resource}"
         case ResourceKind.HOST_PORT:
             return f"port {what.subject} on {counted(number, 'node')}"
         case ResourceKind.OWN_NODE:
-            return f"{counted(number, 'node')} without another of its pods"
+            return f"{counted(number, 'node')} without another pod of the same gang"
         case ResourceKind.ADDRESSES | ResourceKind.DISK_USES:
             return called(resource)  # These counts only model sharing, and mean nothing to users.
         case ResourceKind.CAPACITY:
@@ -312,6 +314,15 @@ def amount(number: int, resource: str) -> str:
             return f"{counted(number, 'volume')} of {what.subject}"
     own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions")
     return counted(number, resource.removesuffix("s") if own else str(what), str(what))
+
+
+def memory(mib: int) -> str:
+    """Format an amount of memory or storage. It is never rounded, so that amounts which differ also read differently.
+
+    >>> memory(512), memory(1536), memory(462848), memory(1025)
+    ('512 MiB', '1.5 GiB', '452 GiB', '1025 MiB')
+    """
+    return f"{mib / 1024:.12g} GiB" if mib >= 1024 and not mib % 256 else f"{mib} MiB"
 
 
 def called(resource: str) -> str:

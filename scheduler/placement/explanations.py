@@ -14,7 +14,7 @@ from scheduler.snapshot import demands, snapshots
 MOST = 5
 """The maximum number of skipped domains listed per level."""
 
-UNUSABLE = "the nodes that it may use"
+UNUSABLE = "the nodes that the gang is allowed to use"
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,10 +132,10 @@ def _others_first(gang: gangs.Gang, placed: bool) -> str:
 
     Whether the roles fit there together has not been checked.
     """
-    holds = "holds each role by itself" if len(gang.roles) > 1 else "holds every role"
+    holds = "has capacity for each role separately" if len(gang.roles) > 1 else "has capacity for all pods"
     if not placed:
         return f"{holds}, but no placement for the whole gang was found in it"
-    return f"{holds}, but was not among the best by the order of the {'pod' if engine.lone(gang) else 'domain'} rule"
+    return f"{holds}, but the scoring policy ranked other {'nodes' if engine.lone(gang) else 'domains'} higher"
 
 
 def _limits(
@@ -155,7 +155,7 @@ def _limits(
     own = [each for each in short if each.reason is not reasons.Reason.PODS] or short
     words = [_resource(each) for each in own]
     if int(capacity.whole[vertex]) < int(fitting.sum()):
-        words.append("its segments, its spread or a missing level")
+        words.append("the gang's segment or spread constraints, or a missing topology label")
     return " and ".join(dict.fromkeys(words)) or UNUSABLE
 
 

@@ -102,7 +102,7 @@ async def test_gpu_hours_are_plotted(home: live.Cluster, page: browser.Page) -> 
     await page.shows("40 free", "#use")
     await page.click("GPU-hours", "header")
     await page.until("document.querySelector('#hours [data-hours=used]')?.getBoundingClientRect().height > 0")
-    await page.shows("Idle hours are missing", "#detail")
+    await page.shows("Idle hours are not measured", "#detail")
     assert (await page.text(".axis.gpus")).endswith("GPUs") and (await page.text(".axis.time")).count(":") == 3
     await pictures.take(page, "usage")
 
@@ -132,7 +132,7 @@ async def test_excluded_and_reserved_nodes_do_not_look_free(home: live.Cluster, 
         pod["spec"]["nodeSelector"] = {"kubernetes.io/hostname": cordoned}
         await home.create(pod)
     await page.shows("deployment/chat\n\N{MULTIPLICATION SIGN} 3", "#list")
-    await page.shows("24\twanted by no waiting gang", "#free")
+    await page.shows("24\tnot needed by any waiting gang", "#free")
     await pictures.take(page, "free")
     await page.run(f"location.hash = '#/node/{cordoned}'")
     await page.shows("kubectl uncordon", "#detail")

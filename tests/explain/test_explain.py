@@ -423,15 +423,15 @@ async def test_sandboxes_are_tried_as_many_as_their_warm_pools_want(home: live.C
         (yaml.safe_dump(live.pod("w-0", "train", 4)).encode(), "lacks 3 of 4 pods"),
         (
             yaml.safe_dump(job("slip", 2)).replace("parallelism", "paralelism").encode(),
-            "Job slip, field spec.paralelism: is not a field of it; did you mean parallelism?",
+            "Job slip, field spec.paralelism: is not a known field; did you mean parallelism?",
         ),
         (
             yaml.safe_dump(job("slip", 2)).replace("resourceClaims", "resourceclaims").encode(),
-            "field spec.template.spec.resourceclaims: is not a field of it; did you mean resourceClaims?",
+            "field spec.template.spec.resourceclaims: is not a known field; did you mean resourceClaims?",
         ),
         (
             yaml.safe_dump(live.template("slip", 8)).replace("count", "coutn").encode(),
-            "field spec.spec.devices.requests[0].exactly.coutn: is not a field of it; did you mean count?",
+            "field spec.spec.devices.requests[0].exactly.coutn: is not a known field; did you mean count?",
         ),
         (
             yaml.safe_dump(live.pod("slip", "train", 1, requierd_level="rack")).encode(),

@@ -78,12 +78,12 @@ async def test_a_job_of_an_unmanaged_namespace_gets_the_label_as_its_remedy(
         return (await asker.ask(f"/explain/gangs/{namespace}/gang/train", status=404))["detail"]
 
     async def is_managed() -> bool:
-        return (await detail("given")).endswith("The namespace has no gangs")
+        return (await detail("given")).endswith("Workloads in this namespace: none")
 
     for name, labels in (("plain", {}), ("given", {"muster.dev/managed": "true"})):
         await home.api.create("/api/v1/namespaces", {"metadata": {"name": name, "labels": labels}})
     await home.until(is_managed)
-    assert (await detail("plain")).endswith("give it the label muster.dev/managed=true")
+    assert (await detail("plain")).endswith("label the namespace with muster.dev/managed=true")
 
 
 async def test_a_gang_runs_while_its_node_publishes_no_devices(home: live.Cluster, asker: questions.Asker) -> None:
@@ -134,7 +134,7 @@ async def test_admin_access_needs_a_toleration_of_the_ownership_taint(
 
     async def text() -> str:
         answer = str((await asker.ask("/explain/pods/default/monitor"))["text"])
-        return answer if ("gang's plan" if tolerant and beside else "admin") in answer else ""
+        return answer if ("has chosen node" if tolerant and beside else "admin") in answer else ""
 
     assert ("tolerations: [{key: muster.dev/owned, operator: Exists}]" in await home.until(text)) is not tolerant
     if tolerant:

@@ -73,7 +73,7 @@ def test_a_sweep_alternates_with_another_tenant(lend):
     assert [name[0] for name in predicted] == list("ababaa") and predicted == starts_after(teams, blocker)
     assert explained.why[:2] == [
         "2 gangs are ahead because other tenants have borrowed less of their fair share",
-        "1 gang is ahead by submission time",
+        "1 gang is ahead because of an earlier submission",
     ]
 
 
@@ -86,7 +86,10 @@ def test_a_starving_gang_goes_before_a_large_one_and_that_before_a_short_one():
     assert list(why) == [starving, large, short] == starts_after(teams, blocker)
     assert "deadline, which passed 36 min ago" in why[starving] and "2 nodes are reserved" in why[starving]
     assert "half of the GPUs" in why[large] and "14 days after its submission, which is the maximum" in why[large]
-    assert "24 min after its submission, which is 24 times the run time assumed then (60 s)" in why[short]
+    assert (
+        "24 min after its submission, which is 24 times the run time that was assumed at submission (60 s)"
+        in why[short]
+    )
 
 
 @pytest.mark.parametrize(

@@ -81,9 +81,9 @@ def test_a_client_learns_of_each_failure_and_its_answers_get_none() -> None:
     ("tool", "arguments", "text"),
     [
         ("list_gangs", {"namespace": "closed"}, "not for you"),
-        ("list_gangs", {"limit": "5"}, "list_gangs: limit is no integer"),
-        ("list_gangs", {"limit": True}, "list_gangs: limit is no integer"),
-        ("list_gangs", {"size": 1}, "list_gangs has no argument 'size'; there are namespace, state, limit"),
+        ("list_gangs", {"limit": "5"}, "list_gangs: limit must be of type integer"),
+        ("list_gangs", {"limit": True}, "list_gangs: limit must be of type integer"),
+        ("list_gangs", {"size": 1}, "list_gangs has no argument 'size'; its arguments are namespace, state, limit"),
         ("try_manifest", {"manifest": None}, "try_manifest needs the argument manifest"),
     ],
 )

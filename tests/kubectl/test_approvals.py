@@ -56,7 +56,7 @@ async def test_a_ticket_is_answered_once(kubeconfig: Path) -> None:
     assert (said.code, said.err) == (0, "")
     assert said.out == "Approved: planner may call tool pay at tools.test/mcp, once within 600 s.\n"
     said = await plugin.call("approve", "t-1", "--deny", "--kubeconfig", kubeconfig)
-    assert said.code == 1 and "alice has answered it: Approved" in said.err
+    assert said.code == 1 and "alice has already answered it: Approved" in said.err
     said = await plugin.call("approve", "t-3", "--kubeconfig", kubeconfig)
     assert said.code == 4 and "there is no such ticket" in said.err
 
@@ -86,7 +86,9 @@ async def test_what_waits_is_listed_first_with_its_arguments(kubeconfig: Path) -
     assert denied.split()[:3] == ["t-1", "Denied", "alice"]
     said = await plugin.call("approvals", "--kubeconfig", kubeconfig, "-o", "json")
     assert [item["metadata"]["name"] for item in said.json["approvals"]] == ["t-2", "t-1"]
-    assert (await plugin.call("approvals", "-n", "default", "--kubeconfig", kubeconfig)).out.startswith("Nothing waits")
+    assert (await plugin.call("approvals", "-n", "default", "--kubeconfig", kubeconfig)).out.startswith(
+        "There are no approval requests"
+    )
 
 
 @pytest.mark.parametrize(

@@ -67,7 +67,7 @@ async def test_the_recommended_installation_has_no_driver_and_keeps_priorities(a
     await in_use(api)
     await api.create(paths.of("scheduling.k8s.io/v1", "priorityclasses"), {"metadata": {"name": "urgent"}, "value": 9})
     said = await plugin.call("doctor", "--kubeconfig", tmp_path / "kubeconfig")
-    assert said.code == 0 and "nothing serves the GPUs of free" in said.out
+    assert said.code == 0 and "no device plugin or DRA driver serves the GPUs of free" in said.out
     assert not [word for word in ("privileged", "DeviceClass", "muster-dra-driver", "urgent") if word in said.out]
 
 

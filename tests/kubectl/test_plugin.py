@@ -86,7 +86,11 @@ async def test_programs_read_the_answer_as_the_scheduler_gives_it(home: live.Clu
 async def test_a_gang_and_a_pod_are_explained(home: live.Cluster, server: str) -> None:
     nodes = await two_gangs(home)
     text = "\n".join(plain(await plugin.call("explain", "second", "-n", "default", "--server", server, "-o", "wide")))
-    assert "lacks 8 GPUs" in text and "Rejected domains:" in text and "has capacity for 1 of 2 pods" in text
+    assert (
+        "lacks 8 GPUs" in text
+        and "Topology domains that were not chosen:" in text
+        and "has capacity for 1 of 2 pods" in text
+    )
     assert "closest fit is cluster" not in text
     text = "\n".join(plain(await plugin.call("explain", "first", "-n", "default", "--server", server, "-o", "wide")))
     assert "gpu-0,gpu-1,gpu-2,gpu-3,gpu-4,gpu-5,gpu-6,gpu-7" in text and all(node in text for node in nodes.values())
@@ -105,7 +109,7 @@ async def test_gpu_hours_are_shown_as_a_table_json_and_csv(home: live.Cluster, s
     await home.until(is_counted)
     _, head, row, *rest = plain(await plugin.call("usage", "--server", server))
     assert head.split()[:5] == ["TENANT", "MODEL", "USED", "IDLE", "LOST-TO-FAILURES"]
-    assert row.startswith("default") and "n/a" in row and any("Idle hours are missing" in line for line in rest)
+    assert row.startswith("default") and "n/a" in row and any("Idle hours are not measured" in line for line in rest)
     answer = (await plugin.call("usage", "--price", "100", "-o", "json", "--server", server)).json
     assert (
         answer["cost"] + answer["reservedCost"] == pytest.approx(100 * answer["total"]["total"], abs=0.001)
@@ -127,7 +131,7 @@ async def test_the_pod_mix_is_shown(home: live.Cluster, server: str) -> None:
 
 
 async def test_the_calendar_is_shown(home: live.Cluster, server: str) -> None:
-    assert plain(await plugin.call("calendar", "--server", server))[0].startswith("No nodes are reserved")
+    assert plain(await plugin.call("calendar", "--server", server))[0].startswith("There are no Reservations")
     await calendars.reserve(home)
     _, row = plain(await plugin.call("calendar", "--server", server))
     assert row.split()[:6] == [
@@ -165,10 +169,10 @@ async def test_what_if_tells_by_its_exit_code_too(home: live.Cluster, server: st
     (tmp_path / "one.yaml").write_bytes(manifest(1))
     said = await plugin.call("whatif", "-f", tmp_path / "one.yaml", "-n", "default", "--server", server)
     assert said.code == 0 and "would fit now" in said.out and "gpu-7" in said.out
-    assert "1 gang waits with the same or a higher priority" in said.out
+    assert "1 gang is waiting with the same or a higher priority" in said.out
     said = await plugin.call("whatif", "-f", "-", "-n", "default", "--server", server, stdin=manifest(2))
     assert said.code == 5 and "would not fit now" in said.out
-    assert "It would fit without: gang default/gang-first (24 GPUs, priority 0)." in said.out
+    assert "It would fit if these workloads were stopped: gang default/gang-first (24 GPUs, priority 0)." in said.out
     (tmp_path / "json.json").write_text(json.dumps(live.pod("x-0", "other", 1)))
     files = ("-f", tmp_path / "one.yaml", "-f", tmp_path / "json.json")
     said = await plugin.call("whatif", *files, "-n", "default", "--server", server)
@@ -194,7 +198,7 @@ async def test_copies_are_counted_and_the_exit_code_reports_when_all_start(home:
     assert said.code == 4 and "0 of 1" in said.out and "never" in said.out
     two = manifest(1) + b"\n---\n" + manifest(1).replace(b"train", b"other")
     said = await plugin.call("whatif", "-f", "-", "-n", "default", "--replicas", "1", "--server", server, stdin=two)
-    assert said.code == 3 and "1 of 1" in said.out and "not all at once" in said.out
+    assert said.code == 3 and "1 of 1" in said.out and "do not all fit together" in said.out
     assert (await count(1, 1, f"http://127.0.0.1:{questions.free_port()}")).code == 1, "no answer is no answer"
 
 
@@ -226,7 +230,7 @@ async def test_without_a_scheduler_gangs_are_told_from_records_and_events(home: 
     await home.stop()
     nowhere = ("--server", f"http://127.0.0.1:{questions.free_port()}", "--kubeconfig", home.kubeconfig)
     said = await plugin.call("gangs", *nowhere)
-    assert said.code == 0 and "read from GangPlacements and Events instead" in said.err
+    assert said.code == 0 and "showing data from GangPlacements and Events instead" in said.err
     head, first, second = said.out.splitlines()
     assert first.split()[:6] == ["gang-first", "Annotated", "Running", "3/3", "24", "3"]
     assert second.split()[2] == "Waiting" and "lacks 8 GPUs" in second and head.startswith("NAME")
@@ -272,7 +276,7 @@ async def test_help_reports_what_can_be_asked() -> None:
     [
         ("now", "", ""),
         ("later", "2026-01-01T00:00:00Z", "2026-01-01"),
-        ("later", "", "the estimated start is unknown"),
+        ("later", "", "later, at an unknown time"),
         ("never", "", "never"),
     ],
 )
@@ -289,7 +293,7 @@ def test_the_next_copy_is_told_also_where_nothing_says_when_it_starts(starts: st
     }
     out = io.StringIO()
     views.capacity(tables.Paper(out, rich=False), {"wanted": 2, "gangs": [gang], "ignored": []})
-    assert words in out.getvalue() and ("the next one" in out.getvalue()) is bool(words)
+    assert words in out.getvalue() and ("next copy starts" in out.getvalue()) is bool(words)
 
 
 async def test_whatif_tries_a_policy_on_all_gangs(home: live.Cluster, server: str, tmp_path: Path) -> None:
@@ -297,8 +301,8 @@ async def test_whatif_tries_a_policy_on_all_gangs(home: live.Cluster, server: st
     await home.bound("small-0", "small-1")
     said = await plugin.call("whatif", "--policy", "least-allocated", "--server", server)
     assert said.code == 0, said.err
-    assert said.out.startswith("Tried: least-allocated for the cluster.\nGangs would complete no sooner and no later")
-    assert "\nOf 2 gangs that run or wait, 1 would get other" in said.out
+    assert said.out.startswith("Proposed: least-allocated for the cluster.\nThe mean completion time would not change")
+    assert "\nOf 2 running or waiting gangs, 1 would get different" in said.out
     assert "stranded GPUs" in said.out and "default/pod-small-" in said.out
 
     (tmp_path / "typo.yaml").write_text("metadata: {name: typo}\nspec:\n  preset: trainig\n")

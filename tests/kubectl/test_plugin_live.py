@@ -274,7 +274,7 @@ async def test_without_the_scheduler_the_records_tell(team: teams.Team, tmp_path
     team.site.stop_muster()
     try:
         said = await kubectl.muster("explain", "gang", "train", "-n", team.name, "-o", "wide")
-        assert said.code == 0 and "read from GangPlacements and Events instead" in said.err
+        assert said.code == 0 and "showing data from GangPlacements and Events instead" in said.err
         assert "gpu-0" in said.out and "GangPlanned" in said.out
         assert (await kubectl.muster("top")).code == 3
     finally:

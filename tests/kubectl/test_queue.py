@@ -92,7 +92,7 @@ async def test_the_queue_from_submission_to_the_end(home, user):
     assert len((await user.run("queue", "-o", "name")).split()) == 14
     assert yaml.safe_load(await user.run("queue", "--expand", "--limit=3", "-o", "yaml"))["omitted"] == 11
     explained = await user.run("explain", "gang", "short", "-o", "wide")
-    assert "1 of 13" in explained and "10 min, as the workload declares" in explained
+    assert "1 of 13" in explained and "10 min, as declared by the workload" in explained
     stored = printed(await records.queue(home.api, "default", True, 10))
     assert "gangplacement/gang-full" in stored.partition("Running:")[2]
     for rank in range(4):

@@ -115,7 +115,7 @@ def test_a_pod_by_itself_is_evicted_as_one() -> None:
     identity = observed_gangs.Identity("ml", "pod-w-0", "Pod")
     gang = tracked_gangs.TrackedGang(observed_gangs.ObservedGang(identity, pods.Owner(), None, (member(0, "a"),)))
     text = eviction_messages.of_gang(eviction_messages.EvictionFacts(gang, effects.Eviction.PREEMPTED))
-    assert " is evicted, because " in text and "pods" not in text and "them" not in text
+    assert " is being evicted, because " in text and "pods" not in text and "them" not in text
 
 
 @pytest.mark.parametrize(("soon", "advised"), [(False, True), (True, False)])

@@ -44,7 +44,7 @@ def test_segments_and_roles_are_named() -> None:
     for row in range(4):
         snapshot.take(snapshots.Grant(row, 0b0011, 1000))
     story = explanations.explain(snapshot, split, fleets.compiled(fleet))
-    assert any("0 of 3 pods, limited by free GPUs and its segments" in c.refusal for c in story.passed_over)
+    assert any("0 of 3 pods, limited by free GPUs and the gang's segment" in c.refusal for c in story.passed_over)
     both = gangs.Gang("g", (split.roles[0], gangs.Role("other", 99, split.roles[0].request)))
     assert any(
         "of role worker" in c.refusal for c in explanations.explain(snapshot, both, fleets.compiled(fleet)).passed_over
@@ -66,7 +66,7 @@ def test_domains_beyond_the_beam_are_reported_to_hold_the_gang() -> None:
     fleet = fleets.racks(2, 2, 2, 2, 2, 2)
     story = explanations.explain(snapshots.empty(fleet), fleets.workers(2, gpus=4), fleets.compiled(fleet))
     racks = [c.refusal for c in story.passed_over if c.level == "rack"]
-    assert len(racks) == 4 and all(why.startswith("holds every role") for why in racks)
+    assert len(racks) == 4 and all(why.startswith("has capacity for all pods") for why in racks)
 
 
 def test_the_terms_of_a_lone_pod_are_those_of_the_policy_and_add_up_to_its_score() -> None:
@@ -90,4 +90,4 @@ def test_a_domain_is_not_reported_to_have_lost_against_others_where_the_gang_was
     both = gangs.Gang("g", (role, gangs.Role("other", 1, role.request)), constraint=gangs.TopologyConstraint("rack"))
     story = explanations.explain(snapshots.empty(fleet), both, fleets.compiled(fleet))
     said = {candidate.refusal for candidate in story.passed_over}
-    assert said == {"holds each role by itself, but no placement for the whole gang was found in it"}
+    assert said == {"has capacity for each role separately, but no placement for the whole gang was found in it"}

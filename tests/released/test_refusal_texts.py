@@ -72,4 +72,4 @@ def test_an_explanation_of_a_placement_has_its_text() -> None:
 def test_a_pod_with_one_gpu_has_no_bandwidth_and_no_domain_rule() -> None:
     fleet = fleets.racks(6)
     text = str(explanations.explain(snapshots.empty(fleet), fleets.workers(1, gpus=1), fleets.compiled(fleet)))
-    assert "bandwidth: 0" not in text and "order of the pod rule" in text and "domain rule" not in text
+    assert "bandwidth: 0" not in text and "ranked other nodes higher" in text and "other domains" not in text

@@ -12,20 +12,24 @@ from scheduler.gang.queue_config import Overtaking
 from scheduler.model import gangs, names, reasons
 
 OVERTAKING = {
-    Overtaking.NONE: "no gang overtakes one that lacks capacity, or an earlier one of its tenant",
-    Overtaking.ANY: "a gang that fits may overtake those that do not",
-    Overtaking.UNLESS_HEAD_DELAYED: "a gang that fits may overtake if that does not delay the first",
-    Overtaking.UNLESS_ANY_DELAYED: "a gang that fits may overtake if that delays none ahead of it",
+    Overtaking.NONE: "no gang may overtake one that is waiting for capacity, or an earlier gang of its own tenant",
+    Overtaking.ANY: "a gang that fits may start before gangs ahead of it that do not fit",
+    Overtaking.UNLESS_HEAD_DELAYED: "a gang that fits may start early if that does not delay the first gang in the queue",
+    Overtaking.UNLESS_ANY_DELAYED: "a gang that fits may start early if that delays no gang ahead of it",
 }
 
-DECLARE = f"declare it with {names.EXPECTED_S}"
+DECLARE = f"you can declare the run time with the annotation {names.EXPECTED_S}"
 
 
 def run_time(state: state_views.StateView, gang: gangs.Gang, ran_s: float = 0.0) -> answer_types.RunTime:
     """Return the total run time that the scheduler assumes for a gang which has run for `ran_s`."""
     total_s = ran_s + gang_times.left_s(state, gang, ran_s)
     if total_s == math.inf:
-        why = "it has run too long to estimate" if gang_times.endless_after_s(gang) else "it runs until it is stopped"
+        why = (
+            "it has been running for too long to estimate its end"
+            if gang_times.endless_after_s(gang)
+            else "it runs until it is stopped"
+        )
         return answer_types.RunTime(seconds=None, source="NoEnd", text=f"no end is expected: {why}")
     if round(total_s, 3) >= gang_times.limits(state, gang).limit_s:
         return answer_types.RunTime(round(total_s), "TimeLimit", f"{run_times.span(total_s)}, its time limit")
@@ -36,11 +40,11 @@ def run_time(state: state_views.StateView, gang: gangs.Gang, ran_s: float = 0.0)
 def _source(history: run_times.RunTimes, gang: gangs.Gang, ran_s: float) -> tuple[answer_types.RunTimeSource, str]:
     runs, kind = history.nearest(gang), history.source(gang)
     if runs is None:
-        return "Guess", f"a guess without any history; {DECLARE}"
+        return "Guess", f"a guess, because no earlier runs are known; {DECLARE}"
     if runs[-1] <= ran_s:
-        return "Guess", f"a guess, because it has outlasted the expected {run_times.span(runs[-1])}"
+        return "Guess", f"a guess, because it has already run longer than the expected {run_times.span(runs[-1])}"
     if kind is None:
-        return "Declared", "as the workload declares"
+        return "Declared", "as declared by the workload"
     median = f"the median of {reasons.counted(sum(each > ran_s for each in runs), 'recent run')}"
     if kind.template:
         size = "" if kind.size == run_times.ANY else " and the same size"
@@ -57,7 +61,11 @@ def position(state: state_views.StateView, key: str, now: float) -> Callable[[],
         return lambda: None
     positions, total = queue_positions.of(state, now), len(state.queue.waiting)
     has_quotas, is_covered = bool(state.ledger.quotas), state.ledger.entitled(entry.gang)
-    order = "by deadline, size or a reservation" if state.config.rules.by_deadline else "by submission time"
+    order = (
+        "because of an earlier deadline, a larger size or reserved nodes"
+        if state.config.rules.by_deadline
+        else "because of an earlier submission"
+    )
     rules = [*_own_rules(state, entry, now), OVERTAKING[state.config.rules.overtaking]]
 
     def explained() -> answer_types.QueuePosition:
@@ -70,8 +78,8 @@ def position(state: state_views.StateView, key: str, now: float) -> Callable[[],
 
 def _ahead(own: queue_positions.Position, order: str) -> Iterator[str]:
     counts = {
-        "for having a higher priority": own.higher,
-        "for being within quota": own.owners,
+        "because of a higher priority": own.higher,
+        "because this gang has to borrow quota": own.owners,
         "because other tenants have borrowed less of their fair share": own.fairer,
         order: own.number - 1 - own.higher - own.owners - own.fairer,
     }
@@ -80,9 +88,9 @@ def _ahead(own: queue_positions.Position, order: str) -> Iterator[str]:
 
 def _quota(borrows: bool, is_covered: bool) -> str:
     if not borrows:
-        return "it is within its tenant's quota, so it goes before the borrowers of its priority"
-    when = "once its tenant's gangs ahead have started, " if is_covered else ""
-    return f"{when}it has to borrow quota, so it goes after the gangs of its priority that do not"
+        return "it is within its tenant's quota, so it goes ahead of gangs of the same priority that have to borrow"
+    when = "after the earlier gangs of its tenant have started, " if is_covered else ""
+    return f"{when}it has to borrow quota, so it goes behind gangs of the same priority that are within their quota"
 
 
 def _own_rules(state: state_views.StateView, entry: queues.Waiting, now: float) -> Iterator[str]:
@@ -90,15 +98,18 @@ def _own_rules(state: state_views.StateView, entry: queues.Waiting, now: float) 
         yield f"an administrator has changed its priority from {own} to {entry.gang.priority}"
     if entry.priority_deadline < entry.deadline and entry.gang.priority > state.queue.lowest_priority():
         when = f"in {run_times.span(entry.priority_deadline - now)}" if entry.priority_deadline > now else "now"
-        yield f"it may reserve nodes against lower priorities {when}"
+        yield f"it may start reserving nodes ahead of lower-priority gangs {when}"
     if entry.at_front:
-        yield "a reservation has begun for it, which puts it before gangs with earlier deadlines"
+        yield "Muster has started to reserve capacity for it, which puts it ahead of gangs with earlier deadlines"
     elif entry.is_large:
-        yield "it needs at least half of the GPUs that it can use, which puts it before smaller gangs"
+        yield "it needs at least half of the GPUs that it can use, which puts it ahead of smaller gangs"
     if entry.deadline < math.inf:
         span = run_times.span(abs(entry.deadline - now))
         when = f"is in {span}" if entry.deadline > now else f"passed {span} ago"
-        yield f"nodes may be reserved for it after its starvation deadline, which {when}: {_deadline_rule(state, entry)}"
+        yield (
+            "so that it does not wait forever, nodes may be reserved for it after its starvation deadline, which "
+            f"{when}; the deadline is {_deadline_rule(state, entry)}"
+        )
     if (reserved := state.reservations.of(Purpose.STARVING).get(entry.gang.name)) and reserved.nodes:
         yield f"{reasons.counted(len(reserved.nodes), 'node is', 'nodes are')} reserved for it"
 
@@ -108,7 +119,7 @@ def _deadline_rule(state: state_views.StateView, entry: queues.Waiting) -> str:
     if not config.rules.by_deadline:
         return f"{run_times.span(config.patience_s)} after its submission"
     if gang.keeps_order:
-        return "at its submission, because Kueue has decided its turn"
+        return "at its submission, because Kueue has already decided the order"
     delay_s = round(entry.deadline - state.records.submitted(gang.name, entry.since), 3)
     after, stored_s = f"{run_times.span(delay_s)} after its submission", state.records.of(gang.name).lasts_s
     if delay_s >= bounds.longest_s:
@@ -116,10 +127,16 @@ def _deadline_rule(state: state_views.StateView, entry: queues.Waiting) -> str:
     if gang_times.awaits_return(state, gang):
         return "at its submission, so that it gets its GPUs back after its eviction"
     if (percent := state.deadline_percent(gang)) < sweeps.USUAL_PERCENT:
-        return f"{after if delay_s else 'at its submission'}, because a sweep of many other jobs was waiting then"
+        return (
+            f"{after if delay_s else 'at its submission'}, because a large batch of other jobs was waiting at that time"
+        )
     if percent > sweeps.USUAL_PERCENT:
-        return f"{after}, which is later than usual because many jobs with the same name were waiting then"
+        return f"{after}, which is later than usual because many jobs with the same name were waiting at that time"
     if state.runs.own_s(gang) if stored_s is None else stored_s:
         assumed = run_times.span(delay_s / bounds.stretch)
-        return f"{after}, which is {bounds.stretch:g} times the run time assumed then ({assumed})"
-    return f"{after}, as for every service" if gang.serves else f"{after}, by its GPUs, since its run time was unknown"
+        return f"{after}, which is {bounds.stretch:g} times the run time that was assumed at submission ({assumed})"
+    return (
+        f"{after}, as for every service"
+        if gang.serves
+        else f"{after}, based on its number of GPUs, because its run time was unknown"
+    )

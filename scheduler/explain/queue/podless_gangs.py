@@ -170,9 +170,9 @@ def _predicted(
 
 def _in_kueue(where: str, workload: kueue.Workload | None) -> str:
     if workload is None:
-        return f"{where} names a Kueue queue, but has no Workload yet; if that lasts, check that Kueue runs"
+        return f"{where} names a Kueue queue, but has no Workload yet; if this persists, check that Kueue is running"
     if workload.admitted:
-        return f"Kueue has admitted {where}, and has yet to resume it"
+        return f"Kueue has admitted {where}, but has not resumed it yet"
     because = f": {workload.refusal}" if workload.refusal else ""
     return f"{where} is suspended until Kueue admits its Workload {workload.name}{because}"
 

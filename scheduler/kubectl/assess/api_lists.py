@@ -84,7 +84,7 @@ def _skipped(failed: list[_Probe], into: inputs.Input) -> set[str]:
         if probe.error and probe.error.status == 403:
             denied.setdefault(unknown, []).append(probe.resource)
         else:
-            into.notes.append(f"The list of {probe.resource.name} failed ({probe.error}): {unknown}.")
+            into.notes.append(f"Listing {probe.resource.name} failed ({probe.error}): {unknown}.")
     into.notes += (f"You have {permissions.missing(resources)}: {unknown}." for unknown, resources in denied.items())
     if denied:
         into.notes.append(f"For the missing permissions, {permissions.REMEDY}.")

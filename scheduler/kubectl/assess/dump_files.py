@@ -50,7 +50,7 @@ def _add(item: Any, file: str, into: inputs.Input) -> tuple[str, str] | None:
         raise bad_input.BadInput("has a value without apiVersion and kind", file=file, remedy=f"save {COMMAND}")
     version, kind = item["apiVersion"], item["kind"]
     if not (kind.isascii() and kind.isalnum()):
-        raise bad_input.BadInput("is no kind", file=file, field="kind", value=kind, remedy=f"save {COMMAND}")
+        raise bad_input.BadInput("is not a valid kind", file=file, field="kind", value=kind, remedy=f"save {COMMAND}")
     if (resource := into.listing.resource_of(version, kind)) is None:
         return None
     if version not in resource.versions:
@@ -61,7 +61,10 @@ def _add(item: Any, file: str, into: inputs.Input) -> tuple[str, str] | None:
     try:
         into.add(resource, version, [item])
     except (AttributeError, KeyError, TypeError, ValueError, RecursionError) as error:
-        problem = f"{kind} {metadata['name']} is not as an API server writes it ({type(error).__name__}: {error})"
+        problem = (
+            f"{kind} {metadata['name']} is not in the form that the API server returns ({type(error).__name__}: "
+            f"{error})"
+        )
         raise bad_input.BadInput(problem, file=file, remedy=f"save {COMMAND}") from error
     return None
 
@@ -90,7 +93,9 @@ def _files(path: Path) -> list[Path]:
     named = (file for file in path.rglob("*") if file.name.lower().removesuffix(".gz").endswith(SUFFIXES))
     if files := sorted(file for file in named if file.is_file() and not file.name.startswith(".")):
         return files
-    raise bad_input.BadInput(f"has no file that ends in {', '.join(SUFFIXES)}", file=str(path), remedy="name the files")
+    raise bad_input.BadInput(
+        f"has no file that ends in {', '.join(SUFFIXES)}", file=str(path), remedy="specify the files"
+    )
 
 
 def _called(path: Path) -> str:

@@ -32,8 +32,8 @@ def notes(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
     if unreadable := cluster.cache.store.unreadable:
         (store, key), problem = min(unreadable.items())
         yield (
-            f"{reasons.counted(len(unreadable), 'object is', 'objects are')} left out, and what they hold counts as free. "
-            f"The first is {'/'.join(key).lstrip('/')} of the {store}: {problem}."
+            f"{reasons.counted(len(unreadable), 'object is', 'objects are')} left out, and any GPUs that they use "
+            f"count as free. The first is {'/'.join(key).lstrip('/')} of the {store}: {problem}."
         )
     remedy = "" if read.listed_at else f" To add them, {dump_files.COMPLETE}."
     yield from (f"{text}{remedy}" for text in _of_owners(cluster))
@@ -58,8 +58,8 @@ def _of_nodes(cluster: clusters.Cluster) -> Iterator[str]:
         name for name in offered if GPU_LIKE.match(name) and not plugin_resources.is_accelerator(name)
     ):
         yield (
-            "Muster does not know these resources, and counts neither them nor their jobs: "
-            f"{reasons.some(unknown, NAMED)}. Name those that are whole accelerators in --extra-accelerators."
+            "These resources are unknown to Muster, so neither they nor the jobs that request them are counted: "
+            f"{reasons.some(unknown, NAMED)}. If some are whole accelerators, list them in --extra-accelerators."
         )
     planned = {machine.driver for machine in cluster.cache.live.machines()}
     if others := sorted({part.driver for part in cluster.cache.store["slices"].values()} - planned):
@@ -83,8 +83,8 @@ def _of_levels(cluster: clusters.Cluster) -> Iterator[str]:
     count, total = int(outside.sum()), int((topology.gpus > 0).sum())
     which = "No GPU node has a" if count == total else f"{count:,} of {total:,} GPU nodes have no"
     yield (
-        f"{which} rack label that Muster knows, so jobs there are compared by zone at most. "
-        f"If a label names the racks, add --level-labels {label}."
+        f"{which} rack label that Muster knows, so Muster can tell only whether jobs there span zones. If a label "
+        f"names the racks, add --level-labels {label}."
     )
 
 
@@ -126,8 +126,8 @@ def _of_unknown_kinds(cluster: clusters.Cluster, read: inputs.Input) -> Iterator
     if named := sorted(owner for owner, count in counts.items() if count > 1):
         remedy = "" if read.listed_at else f" If the dump lacks their kinds, {dump_files.COMPLETE}."
         yield (
-            f"The GPU pods of {reasons.counted(len(named), 'owner')} count one by one, so never as partly started or across "
-            f"racks ({reasons.first(named, NAMED)}).{remedy} "
+            f"The GPU pods of {reasons.counted(len(named), 'owner')} are counted individually, so they are never "
+            f"reported as partly started or as spanning racks ({reasons.first(named, NAMED)}).{remedy} "
             "docs/reference/workloads.md says which kinds are gangs, and how to add others."
         )
 
@@ -135,8 +135,9 @@ def _of_unknown_kinds(cluster: clusters.Cluster, read: inputs.Input) -> Iterator
 def _of_owners(cluster: clusters.Cluster) -> Iterator[str]:
     if lacking := [job.seen.waiting_for for job in cluster.jobs if job.lacks_owner]:
         yield (
-            f"The size of {reasons.counted(len(lacking), 'job')} is unknown, because the objects that describe them were "
-            f"not read ({reasons.first(lacking, NAMED)}). They count neither as partly started nor as across racks."
+            f"The size of {reasons.counted(len(lacking), 'job')} is unknown, because the objects that describe them "
+            f"were not read ({reasons.first(lacking, NAMED)}). They are not reported as partly started or as "
+            "spanning racks."
         )
 
 
@@ -147,7 +148,7 @@ def _of_missing_kinds(cluster: clusters.Cluster) -> Iterator[str]:
     if "slices" not in served and any(pod.claims for pod in living):
         yield "Pods have ResourceClaims, but the dump has no ResourceSlices: the GPUs of DRA drivers are not counted."
     if not jobs.has_volumes(cache) and any(pod.volumes and not pod.node for pod in living):
-        yield "Pending pods have volumes that the dump lacks: these are taken to be usable on every node."
+        yield "Pending pods have volumes that are not in the dump. These volumes are assumed to be usable on every node."
     if not any(group.watch.store in served for group in operators.registry().groups_by_key.values()):
         alone = (pod for pod in living if (gang := cache.gang_of(pod)) and gang.kind == identities.STANDALONE)
         if count := sum(bool(group_rules.key_of(pod)) for pod in alone):

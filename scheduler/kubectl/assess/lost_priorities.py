@@ -41,7 +41,10 @@ def find(cluster: clusters.Cluster) -> list[report_types.Priority]:
 def text(lost: Sequence[report_types.Priority]) -> str:
     """Return the clause that names the priorities."""
     named = reasons.first([_name(each) for each in lost], NAMED)
-    return f"these priorities only order the queue, and preempt no GPU pod in managed namespaces: {named}"
+    return (
+        "these priorities only affect the order of the queue, and do not preempt GPU pods in managed namespaces: "
+        f"{named}"
+    )
 
 
 def _name(priority: report_types.Priority) -> str:

@@ -41,7 +41,7 @@ def html_of(found: report_types.Assessment, limit: int) -> str:
 def _body(found: report_types.Assessment, limit: int) -> Iterator[str]:
     yield f'<h1>GPU cluster assessment</h1><p class="faint">{_text(sections.headline(found))}</p>'
     yield f'<ul class="summary">{_items(found.summary)}</ul>'
-    yield f'<h2>Every GPU, counted once</h2><p class="faint">{_text(found.definitions["job"])}</p>'
+    yield f'<h2>All GPUs by state</h2><p class="faint">{_text(found.definitions["job"])}</p>'
     yield from _account(found)
     if found.notes:
         yield f"<h2>Notes</h2><ul>{_items(found.notes)}</ul>"
@@ -50,7 +50,7 @@ def _body(found: report_types.Assessment, limit: int) -> Iterator[str]:
         yield _table(section.heads, section.rows[:limit]) if section.rows else "<p>None.</p>"
         if omitted := section.omitted(limit):
             yield f"<p>{_text(omitted)}</p>"
-    yield '<p class="faint"><br>Made by <code>kubectl muster assess</code>, which only reads.</p>'
+    yield '<p class="faint"><br>Made by <code>kubectl muster assess</code>, which changes nothing in the cluster.</p>'
 
 
 def _account(found: report_types.Assessment) -> Iterator[str]:

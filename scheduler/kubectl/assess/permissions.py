@@ -20,9 +20,13 @@ UNKNOWN = {
     DEVICES: "the GPUs of DRA drivers and their jobs are not counted",
     ("templates",): "pending pods whose claims do not exist yet are not placed",
     ("taintrules",): "devices that a DeviceTaintRule taints count as free",
-    volumes.KINDS: "volumes are taken to be usable on every node",
+    volumes.KINDS: "volumes are assumed to be usable on every node",
     ("csinodes", "csidrivers", "csistoragecapacities"): "limits on volumes are ignored",
-    ("limitranges", "runtimeclasses", "priorityclasses"): "suspended jobs lack the defaults that these would add",
+    (
+        "limitranges",
+        "runtimeclasses",
+        "priorityclasses",
+    ): "suspended jobs lack the defaults that these objects would add",
     ("namespaces",): "affinities that select namespaces by label select none",
     ("topologies",): "racks are known only by the usual node labels",
     ("statefulsets",): "a gang that a StatefulSet scales down may count with its former size",
@@ -33,7 +37,9 @@ UNKNOWN = {
 def unknown_without(resource: listings.Resource) -> str:
     """Describe how the assessment is affected if a resource cannot be listed."""
     of_operator = resource.store in operators.registry().stores
-    otherwise = "the jobs that these describe may be missing from the figures" if of_operator else "these are ignored"
+    otherwise = (
+        "the jobs that these objects describe may be missing from the figures" if of_operator else "these are ignored"
+    )
     return next((text for stores, text in UNKNOWN.items() if resource.store in stores), otherwise)
 
 

@@ -68,7 +68,7 @@ def write(assessment: report_types.Assessment, output: str | None, page: Path | 
 def _check_labels(listing: listings.Listing, level_labels: Sequence[str]) -> None:
     for label in level_labels:
         if not any(key == label for node in listing.cache.store["nodes"].values() for key, _ in node.labels):
-            remedy = "name labels that kubectl get nodes --show-labels prints"
+            remedy = "use labels that kubectl get nodes --show-labels prints"
             raise bad_input.BadInput(f"no node has the label {label}", file="--level-labels", remedy=remedy)
 
 

@@ -48,7 +48,7 @@ def of(found: report_types.Assessment) -> Iterator[Section]:
     """Yield the report's tables: the jobs that need attention, each kind of waste, and the pending jobs."""
     defined = found.definitions
     yield Section(
-        "Before you label their namespaces",
+        "Jobs to check before Muster manages their namespaces",
         ("NAMESPACE", "JOB", "WITH MUSTER"),
         [(*_called(job), f"{job.message}. Remedy: {job.remedy}") for job in found.differences],
         texts.DEFINITIONS["differences"],
@@ -76,7 +76,7 @@ def of(found: report_types.Assessment) -> Iterator[Section]:
     )
     yield Section(
         "Free GPUs that no pending job can use",
-        ("GPUS", "NODES", "SUCH AS", "WHY"),
+        ("GPUS", "NODES", "EXAMPLE", "WHY"),
         [(part.gpus, len(part.nodes), part.nodes[0], texts.OBSTACLES[part.obstacle]) for part in found.stranded],
         defined["stranded"],
     )
@@ -100,7 +100,7 @@ def show(paper: tables.Paper, found: report_types.Assessment, limit: int) -> Non
         _paragraph(paper, sentence, "bold")
     if rows := [(count, share, texts.ACCOUNT[name]) for name, count, share in account(found)]:
         paper.line()
-        paper.table(("GPUS", "%", "EACH GPU COUNTS ONCE"), rows)
+        paper.table(("GPUS", "%", "STATE (EACH GPU IS COUNTED ONCE)"), rows)
     for section in (section for section in of(found) if section.rows):
         paper.line()
         paper.line(section.title, "bold")

@@ -6,28 +6,36 @@ from scheduler.kubectl.assess import report_types
 from scheduler.model import reasons
 
 DEFINITIONS = {
-    "job": "A job is the pods that Muster would start together, in any namespace and for any scheduler. A plain Job with "
-    "parallelism N and N completions is one gang of N pods, even if they could work alone. Only pods "
-    "that ask for devices count. The figures are of one moment, and count GPUs as allocated, not as busy.",
-    "differences": "A job needs attention if Muster would reject it or never start it although each of its pods fits, or "
-    "if it stays partly started. The recommended installation is assumed, in which priorities keep preempting.",
-    "partlyStarted": "A job is partly started if some of its pods have nodes, but fewer than its minimum. The GPUs of "
-    "these pods count. A job that was created seconds ago may still be starting. A Job with more completions than "
-    "parallelism is no gang unless it declares one: Muster runs its pods in turn.",
-    "acrossRacks": "A running job counts if its pods are in several racks, and one rack could hold it by its requests, "
-    "selectors and tolerations. It fits now if its own GPUs and free ones suffice; no free GPU is offered to two jobs. "
-    "Without a level called rack, the finest level above the node stands for it.",
+    "job": (
+        "A job is a group of pods that Muster would start together, in any namespace and for any scheduler. A plain "
+        "Job with parallelism N and N completions is one gang of N pods, even if they could work alone. Only pods "
+        "that request devices are counted. The figures are a snapshot, and show which GPUs are allocated, not how "
+        "busy they are."
+    ),
+    "differences": (
+        "A job needs attention if Muster would reject it or never start it although each of its pods fits, or if it "
+        "stays partly started. This assumes the recommended installation, which has preemption turned on."
+    ),
+    "partlyStarted": (
+        "A job is partly started if some of its pods have nodes, but fewer than its minimum. The table shows the "
+        "GPUs that these pods hold. A job that was created seconds ago may still be starting. A Job with more "
+        "completions than parallelism is not a gang unless it declares one: Muster runs its pods in turn."
+    ),
+    "acrossRacks": (
+        "A running job is listed if its pods are in several racks, although one rack could hold it, given its "
+        "requests, selectors and tolerations. It fits now if its own GPUs and free ones suffice; no free GPU is "
+        "offered to two jobs. If no topology level is called rack, the lowest level above the node is used."
+    ),
     "stranded": (
-        "Free GPUs of schedulable nodes count if they stay free after every pending job that fits has started, while "
-        "another job still waits for GPUs. Running pods stay where they are. Jobs that could never fit are not "
-        "counted."
+        "Free GPUs of schedulable nodes are listed if they stay free after every pending job that fits has started, "
+        "while another job is still waiting for GPUs. Running pods stay where they are. Jobs that could never fit "
+        "are not counted."
     ),
     "pending": (
-        "Muster takes the jobs by priority, then by starvation deadline, which is early for old, short or small jobs. "
-        "Those that need half of the cluster are tried first. Each job that fits whole starts. Partly started jobs "
-        "give their GPUs back first, because Muster would not have started a part. Only starts that need no "
-        "preemption count, and no quota applies. Jobs that Kueue has not admitted come last, and may use the nodes of "
-        "any flavor."
+        "Muster orders the jobs by priority, and then prefers old, short or small jobs. Jobs that need half of the "
+        "cluster are tried first. A job starts if all its required pods fit. Partly started jobs give their GPUs "
+        "back first, because Muster would not have started only some of their pods. Preemption and quotas are not "
+        "simulated. Jobs that Kueue has not admitted come last, and may use the nodes of any flavor."
     ),
 }
 
@@ -36,9 +44,9 @@ ACCOUNT = {
     "across_racks": "in jobs across racks that would fit in one now",
     "across_busy_racks": "in jobs across racks that would fit in one if others moved",
     "stranded": "free, but no pending job can use them",
-    "other_in_use": "in use otherwise",
+    "other_in_use": "in use by other workloads",
     "usable_by_pending": "free, and pending jobs fit on them",
-    "idle": "free, and no job waits for them",
+    "idle": "free, and no job is waiting for them",
     "unavailable": "unused on cordoned or failed nodes, or tainted",
 }
 """The label of each `report_types.Account` field, with the wasted categories first."""
@@ -49,7 +57,7 @@ OBSTACLES: Mapping[report_types.Obstacle, str] = {
     "JobDoesNotFit": "a waiting pod would fit on the node, but not its whole job",
     "OtherResources": "the node has the GPUs for a waiting pod, but lacks CPU, memory or another resource",
     "TooFewOnNode": "the node has fewer free GPUs than any waiting pod needs",
-    "NodeNotEligible": "no waiting pod may use the node: GPU model, selector or taint",
+    "NodeNotEligible": "no waiting pod can use the node, because of its GPU model, labels or taints",
 }
 
 VERDICTS: Mapping[report_types.Verdict, str] = {
@@ -76,13 +84,13 @@ def summary(found: report_types.Assessment) -> Iterator[str]:
     if losses := list(_losses(found)):
         yield from losses
     elif not found.gpus.total:
-        yield "No GPUs were found, so there is no loss to count."
+        yield "No GPUs were found, so there is nothing to assess."
     elif found.notes:
-        yield "Nothing is lost in what could be counted. See the notes for what could not."
+        yield "No waste was found, but some objects could not be assessed. See the notes."
     else:
         yield (
-            "Nothing is lost now: no job is partly started, none spans racks although one would hold it, "
-            "and no free GPU is out of reach of a waiting job."
+            "No waste was found: no job is partly started, no job spans racks when one rack would hold it, and no "
+            "GPU is free but unusable while jobs are waiting."
         )
     yield from _starts(found.pending)
     if stopped := sum(job.code in ("NeverStarts", "Invalid") for job in found.differences):
@@ -97,7 +105,9 @@ def _losses(found: report_types.Assessment) -> Iterator[str]:
     if found.across_racks:
         jobs, now = found.across_racks, sum(bool(job.fits_now_in) for job in found.across_racks)
         level = jobs[0].level if len({job.level for job in jobs}) == 1 else "rack"
-        when = {len(jobs): " now", 0: " if other jobs moved"}.get(now, f", {now} of them now")
+        when = {len(jobs): " now", 0: " if other jobs moved"}.get(
+            now, f" ({now} of them now, the rest if other jobs moved)"
+        )
         yield (
             f"{reasons.counted(len(jobs), 'job')} with {_gpus(account.across_racks + account.across_busy_racks)} "
             f"{'spans' if len(jobs) == 1 else 'span'} several {level}s and would fit in one{when}."

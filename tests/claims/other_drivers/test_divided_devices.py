@@ -160,7 +160,8 @@ def test_pods_get_nodes_of_their_own_when_a_second_node_takes_none_and_are_told_
             await asyncio.sleep(gone_s)
         said = message(cluster, "gang-web")
         assert (
-            "lacks 1 node without another of its pods" in said and "its pods are placed on separate nodes until" in said
+            "lacks 1 node without another pod of the same gang" in said
+            and "its pods are placed on separate nodes until" in said
         )
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")

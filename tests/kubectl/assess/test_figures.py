@@ -62,7 +62,10 @@ def test_jobs_across_racks(source, tmp_path):
         ("two", 16, 2, ""),
     ]
     assert account(found) == {"across_racks": 16, "across_busy_racks": 16, "other_in_use": 56, "idle": 8}
-    assert found.summary[0] == "2 jobs with 32 GPUs span several racks and would fit in one, 1 of them now."
+    assert (
+        found.summary[0]
+        == "2 jobs with 32 GPUs span several racks and would fit in one (1 of them now, the rest if other jobs moved)."
+    )
 
 
 def test_a_job_that_keeps_its_pods_in_different_racks_loses_nothing(tmp_path):
@@ -104,7 +107,7 @@ def test_where_nothing_is_lost_it_reports_it(source, tmp_path):
     found = dump.assess(tmp_path)
     assert account(found) == {"other_in_use": 16, "usable_by_pending": 8, "idle": 8}
     assert verdicts(found) == {"new": "Starts", "huge": "GangLargerThanCluster"}
-    assert found.summary[0].startswith("Nothing is lost now")
+    assert found.summary[0].startswith("No waste was found: no job")
 
 
 @pytest.mark.parametrize(("declared", "first"), [({}, "old"), ({"muster.dev/expected-seconds": "600"}, "new")])
@@ -246,7 +249,7 @@ def test_a_volume_keeps_a_job_in_its_zone(tmp_path):
     dump.pod("other", 8, "full")
     dump.job("reader", 1, 8, volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}])
     found = dump.assess(tmp_path)
-    assert verdicts(found) == {"reader": "Starts"} and "volumes that the dump lacks" in found.notes[0]
+    assert verdicts(found) == {"reader": "Starts"} and "volumes that are not in the dump" in found.notes[0]
     term = {"matchExpressions": [{"key": zone, "operator": "In", "values": ["x"]}]}
     volume = dump.add(
         "v1", "PersistentVolume", "disk", spec={"nodeAffinity": {"required": {"nodeSelectorTerms": [term]}}}
@@ -290,7 +293,7 @@ def test_racks_by_a_label_that_has_to_be_named(tmp_path):
 def test_a_cluster_without_gpus(tmp_path):
     dump = dumps.Dump()
     dump.node("plain", gpus=0)
-    assert dump.assess(tmp_path).summary == ["No GPUs were found, so there is no loss to count.", "No job is pending."]
+    assert dump.assess(tmp_path).summary == ["No GPUs were found, so there is nothing to assess.", "No job is pending."]
     dump.job("lost", 1, 1)
     assert [job.verdict for job in dump.assess(tmp_path).pending] == ["NeverFits"]
 
@@ -332,4 +335,4 @@ def test_jobs_and_gpus_of_unknown_kinds_are_named(tmp_path):
     found = dump.assess(tmp_path)
     resources, owners = found.notes
     assert "nvidia.com/a100" in resources and "(Training ml/bert). If the dump lacks their kinds" in owners
-    assert found.summary[0].startswith("Nothing is lost in what could be counted")
+    assert found.summary[0].startswith("No waste was found, but some objects could not be assessed")

@@ -65,7 +65,7 @@ async def test_an_owner_reclaims_a_node_although_each_runs_a_covered_job(team: t
         await submit(team, "owner", "vision", 8)
         after = await nodes_of_jobs(team)
         assert after.keys() == {"owner", *(name for name, node in before.items() if node != after["owner"])}
-        await team.event_note(f"Job/{min(before.keys() - after.keys())}", "GangEvicted", "has reclaimed")
+        await team.event_note(f"Job/{min(before.keys() - after.keys())}", "GangEvicted", "needs them back")
 
 
 async def test_a_raised_job_preempts_only_its_own_team(team: teams.Team) -> None:

@@ -28,7 +28,10 @@ def test_the_long_job_yields_once_and_returns(restart_s):
         await site.wait(90)
         assert short.end == "Completed" and long.running() and not long.jobs[0].failures
         [message] = set(site.events("GangEvicted"))
-        assert "for Job default/short, because it is resumable and is expected to run on for much longer" in message
+        assert (
+            "for Job default/short, because it can resume from a checkpoint and is expected to keep running for much longer"
+            in message
+        )
 
     sites.run(play, "a", preempt="execute")
 

@@ -112,14 +112,14 @@ def test_a_moved_job_keeps_its_cover_under_a_new_leader():
 @pytest.mark.proof
 def test_the_event_of_a_move_says_why_and_where():
     started, [message] = play(move)
-    assert started and "is moved to free its nodes for Job default/large" in message
+    assert started and "is being moved to free its nodes for Job default/large" in message
     assert message.endswith(" restarts on a1.")
 
 
 @pytest.mark.proof
 def test_the_event_of_a_backfiller_names_the_starving_gang():
     is_early, [message] = play(backfill)
-    assert is_early and "ran on nodes that are reserved" in message and "for Job default/large" in message
+    assert is_early and "was running on nodes that are reserved" in message and "for Job default/large" in message
 
 
 @pytest.mark.slow

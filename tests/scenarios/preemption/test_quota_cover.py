@@ -140,7 +140,7 @@ def test_only_a_service_of_higher_priority_preempts_a_covered_job_when_a_node_is
         assert len(await teams.lost() - {"ours"}) == pods - 1
         assert teams.running("ours") == [pods]
         said = (each["message"] for each in teams.cluster.of("events") if each["reason"] == "GangEvicted")
-        assert any("the quotas exceed the usable GPUs" in text for text in said) == (pods == 2)
+        assert any("quotas add up to more than the usable GPUs" in text for text in said) == (pods == 2)
 
     run(play, 4, a=16, b=16)
 

@@ -142,7 +142,7 @@ def test_an_eviction_names_the_workload_and_of_another_team_only_the_tenant():
         await teams.job("owner", "speech", 1)
         first, second = scenarios.last_event(teams.cluster, "loan", "GangEvicted").split(". ")
         assert first.startswith(
-            "Job default/loan is evicted for Job default/owner, because its tenant had borrowed GPUs"
+            "Job default/loan is being evicted for Job default/owner, because its tenant has borrowed GPUs"
         )
         assert second.endswith("queued again.")
 
