@@ -3,7 +3,7 @@
 Times come from the API objects, so a job that began or ended while the observer was down is recorded correctly if its
 pods still exist. Only ungating and the deletion of a running pod leave no timestamp.
 
-A pod that only has Muster's gate is waiting for the scheduler, unless its workload is held or its queue is stopped.
+A pod that only has Muster's gate is waiting for the scheduler, unless it is held, stopped or rejected.
 """
 
 import itertools
@@ -12,15 +12,24 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from scheduler.cluster import caches, control_targets, mirror, mirrored_objects
-from scheduler.common.apiserver import timestamps
+from scheduler.common.apiserver import paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.model import names
 from scheduler.objects import kueue, pods
 from scheduler.observer import job_shapes, records
 from scheduler.workloads import identities, observed_gangs
+from scheduler.writer import gang_placement
 
 FAILURES = ("Failed", "FailureTarget")
 """The conditions of a job that has failed as a whole."""
+
+PHASES = mirror.Kind(
+    "gangplacements.phase",
+    (paths.of(names.API_VERSION, names.PLURAL),),
+    lambda item: (item.get("status") or {}).get("phase") or "",
+    withholds=False,
+)
+"""The phase of each GangPlacement, which shows whether Muster has rejected the gang."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,12 +74,22 @@ class JobRecorder:
         self._queueing: dict[str, _Queueing] = {}
         self._queueing_gang: dict[mirror.Key, str] = {}
         self._moved_workloads: set[mirror.Key] = set()
+        self._phases: dict[str, str] = {}
+        self._new_phases: set[str] = set()
         self._touched = dict(state.jobs)
 
     def changed(self, change: mirror.Change) -> None:
-        """Remember a changed Kueue Workload for the next update. Other changes are ignored."""
+        """Remember a changed Kueue Workload or GangPlacement for the next update. Other changes are ignored."""
         if change.kind in (kueue.WORKLOADS, "workloads.raw"):
             self._moved_workloads.add(change.key)
+        elif change.kind == PHASES.name:
+            gang = "/".join(change.key)
+            if change.after:
+                self._phases[gang] = change.after
+            else:
+                self._phases.pop(gang, None)
+            if gang in self._latest and change.after != change.before:
+                self._new_phases.add(gang)
 
     def update(self, moment: Moment, stops_changed: bool = False) -> None:
         """Apply all pod and Workload changes since the last update to the recorded jobs."""
@@ -90,7 +109,9 @@ class JobRecorder:
                 self.failed_at.pop(uid, None)
             elif (pod.claims or pod.extended) and (identity := cache.gang_of(pod)):
                 dirty[identity.key] = identity
-        for known in map(cache.pod_of, self._job_of) if stops_changed else ():
+        judged = [uid for gang in self._new_phases & self._latest.keys() for uid in self._latest[gang].pods]
+        self._new_phases.clear()
+        for known in map(cache.pod_of, self._job_of if stops_changed else judged):
             if known and known.gates and (identity := cache.gang_of(known)):
                 dirty[identity.key] = identity
         for _, identity in sorted(dirty.items()):
@@ -153,7 +174,10 @@ class JobRecorder:
         if not (gated := [pod for pod in own if _awaits_muster(pod) and job.pods.get(pod.uid, 0) < 0]):
             return
         is_held = any(each.hold == "true" for each in control_targets.of_gang(self._cache, identity))
-        place = records.GATED if is_held or self._is_stopped(job.shape.tenant) else records.PENDING
+        # While a rejected job is being deleted, its GangPlacement disappears or reports missing pods.
+        if (phase := self._phases.get(job.gang)) and (len(own) >= job.shape.needed or not job.rejected):
+            job.rejected = phase == gang_placement.Phase.REJECTED.value
+        place = records.GATED if is_held or job.rejected or self._is_stopped(job.shape.tenant) else records.PENDING
         for pod in gated:
             if (job.pods[pod.uid], place) == (records.GATED, records.PENDING):
                 _ready(job, moment.now - job.waited_s)

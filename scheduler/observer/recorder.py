@@ -40,7 +40,8 @@ class Recorder:
         self._jobs = job_recorder.JobRecorder(self.cache, record.state, self._setup.is_stopped)
         self._nodes = node_recorder.NodeRecorder(self.cache, record)
         self.cache.listen(self._jobs.changed, self._nodes.changed, self._setup.changed)
-        self.cache.store.set_kinds((*self._kinds(), *(() if settings is None else setup_recorder.KINDS)))
+        of_muster = () if settings is None else (*setup_recorder.KINDS, job_recorder.PHASES)
+        self.cache.store.set_kinds((*self._kinds(), *of_muster))
         self._policy = policies.load(policies.DEFAULT)
         self._restarted = True
 

@@ -56,7 +56,7 @@ class JobState(StrEnum):
 
 
 class Outcome(StrEnum):
-    """How a job's pods ended. If they differ, the last of these counts."""
+    """How a job's pods ended. If they differ, the last of these counts. A job that is `REJECTED` may still exist."""
 
     UNKNOWN = ""
     SUCCEEDED = "succeeded"
@@ -64,6 +64,7 @@ class Outcome(StrEnum):
     SUSPENDED = "suspended"
     FAILED = "failed"
     EVICTED = "evicted"
+    REJECTED = "rejected"
 
 
 class Changed(StrEnum):
@@ -137,9 +138,12 @@ class Job(msgspec.Struct, omit_defaults=True):
     ready_s : int
         When its most recent pod was created or ungated.
     queued_s : int
-        When it had enough ungated pods and began to wait for the scheduler, or 0. A hold or a stop postpones it by its length.
+        When it had enough ungated pods and began to wait for the scheduler, or 0. A hold, a stop or a rejection
+        postpones it by its length.
     waited_s : int
-        How long it had waited before its latest hold or stop.
+        How long it had waited before its latest hold, stop or rejection.
+    rejected : bool
+        Whether Muster's latest verdict is a rejection. It is not kept in `outcome`, so that earlier releases can read the state.
     last_start_s : int
         When its last required pod started, or 0.
     end_s : int
@@ -163,6 +167,7 @@ class Job(msgspec.Struct, omit_defaults=True):
     pods: dict[str, int] = {}
     outcome: Outcome = Outcome.UNKNOWN
     waited_s: int = 0
+    rejected: bool = False
 
 
 class NodeHistory(msgspec.Struct, omit_defaults=True):
@@ -286,7 +291,7 @@ def _row(job: Job, open_until_s: int) -> dict[str, object]:
         "start_s": job.last_start_s or "",
         "end_s": "" if open_until_s else end_s,
         "estimated": job.estimated,
-        "outcome": "" if open_until_s else job.outcome,
+        "outcome": Outcome.REJECTED if job.rejected and not job.runs else "" if open_until_s else job.outcome,
         "pod_runs": msgspec.json.encode(job.runs).decode(),
     }
 

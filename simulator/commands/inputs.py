@@ -35,6 +35,7 @@ with lazy_imports.deferred():
     from simulator.collectives import runtimes, speeds
     from simulator.commands import console
     from simulator.fleet import fleets, machines
+    from simulator.observed import saved_clusters
     from simulator.planning import demands
     from simulator.report import provenance
     from simulator.trace import column_maps, content, jobs, pods, samples, summary, synthetic, traces, workloads
@@ -392,7 +393,7 @@ def read(given: Arguments) -> Inputs:
     fleet = fleets.read(given.fleet, rack_nodes=given.rack_nodes)
     size = pods.of_fleet(fleet.nodes(), given.gpus_per_pod or 0)
     options = trace_options(given.columns, given.processors_per_gpu, given.any_gpu_model, size)
-    made = None if drawn is not None else traces.read(path, options)
+    made = None if drawn is not None else saved_clusters.read_trace(path, options, fleet)
     if made is not None and not given.keep_impossible:
         refuse_impossible(made, path, fleet)
     console.note([*(made.notes if made else ()), *fleets.notes(fleet), *(missing_gpus(made, fleet) if made else ())])

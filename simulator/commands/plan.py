@@ -25,6 +25,7 @@ with lazy_imports.deferred():
     from simulator.collectives import runtimes
     from simulator.commands import replay, slow_paths
     from simulator.fleet import fleets
+    from simulator.observed import saved_clusters
     from simulator.planning import (
         calibrations,
         cases,
@@ -44,7 +45,7 @@ with lazy_imports.deferred():
         unstartable_jobs,
     )
     from simulator.report import page, results, sheet, units
-    from simulator.trace import cell_values, jobs, pods, samples, submissions, synthetic, traces
+    from simulator.trace import cell_values, jobs, pods, samples, submissions, synthetic
 
 DAYS_A_MONTH = 30.44
 
@@ -58,6 +59,8 @@ WORDS = {
 
 FITTED = "fitted"
 """Instead of a queue mode: the one that fits the recorded starts best."""
+
+CHANGING_NODES = "the number of usable nodes changed during the record; the calibration uses the nodes of each moment"
 
 TERM = re.compile(r"\s*(?:(?P<machine>[^=]*[^=\s])\s*=\s*)?(?P<number>(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?)\s*")
 
@@ -382,17 +385,17 @@ class Reading:
             memory_mib=min(size.memory_mib, offered.memory_mib),
         )
         if size not in self._traces:
-            self._traces[size] = self._read(size)
+            self._traces[size] = self._read(size, fleet)
         return self._traces[size]
 
-    def _read(self, size: pods.PodSize) -> jobs.Trace:
+    def _read(self, size: pods.PodSize, fleet: fabrics.Fabric) -> jobs.Trace:
         path = Path(self.spec.trace)
         if inputs.is_workload(path) or (self.spec.trace == "demo" and not path.exists()):
             drawn = samples.demo() if self.spec.trace == "demo" else synthetic.read(path)
             trace = synthetic.generate(drawn, np.random.default_rng(0))
         else:
             given = {name: self.given[name] for name in ("columns", "processors_per_gpu", "any_gpu_model")}
-            trace = traces.read(path, inputs.trace_options(**given, size=size))
+            trace = saved_clusters.read_trace(path, inputs.trace_options(**given, size=size), fleet)
         trace = trace.head(self.given["head"]) if self.given["head"] else trace
         return demands.cut(submissions.numbered(trace), size.gpus_per_node)
 
@@ -526,6 +529,12 @@ class _Planner:
             today = replace(self.reading, spec=spec.model_copy(update={"add": {}})).case(
                 "today", plan_documents.Settings()
             )
+        folder = saved_clusters.folder_of(Path(spec.trace))
+        if folder and folder == Path(spec.fleet or "") and (history := saved_clusters.over_time(folder, today.trace)):
+            fleet, absences = history
+            today = replace(today, fleet=fleet, broken=replace(faults.NO_LOST_WORK, maintenance=absences))
+            self.notes.append(CHANGING_NODES)
+            console.note([CHANGING_NODES])
         if spec.queue is None:  # of rules that fit equally well, Muster's is the least likely to have made the record
             plain = replace(today.queue, mode=defaults.PEER_MODE, least_bandwidth=0, patience_s=0.0)
             today = replace(today, queue=plain)

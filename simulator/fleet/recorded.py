@@ -1,19 +1,34 @@
-"""The nodes of a saved record. It describes every node that was ever seen, also those that others have replaced."""
+"""The nodes of a saved record. The record describes every node that was ever seen, also those that are gone."""
 
 import json
+import math
+from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from scheduler.model import fabrics
+from scheduler.model import fabrics, reasons
 from scheduler.observer import records
 from simulator.fleet import dump
-from simulator.trace import content
+from simulator.trace import caveats, content
+
+GONE = "left out: gone when the record was saved"
+NEVER_USABLE = "left out: cordoned or not ready during the whole record"
+ADDED = "joined the cluster during the record; the replay has such nodes from the start"
+OUT_OF_SERVICE = "counted as usable, although cordoned or not ready when the record was saved"
 
 
 def read(folder: Path) -> fabrics.Fabric:
-    """Return the nodes that the cluster had when it last had the most, or raise `BadInput`."""
-    path, state = folder / records.FLEET, read_state(folder)
+    """Return the nodes that existed when the record was saved, or raise `BadInput`."""
+    state = read_state(folder)
+    names = at_saving(state) or at_peak(state)
+    fleet = with_nodes(folder, state, names)
+    fleet.graph.graph[dump.NOTES] = (*fleet.graph.graph[dump.NOTES], *_notes(state, names))
+    return fleet
+
+
+def with_nodes(folder: Path, state: records.State, names: Collection[str]) -> fabrics.Fabric:
+    """Return the named nodes of a record, or raise `BadInput`."""
+    path = folder / records.FLEET
     documents = content.documents(str(path), content.text(str(path), content.read(path)), records.RecordError)
-    names = at_peak(state)
     try:
         items = [
             item
@@ -36,10 +51,15 @@ def read_state(folder: Path) -> records.State:
     return records.read_state(content.text(str(path), content.read(path)), str(path))
 
 
+def at_saving(state: records.State) -> set[str]:
+    """Return the nodes that existed at the end. A cordoned or failed node counts, unless it was never in service."""
+    return {name for name, history in state.nodes.items() if history.in_service and not history.gone_s}
+
+
 def at_peak(state: records.State) -> set[str]:
-    """Return the most nodes that existed together. A cordoned or failed node counts, unless it never came back."""
+    """Return the largest set of nodes that existed at the same time."""
     spans = {
-        name: (history.in_service[0][0], history.in_service[-1][1] if history.gone_s else float("inf"))
+        name: (history.in_service[0][0], history.in_service[-1][1] if history.gone_s else math.inf)
         for name, history in state.nodes.items()
         if history.in_service
     }
@@ -48,3 +68,29 @@ def at_peak(state: records.State) -> set[str]:
         if (count := count + step) >= most and step > 0:
             most, peak_s = count, time_s
     return {name for name, (first, last) in spans.items() if first <= peak_s < last} or set(state.nodes)
+
+
+def _notes(state: records.State, names: Collection[str]) -> Iterator[str]:
+    """Yield how the nodes of the replay differ from those on which the jobs ran."""
+    if not at_saving(state):
+        yield (
+            "the cluster had no usable GPU nodes when the record was saved, so the replay uses the"
+            f" {reasons.counted(len(names), 'node')} that it had at its largest"
+        )
+        return
+    began_s, found = state.observed[0][0] if state.observed else 0, caveats.Caveats("node")
+    for name, history in sorted(state.nodes.items()):
+        if name not in names:
+            found.add(name, GONE if history.gone_s else NEVER_USABLE)
+            continue
+        if history.in_service[0][0] > began_s:
+            found.add(name, ADDED)
+        if history.in_service[-1][1]:
+            found.add(name, OUT_OF_SERVICE)
+    yield from found.notes()
+    at_first = sum(bool(each.in_service) and each.in_service[0][0] <= began_s for each in state.nodes.values())
+    if (most := len(at_peak(state))) > len(names):
+        yield (
+            f"the replay has the {reasons.counted(len(names), 'node')} that existed when the record was saved. The cluster"
+            f" began with {at_first} and had up to {most}; for another size, use plan --add or --fleet"
+        )

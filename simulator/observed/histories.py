@@ -46,6 +46,8 @@ class History:
         None where no node with accelerators was seen.
     schedules : bool
         Whether Muster was scheduling at the end.
+    removed_rows : int
+        How many rows were deleted from the trace after it was saved.
     """
 
     began_s: int
@@ -57,6 +59,7 @@ class History:
     in_service: Mapping[str, list[records.Interval]]
     schedules: bool = False
     changes: tuple[records.Change, ...] = ()
+    removed_rows: int = 0
 
 
 def overlap(one: tuple[float, float], other: tuple[float, float]) -> float:
@@ -82,7 +85,7 @@ def read(files: records.Files, folder: str = "") -> History:
     if state.exported_jobs is None:
         state, trace = records.exported(state, records.committed(trace, state, names[records.TRACE]))
     began_s, ended_s = state.observed[0][0], state.observed[-1][1]
-    every = _jobs(names[records.TRACE], trace, state) if state.exported_jobs else ()
+    every = tuple(_jobs(names[records.TRACE], trace, state)) if state.exported_jobs else ()
     fleet = _fleet(names[records.FLEET], files[records.FLEET], state) if state.nodes else None
     whole = {node.name for node in fleet.nodes() if node.gpus} if fleet else set()
     in_service = {
@@ -102,6 +105,7 @@ def read(files: records.Files, folder: str = "") -> History:
         in_service,
         state.settings is not None,
         tuple(state.changes),
+        (state.exported_jobs or 0) - len(every),
     )
 
 
@@ -122,9 +126,9 @@ def _fleet(file: str, data: bytes, state: records.State) -> fabrics.Fabric:
 
 def _jobs(file: str, data: bytes, state: records.State) -> Iterator[Job]:
     table = tables.of_bytes(file, data).need(records.FIRST_COLUMNS, records.COLUMNS)
-    if len(table) != state.exported_jobs:
+    if len(table) > (state.exported_jobs or 0):
         problem = f"has {len(table)} jobs, but {records.STATE} says {state.exported_jobs}"
-        raise records.RecordError(problem, file=file, remedy="use the files of one record as they were saved")
+        raise records.RecordError(problem, file=file, remedy="remove the added rows, or save the record again")
     trace = muster_columns.read(table, "record")
     index = {name: job for job, name in enumerate(trace.names.tolist())}
     times = ("submit_s", "eligible_s", "start_s", "end_s")

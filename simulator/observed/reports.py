@@ -34,6 +34,8 @@ def report(
         "duration": units.duration(history.ended_s - history.began_s),
         "gaps": [{"from": units.stamp(start), "to": units.stamp(end)} for start, end in history.gaps],
     }
+    edits = [f"{records.TRACE} lacks {units.counted(history.removed_rows, 'row')} that the saved record had."]
+    edits *= bool(history.removed_rows)
     if history.schedules:
         if policy or resumable:
             flag = "--policy FILE" if policy else f"--resumable {resumable}"
@@ -41,7 +43,8 @@ def report(
                 f"save it with --save FOLDER, and run: muster-sim {'compare' if policy else 'replay'} FOLDER {flag}"
             )
             raise records.RecordError("Muster already schedules in this record", file=folder, remedy=remedy)
-        return span | periods.report(history)
+        answer = periods.report(history)
+        return span | answer | {"assumptions": [*edits, *answer["assumptions"]]}
     by_treatment: dict[arrivals.Treatment, list[histories.Job]] = {arrivals.Treatment.REFUSED: [*history.jobs]}
     arrived: list[arrivals.Arrival] = []
     compared = figures.Comparison()
@@ -81,6 +84,7 @@ def report(
         "behindKueue": behind_kueue,
         "differences": [{"job": name, **each._asdict()} for name, each in worse.items()],
         "assumptions": [
+            *edits,
             *assumptions.of(history, by_treatment, arrived, compared, chosen),
             *([resumable_jobs.assumption(resumable)] if resumed else []),
         ],

@@ -8,14 +8,14 @@ from scheduler.model import reasons
 EXAMPLES = 3
 
 
-def note(noun: str, reason: str, names: Iterable[object]) -> list[str]:
+def note(noun: str, reason: str, names: Iterable[object], examples: int = EXAMPLES) -> list[str]:
     """Return a note with the number of affected things and the first of their names, or no note if there are none.
 
     >>> note("job", "left out: no end", "abcd"), note("job", "left out", [])
     (['4 jobs left out: no end (a, b, c, ...)'], [])
     """
     listed = list(names)
-    shown = ", ".join(map(str, listed[:EXAMPLES])) + ", ..." * (len(listed) > EXAMPLES)
+    shown = ", ".join(map(str, listed[:examples])) + ", ..." * (len(listed) > examples)
     return [f"{reasons.counted(len(listed), noun)} {reason} ({shown})"] if listed else []
 
 
@@ -30,8 +30,8 @@ def alike(field: str, names: Iterable[str]) -> list[str]:
 class Caveats:
     """The names of the affected things by reason. `noun` says what they are, such as "job"."""
 
-    def __init__(self, noun: str) -> None:
-        self._noun = noun
+    def __init__(self, noun: str, examples: int = EXAMPLES) -> None:
+        self._noun, self._examples = noun, examples
         self._names: dict[str, dict[str, None]] = {}
 
     def add(self, name: str, *why: str) -> None:
@@ -39,4 +39,6 @@ class Caveats:
             self._names.setdefault(reason, {})[name] = None
 
     def notes(self) -> list[str]:
-        return [text for reason, names in self._names.items() for text in note(self._noun, reason, names)]
+        return [
+            text for reason, names in self._names.items() for text in note(self._noun, reason, names, self._examples)
+        ]

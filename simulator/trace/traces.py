@@ -49,6 +49,8 @@ class Options:
         Column by field, for tables of no known format: see `column_maps`.
     any_gpu_model : bool
         Jobs may run on other GPU models than they asked for.
+    refusals : Refusals
+        For a record of jobs.
     """
 
     pod_size: pods.PodSize = pods.DEFAULT
@@ -56,6 +58,7 @@ class Options:
     capacity: pools.Capacity | None = None
     columns: Mapping[str, str] = field(default_factory=dict)
     any_gpu_model: bool = False
+    refusals: observed.Refusals = observed.Refusals()
 
 
 Reader = Callable[[tables.Table, str, Options], jobs.Trace]
@@ -269,7 +272,7 @@ def _reader(source: tables.Table, options: Options) -> Reader:
         return lambda own, name, o: prometheus.read(own.file, prometheus.of_table(own), name, own.sha256, o.pod_size)
     have = {tables.plain(column) for column in source.frame.columns}
     if "pod_runs" in have and not options.columns:
-        return lambda own, name, o: observed.read(own, name, o.pod_size)
+        return lambda own, name, o: observed.read(own, name, o.pod_size, o.refusals)
     if slurm_database.is_table(source.frame.columns):
         return lambda own, name, o: slurm_database.read(own, name, o.columns, o.pod_size)
     share = {columns: len(have & set(map(tables.plain, columns))) / len(columns) for columns in READERS}

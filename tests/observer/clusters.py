@@ -108,7 +108,7 @@ class Cluster:
 
     def delete(self, plural, *names):
         for name in names:
-            key = "" if plural in ("nodes", "queuestops") else "ml", name
+            key = "" if plural in ("nodes", "queuestops", "tenants") else "ml", name
             del self.objects[(f"/{plural}", *key)]
             for kind in self._kinds(f"/{plural}"):
                 self.observer.cache.store._drop(kind, key)

@@ -41,7 +41,11 @@ def test_the_manual_has_the_output(saved, capsys, request):
     [
         (records.STATE, lambda data: data.replace(b"1800003600", b"1800003600000"), "which is not in Unix seconds"),
         (records.STATE, lambda _: None, "no record: state.json is missing"),
-        (records.TRACE, lambda data: data[: data.rindex(b"ml/")], "trace.csv: has 3 jobs, but state.json says 4"),
+        (
+            records.TRACE,
+            lambda data: data + data[data.rindex(b"ml/") :],
+            "trace.csv: has 5 jobs, but state.json says 4",
+        ),
         (
             records.TRACE,
             lambda data: data.replace(b"running", b"on"),

@@ -1,14 +1,14 @@
 """The record of a cluster's jobs: Muster's columns, and the time in which each pod held its GPUs."""
 
-from collections.abc import Sequence
-from dataclasses import replace
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 import msgspec
 import numpy as np
 import polars as pl
 
-from scheduler.model import gangs, requests
+from scheduler.model import gangs, reasons, requests
 from scheduler.observer import records
 from simulator.trace import backlogs, bad_rows, caveats, content, gpu_slices, jobs, pods, repeats, requeues, tables
 from simulator.trace.dumps import gpu_requests, workload_runs
@@ -18,11 +18,30 @@ COLUMNS = (*muster_columns.REQUIRED, "first_start_s", "start_s", "end_s", "estim
 
 ESTIMATED = "lost pods while the observer was down, so the run time is an estimate"
 MERGED = "had too many pods to record each, so the run time is an estimate that includes the pauses between them"
-DECLARED = "still ran when the record was saved, and run for as long as they declared"
-LOST_WORK = "run times include the work that evictions have cost, so the replay's evictions cost no more; see --faults"
+DECLARED = "still running when the record was saved, replayed with the declared run time"
+LOST_WORK = "recorded run times already include lost work, so simulated evictions add none; see --faults"
 NOT_QUEUED = f"left out: suspended, held or gated, and not known from {records.STATE} to wait in Kueue"
+DELETED = "left out: rejected by Muster or impossible on the saved cluster, and then deleted"
+MISTAKEN = "left out: still present, but unable to start for a reason other than the size of the cluster"
+TOO_LARGE = (
+    f"counted as demand, although too large for the cluster; to leave one out, delete its row in {records.TRACE}"
+)
+NODES_GONE = "left out: ran on nodes that are gone, and cannot run on any of the remaining nodes"
+
+NAMED = 20
+"""How many jobs each of these last notes names."""
+
+NEEDS_MORE_NODES = (None, reasons.Reason.TOO_LARGE)
 
 _decode = msgspec.json.Decoder(list[records.PodRun]).decode
+
+
+@dataclass(frozen=True, slots=True)
+class Refusals:
+    """Functions that say why Muster would reject a gang: in the cluster as it was saved, and on the nodes of the replay."""
+
+    saved: Callable[[gangs.Gang], reasons.Reason | None] = lambda _: None
+    replayed: Callable[[gangs.Gang], reasons.Reason | None] = lambda _: None
 
 
 def runs_of(table: tables.Table, row: int) -> list[records.PodRun]:
@@ -36,7 +55,9 @@ def runs_of(table: tables.Table, row: int) -> list[records.PodRun]:
         ) from error
 
 
-def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> jobs.Trace:
+def read(
+    source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, refusals: Refusals = Refusals()
+) -> jobs.Trace:
     """Make a trace in which each job has the GPU time of its pods, or raise `TraceError`."""
     source = source.need(COLUMNS, (*records.COLUMNS, *muster_columns.SHAPE_COLUMNS))
     submit, first, end = (_times(source, field) for field in ("submit_s", "first_start_s", "end_s"))
@@ -56,7 +77,9 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
     )
     estimated, so_far = source.integers("estimated", 0, 1, 0), source.spans("duration_s", job_lists.MAX_DURATION_S, 0)
     found, slices = caveats.Caveats("job"), gpu_slices.Slices(dict(size.slices))
-    kinds = _kinds(source)
+    kinds, outcomes = _kinds(source), _texts(source, "outcome")
+    unfit = caveats.Caveats("job", NAMED)
+    gone = {node for node, history in state.nodes.items() if history.gone_s}
     shapes: dict[tuple[jobs.JobShape, bool], int] = {}
     ran: list[int] = []
     duration, shape = np.zeros(len(trace)), np.zeros(len(trace), dtype=np.int32)
@@ -65,7 +88,16 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
         if row not in chains:
             continue
         last = chains[row][-1]
-        if not (runs := [run for each in chains[row] for run in runs_of(source, each)]) and np.isnan(waited[row]):
+        runs = [run for each in chains[row] for run in runs_of(source, each)]
+        if not runs and (outcomes[row] == records.Outcome.REJECTED or not np.isnan(waited[row])):
+            verdict = _verdict(refusals.saved(trace.gang(job)), outcomes[row], has_ended=bool(end[row]))
+            unfit.add(own, *filter(None, [verdict]))
+            if verdict in (DELETED, MISTAKEN):
+                continue
+        if any(run.node in gone for run in runs) and refusals.replayed(trace.gang(job)) not in NEEDS_MORE_NODES:
+            unfit.add(own, NODES_GONE)
+            continue
+        if not runs and np.isnan(waited[row]):
             found.add(own, NOT_QUEUED if held_back[row] else f"left out: {job_lists.NEVER_RAN}")
             continue
         ran.append(job)
@@ -97,9 +129,21 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
         )
     held = replace(trace, shapes=tuple(each for each, _ in shapes), shape=shape, duration_s=duration)
     lost = state.settings is not None or len(chains) < len(source)
-    notes = (*trace.notes, *found.notes(), *slices.notes(), *[LOST_WORK] * lost)
+    notes = (*trace.notes, *unfit.notes(), *found.notes(), *slices.notes(), *[LOST_WORK] * lost)
     held = replace(held.take(np.array(ran), "ran"), sha256=trace.sha256, notes=notes, has_lost_work=lost)
     return jobs.with_backlog(held, waited[[rows[own] for own in held.names.tolist()]])
+
+
+def _verdict(refusal: reasons.Reason | None, outcome: str, has_ended: bool) -> str:
+    """Return the note for a job that never ran, or "" if it is ordinary demand.
+
+    Records of earlier releases lack the outcome "rejected", and so do jobs without a GangPlacement. `refusal` covers those.
+    """
+    if refusal is None and outcome != records.Outcome.REJECTED:
+        return ""
+    if has_ended:
+        return DELETED
+    return TOO_LARGE if refusal is reasons.Reason.TOO_LARGE else MISTAKEN
 
 
 def _times(source: tables.Table, field: str) -> jobs.Floats:
@@ -143,7 +187,8 @@ def _waits(source: tables.Table, state: records.State) -> tuple[jobs.Floats, np.
     ran_until = np.fmax(first, start) + source.spans("duration_s", job_lists.MAX_DURATION_S)
     now = backlogs.latest(submit, eligible, end, ran_until, state.observed)
     in_kueue = np.array([name.partition("/")[0] in state.kueue_namespaces for name in source.text("name")])
-    since = np.where(np.isnan(eligible) & in_kueue, submit, eligible)
+    rejected = np.array(_texts(source, "outcome")) == records.Outcome.REJECTED.value
+    since = np.where(np.isnan(eligible) & (in_kueue | rejected), submit, eligible)
     until = np.where(np.isnan(first), np.where(np.isnan(end), np.inf, end), np.nan)
     return backlogs.waited_s(since, until, now), np.isnan(since)
 

@@ -33,9 +33,9 @@ rules:
     resources: [workloads, topologies]
     verbs: [list, watch]
   {{- if include "muster.schedules" . }}
-  # The set-up with which the record is replayed, and whose jobs may not start.
+  # The set-up with which the record is replayed, and which jobs are stopped or rejected.
   - apiGroups: [muster.dev]
-    resources: [tenants, scoringpolicies, queuestops]
+    resources: [tenants, scoringpolicies, queuestops, gangplacements]
     verbs: [list, watch]
   {{- end }}
 ---
