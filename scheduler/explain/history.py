@@ -24,6 +24,8 @@ GANGS = 2000
 EACH = 16
 """The maximum number of entries per gang."""
 
+_Roles = tuple[gangs.Role, ...]
+
 
 @dataclass(frozen=True, slots=True)
 class Entry:
@@ -39,7 +41,7 @@ class _Ended(NamedTuple):
     """A gang that has ended. Many gangs share their roles; `packed` has the rest of the description, and the entries."""
 
     identity: observed_gangs.Identity
-    roles: tuple[gangs.Role, ...]
+    roles: _Roles
     packed: bytes
 
 
@@ -52,12 +54,14 @@ class History(observers.Listener):
     """Records the scheduler's decisions per gang. A gang's entries outlive it until newer gangs displace them.
 
     When a gang ends, its entries move from `_entries` to `_ended`. There they are compressed with the first ended gang
-    as the dictionary, since gangs differ in little more than names and times.
+    as the dictionary, since gangs differ in little more than names and times. A gang shrinks as its pods succeed, so
+    `_largest` has the roles of each running gang at its largest.
     """
 
     now: Callable[[], datetime.datetime] = utc
     _entries: OrderedDict[str, tuple[Entry, ...]] = field(default_factory=OrderedDict)
     _ended: dict[str, _Ended] = field(default_factory=dict)
+    _largest: dict[str, _Roles] = field(default_factory=dict)
     _dictionary: bytes = field(default=b"", init=False)
 
     def of(self, key: str) -> tuple[Entry, ...]:
@@ -90,6 +94,9 @@ class History(observers.Listener):
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
         """Add each action that the scheduler decided on, such as a start or an eviction, to the history of its gang."""
         for effect in follows:
+            if isinstance(effect, effects.Start | effects.Refill):
+                before = self._largest.get(effect.gang.name, ()) if isinstance(effect, effects.Refill) else ()
+                self._largest[effect.gang.name] = max(effect.gang.roles, before, key=_pods)
             if isinstance(effect, effects.Refill) and not (effect.ranks or effect.shrunk):
                 continue  # some pods finished, and the others keep their devices
             self._note(effect.gang.name, Entry(self.now(), type(effect).__name__, text(effect), effect.because))
@@ -107,6 +114,7 @@ class History(observers.Listener):
 
     def ended(self, timeline: timelines.Timeline) -> None:
         """Record the end of a gang that has a history, and store its description for later queries."""
+        largest = self._largest.pop(timeline.key, ())
         if timeline.workload is None or timeline.key not in self._entries:
             return
         last = self.of(timeline.key)[-1].what
@@ -114,12 +122,12 @@ class History(observers.Listener):
             return  # it never had a pod, and Kueue will request the admission check again
         if last != effects.Evict.__name__:
             self._note(timeline.key, Entry(self.now(), "Ended", _after(timeline)))
-        self._pack(timeline.key, timeline.workload)
+        self._pack(timeline.key, timeline.workload, largest)
 
-    def _pack(self, key: str, workload: observed_gangs.ObservedGang) -> None:
+    def _pack(self, key: str, workload: observed_gangs.ObservedGang, largest: _Roles) -> None:
         gang = workload.gang
         rest = {each.name: getattr(gang, each.name) for each in fields(gang) if each.init} if gang else {}
-        roles = _shared(rest.pop("roles", ()))
+        roles = _shared(max(rest.pop("roles", ()), largest, key=_pods))
         content = pickle.dumps((self.of(key), replace(workload, gang=None, members=(), error=None, held=None), rest))
         self._dictionary = self._dictionary or content
         packer = zlib.compressobj(zdict=self._dictionary)
@@ -138,6 +146,11 @@ class History(observers.Listener):
         if len(self._entries) > GANGS:
             oldest, _ = self._entries.popitem(last=False)
             self._ended.pop(oldest, None)
+            self._largest.pop(oldest, None)
+
+
+def _pods(roles: Sequence[gangs.Role]) -> int:
+    return sum(role.count for role in roles)
 
 
 @functools.lru_cache(maxsize=256)

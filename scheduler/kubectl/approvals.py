@@ -1,9 +1,9 @@
 """List, approve and deny Approval objects: agent requests that the gateway holds until a person decides."""
 
-from scheduler.common import approval_details, scheduler_client
+from scheduler.common import approval_details, scheduler_client, short_times
 from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.kubectl import tables, views
+from scheduler.kubectl import tables
 from scheduler.model import names
 
 PLURAL = "approvals"
@@ -60,7 +60,7 @@ def table(paper: tables.Paper, answer: scheduler_client.Answer) -> None:
             item["metadata"]["name"],
             _state(item) or "Waiting",
             (item.get("status") or {}).get("by", ""),
-            views.age(item["metadata"]["creationTimestamp"]),
+            short_times.age(item["metadata"]["creationTimestamp"]),
             item["spec"]["principal"],
             item["spec"]["wants"],
             (item["spec"].get("request") or {}).get("arguments", ""),

@@ -590,13 +590,23 @@ def approve(ticket: str, deny: bool, reason: str, **values: Any) -> None:
     call.write(answer, lambda paper: approvals.sentence(paper, answer))
 
 
+observer_option = click.option(
+    "--observer",
+    default="",
+    envvar="MUSTER_OBSERVER",
+    metavar="URL",
+    help="URL of the observer for a direct connection. By default it is reached through a port-forward.",
+)
+
+
 @group.command()
 @click.option(
     "--port", type=click.IntRange(0, 65535), default=0, help="Local port to listen on. Defaults to any free port."
 )
 @click.option("--no-browser", is_flag=True, help="Print the URL without opening a browser.")
+@observer_option
 @common
-def console(port: int, no_browser: bool, **values: Any) -> None:
+def console(port: int, no_browser: bool, observer: str, **values: Any) -> None:
     """Open the web console in a browser.
 
     The console shows all devices and the pending gangs, as far as your RBAC permissions allow. Press Ctrl-C to stop.
@@ -610,7 +620,7 @@ def console(port: int, no_browser: bool, **values: Any) -> None:
         if not no_browser:
             webbrowser.open(address)
 
-    asyncio.run(consoles.serve(call.where, port, ready))
+    asyncio.run(consoles.serve(call.where, port, ready, observer))
 
 
 @group.command()
@@ -672,13 +682,7 @@ def bypass(undo: bool, **values: Any) -> None:
 
 def recorded(command: Command) -> Command:
     """Give a command the options that say where the record of jobs is."""
-    command = click.option(
-        "--observer",
-        default="",
-        envvar="MUSTER_OBSERVER",
-        metavar="URL",
-        help="URL of the observer for a direct connection. By default it is reached through a port-forward.",
-    )(command)
+    command = observer_option(command)
     return click.option(
         "--from",
         "folder",

@@ -1,21 +1,31 @@
 """`kubectl muster console`: serve the web console on localhost, with the invoking user's RBAC permissions.
 
 This program serves the page, and forwards its queries to the scheduler through the API server. The URL contains a
-secret, because other local users can reach the port.
+secret, because other local users can reach the port. The scheduler cannot read the record of jobs, so this program
+supplies the table of finished jobs.
 """
 
 import asyncio
+import functools
 import secrets
-from collections.abc import Callable
+import time
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from aiohttp import web
 
-from scheduler.common import scheduler_client
+from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import errors
+from scheduler.kubectl import finished_jobs, record_files
+from scheduler.model import reasons
 from scheduler.web.console import files
 
 UNANSWERED = (scheduler_client.Unreachable, *errors.FAILED)
+
+FRESH_S = 15.0
+"""How long a table of finished jobs is shown before the record is fetched again."""
+
+MOST_JOBS = 200
 
 
 @dataclass(slots=True, eq=False)
@@ -23,7 +33,10 @@ class Relay:
     """Serves the console's files and proxies its queries to the scheduler, under a secret URL prefix."""
 
     scheduler: scheduler_client.Scheduler
+    fetch_record: Callable[[], Awaitable[record_files.Files]]
     secret: str = field(default_factory=lambda: secrets.token_urlsafe(16))
+    _history: "asyncio.Task[scheduler_client.Answer | str] | None" = None
+    _stale_at: float = 0.0
 
     def app(self) -> web.Application:
         app = web.Application()
@@ -40,15 +53,44 @@ class Relay:
     async def _answer(self, request: web.Request) -> web.Response:
         path = request.rel_url.raw_path.removeprefix(f"/{self.secret}")
         try:
-            return web.json_response(await self.scheduler.ask(path, None, **dict(request.query)))
+            answer = await self.scheduler.ask(path, None, **dict(request.query))
+            if (answer.get("table") or {}).get("name") == "finished":
+                answer = {**answer, "table": await self._finished(answer["table"])}
+            return web.json_response(answer)
         except scheduler_client.Refused as problem:
             return web.json_response({"detail": str(problem)}, status=404 if problem.missing else 400)
         except UNANSWERED as problem:
             return web.json_response({"detail": str(problem) or type(problem).__name__}, status=503)
 
+    async def _finished(self, of_scheduler: scheduler_client.Answer) -> scheduler_client.Answer:
+        """Return the table of `kubectl muster history`, or else the scheduler's own with the reason."""
+        if self._history is None or (self._history.done() and time.monotonic() > self._stale_at):
+            self._history = asyncio.create_task(self._read_history())
+        history = await asyncio.shield(self._history)
+        if isinstance(history, str):
+            note = f"These are the gangs that the scheduler remembers. The record of jobs is not available: {history}"
+            return {**of_scheduler, "note": note}
+        jobs, total = history["jobs"], history["total"]
+        rows = [
+            {"gang": f"{job['namespace']}/{job['name']}", "cells": finished_jobs.cells(job)} for job in reversed(jobs)
+        ]
+        note = f"These are the latest of {reasons.counted(total, 'job')}. kubectl muster history lists more."
+        return {"name": "finished", "rows": rows, "note": note if total > len(jobs) else ""}
 
-async def serve(where: scheduler_client.Location, port: int, ready: Callable[[str], None]) -> None:
+    async def _read_history(self) -> scheduler_client.Answer | str:
+        """Return the latest finished jobs, or why the record cannot be read."""
+        try:
+            return await asyncio.to_thread(finished_jobs.listed, await self.fetch_record(), "", "", 0, MOST_JOBS)
+        except (*UNANSWERED, bad_input.BadInput) as problem:
+            return str(problem) or type(problem).__name__
+        finally:
+            self._stale_at = time.monotonic() + FRESH_S
+
+
+async def serve(where: scheduler_client.Location, port: int, ready: Callable[[str], None], observer: str = "") -> None:
     """Serve on the loopback address until cancelled; `ready` is called with the address of the page.
+
+    `observer` is the observer's URL, if it is known.
 
     Raises
     ------
@@ -56,7 +98,9 @@ async def serve(where: scheduler_client.Location, port: int, ready: Callable[[st
         The port is taken.
     """
     async with scheduler_client.scheduler(where) as scheduler:
-        relay = Relay(scheduler)
+        relay = Relay(
+            scheduler, functools.partial(record_files.fetch, where, where.service.partition("/")[0], observer)
+        )
         runner = web.AppRunner(relay.app(), access_log=None)
         await runner.setup()
         try:

@@ -5,9 +5,9 @@ import io
 import json
 from collections.abc import Mapping
 
-from scheduler.common import bad_input, scheduler_client
+from scheduler.common import bad_input, scheduler_client, short_times
 from scheduler.common.apiserver import timestamps
-from scheduler.kubectl import record_files, tables, views
+from scheduler.kubectl import record_files, tables
 from scheduler.model import reasons
 
 COLUMNS = (
@@ -45,7 +45,7 @@ def listed(
     except bad_input.BadInput:
         raise
     except (KeyError, ValueError, TypeError, AttributeError, OverflowError, OSError, csv.Error) as error:
-        problem = f"line {rows.line_num} is no row of a record: {error}"
+        problem = f"line {rows.line_num} is not a valid row of a record: {error}"
         raise bad_input.BadInput(problem, file=record_files.TRACE, remedy=remedy) from error
     own = [job for job in jobs if namespace in ("", job["namespace"]) and tenant in ("", job["tenant"])]
     own.sort(key=lambda job: job["ended"])
@@ -76,22 +76,24 @@ def _gpus(roles: str) -> int:
     return sum(role["count"] * role["request"].get("gpus", 0) for role in json.loads(roles))
 
 
+def cells(job: scheduler_client.Answer) -> dict[str, str]:
+    """Return a job's cells by their headings, for the terminal and for the console."""
+    return {key.upper(): str(job[key]) for key in ("namespace", "name", "tenant", "gpus", "outcome", "ended")} | {
+        "WAITED": short_times.duration(job["waitS"]),
+        "RAN": short_times.duration(job["runS"]) if job["nodes"] else "-",
+        "GPU-HOURS": f"{job['gpuHours']:.1f}",
+    }
+
+
 def table(paper: tables.Paper, answer: scheduler_client.Answer, namespace: str) -> None:
     """Print the jobs, the latest last."""
     if not answer["jobs"]:
         paper.line(f"No finished jobs were found{f' in namespace {namespace}' if namespace else ''}.")
         return
-    heads = ("NAMESPACE", "NAME", "TENANT", "GPUS", "OUTCOME", "ENDED", "WAITED", "RAN", "GPU-HOURS")
-    rows = (
-        (
-            *(job[key] for key in ("namespace", "name", "tenant", "gpus", "outcome", "ended")),
-            views.duration(job["waitS"]),
-            views.duration(job["runS"]) if job["nodes"] else "-",
-            f"{job['gpuHours']:.1f}",
-        )
+    rows = [
+        {head: text for head, text in cells(job).items() if head != "NAMESPACE" or not namespace}
         for job in answer["jobs"]
-    )
-    first = 1 if namespace else 0
-    paper.table(heads[first:], (row[first:] for row in rows), last_wraps=False)
+    ]
+    paper.table(list(rows[0]), (list(row.values()) for row in rows), last_wraps=False)
     if answer["total"] > len(answer["jobs"]):
         paper.line(f"These are the latest of {reasons.counted(answer['total'], 'job')}; --limit shows more.")

@@ -6,14 +6,13 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 import click
 
 from scheduler.common import scheduler_client
-from scheduler.common.apiserver import timestamps
-from scheduler.kubectl import tables, views
+from scheduler.explain.queue import cells
+from scheduler.kubectl import tables
 from scheduler.kubectl.views import Answer
 from scheduler.model import reasons
 
 WIDTH = 120
 GAP = "  "
-NONE = "-"
 
 SHORTENED = {"WORKLOAD": 1, "NAMESPACE": 3, "TENANT": 3}
 """The columns that give way in a table that is too wide. The one with the largest width times this factor does."""
@@ -33,11 +32,10 @@ def show(paper: tables.Paper, answer: Answer, namespace: str, wide: bool) -> Non
     now = answer["by"]["at"]
     if not answer["waiting"]:
         paper.line(f"No gangs are waiting{f' in namespace {namespace}' if namespace else ''}.")
-    for section, details in zip(SECTIONS, (_waiting, _running, _finished), strict=True):
+    for section, details in zip(SECTIONS, (cells.waiting, cells.running, cells.finished), strict=True):
         rows = [
             ({"POS": _position(row, wide)} if section == "waiting" else {})
             | ({} if namespace else {"NAMESPACE": row["namespace"]})
-            | _common(row)
             | details(row, now)
             | ({"GANG": row["gang"], "MESSAGE": row["why"]} if wide else {})
             for row in answer[section]
@@ -53,7 +51,7 @@ def show(paper: tables.Paper, answer: Answer, namespace: str, wide: bool) -> Non
 
 def names(answer: Answer) -> list[str]:
     """Return each workload once, in the form that kubectl takes."""
-    return list(dict.fromkeys(tables.clean(_name(row)) for section in SECTIONS for row in answer[section]))
+    return list(dict.fromkeys(tables.clean(cells.name(row)) for section in SECTIONS for row in answer[section]))
 
 
 def note(answer: Answer) -> str:
@@ -86,70 +84,22 @@ def changes(ask: Callable[[], scheduler_client.Answer]) -> Iterator[scheduler_cl
         time.sleep(min(scheduler_client.TIMEOUT_S, max(POLL_S, POLL_PAUSE * took_s)))
 
 
-def _name(row: Answer) -> str:
-    return f"{row['kind'].lower()}/{row['name']}"
-
-
 def _position(row: Answer, wide: bool) -> str:
     first, last = row["position"], row["lastPosition"]
-    return f"{first}-{last}" if wide and first != last else str(first or NONE)
-
-
-def _common(row: Answer) -> dict[str, str]:
-    return {
-        "WORKLOAD": _name(row) + (f"[x{row['count']}]" if row["count"] > 1 else ""),
-        "TENANT": row["tenant"],
-        "PRIORITY": str(row["priority"]) + ("" if row.get("ownPriority") is None else "*"),
-        "GPUS": NONE if row["gpus"] is None else f"{round(row['gpus'], 2):g}",
-    }
-
-
-def _waiting(row: Answer, now: str) -> dict[str, str]:
-    seconds, starts = (row["runTime"] or {}).get("seconds"), row["starts"]
-    is_rejected = row["state"] == "Rejected"
-    return {
-        "WAIT": views.age(row["since"], now),
-        "RUNTIME": "" if seconds is None else views.duration(seconds) + _doubt(row),
-        "START": "never" if is_rejected else _start(starts, now) if starts else "",
-        "REASON": row["reason"],
-    }
-
-
-def _start(starts: Answer, now: str) -> str:
-    if not starts["median"] or "" < starts["latest"] <= now:
-        return ""
-    minutes = int(timestamps.seconds(starts["median"]) - timestamps.seconds(now)) // 60
-    return f"~{views.duration(60 * minutes)}" if minutes > 0 else "soon"
-
-
-def _running(row: Answer, now: str) -> dict[str, str]:
-    return {
-        "NODES": str(row["nodes"]),
-        "ELAPSED": views.age(row["since"], now),
-        "LEFT": row["ends"] and views.age(now, row["ends"]) + _doubt(row),
-        "STATUS": row["reason"],
-    }
-
-
-def _finished(row: Answer, now: str) -> dict[str, str]:
-    return {"RAN": views.age(row["since"], row["ends"]), "AGO": views.age(row["ends"], now), "STATUS": row["reason"]}
-
-
-def _doubt(row: Answer) -> str:
-    return "?" if row["runTime"]["source"] == "Guess" else ""
+    return f"{first}-{last}" if wide and first != last else str(first or cells.NONE)
 
 
 def _lines(rows: Sequence[Mapping[str, str]], most: int) -> list[str]:
     """Lay out a heading and rows in at most `most` columns."""
-    cells = [
+    texts = [
         {head: head for head in rows[0]},
-        *({head: tables.clean(text) or NONE for head, text in row.items()} for row in rows),
+        *({head: tables.clean(text) or cells.NONE for head, text in row.items()} for row in rows),
     ]
-    widths = {head: max(len(row[head]) for row in cells) for head in rows[0]}
+    widths = {head: max(len(row[head]) for row in texts) for head in rows[0]}
     for _ in range(sum(widths.values()) + len(GAP) * (len(widths) - 1) - most):
         able = (head for head in widths if widths[head] > len(head))
         widths[max(able, key=lambda head: (widths[head] * SHORTENED.get(head, 0), widths[head]))] -= 1
-    return [GAP.join(_fitted(row[head], width) for head, width in widths.items()).rstrip() for row in cells]
+    return [GAP.join(_fitted(row[head], width) for head, width in widths.items()).rstrip() for row in texts]
 
 
 def _fitted(text: str, width: int) -> str:

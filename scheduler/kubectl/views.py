@@ -1,10 +1,10 @@
 """Print the explain API's responses for a terminal: a summary first, then tables with details."""
 
-import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from scheduler.common.apiserver import readable_namespaces, timestamps
+from scheduler.common.apiserver import readable_namespaces
+from scheduler.common.short_times import age
 from scheduler.kubectl import tables
 from scheduler.messages import wording
 from scheduler.model import reasons
@@ -316,28 +316,6 @@ def _most(gang: Answer, wanted: int) -> str:
     """Describe how many copies of a gang an empty cluster could hold, if that is nonzero but below `wanted`, else ""."""
     never = gang["starts"] == "never" and 0 < gang.get("atOnce", 0) < wanted
     return f"{gang['atOnce']}, even in an empty cluster" if never else ""
-
-
-def age(stamp: str, now: str = "") -> str:
-    """Format the age of a timestamp like kubectl, with at most two units, or "" if it is invalid.
-
-    Pass the time of the scheduler's response as `now`, because the local clock may be wrong.
-    """
-    try:
-        then_s = timestamps.seconds(stamp)
-        now_s = timestamps.seconds(now) if now else time.time()
-    except ValueError:
-        return ""
-    return duration(max(0, int(now_s - then_s)))
-
-
-def duration(seconds: int) -> str:
-    """Format a duration like kubectl, with at most two units."""
-    days, rest = divmod(seconds, 86_400)
-    hours, rest = divmod(rest, 3600)
-    minutes, seconds = divmod(rest, 60)
-    parts = [f"{n}{unit}" for n, unit in ((days, "d"), (hours, "h"), (minutes, "m"), (seconds, "s")) if n]
-    return "".join(parts[:2]) or "0s"
 
 
 def _gang_row(gang: Answer, now: str) -> list[object]:

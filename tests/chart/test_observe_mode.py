@@ -60,8 +60,11 @@ def test_there_is_only_the_observer_and_its_test_and_both_only_read(everything):
     assert not {resource for rule in rules for resource in rule["resources"]} & {"secrets", "configmaps", "*"}
 
 
-def test_the_observer_may_read_what_it_watches_and_nothing_else(everything, tmp_path):
-    kinds = recorder.Recorder(None, record_folder.RecordFolder(tmp_path, 1), fleet.Options()).cache.store.kinds
+@pytest.mark.parametrize("settings", [None, {}], ids=["observing", "beside the scheduler"])
+def test_the_observer_may_read_what_it_watches_and_nothing_else(everything, tmp_path, settings):
+    record = record_folder.RecordFolder(tmp_path, 1)
+    kinds = recorder.Recorder(None, record, fleet.Options(), settings).cache.store.kinds
+    everything = everything if settings is None else objects(mode="schedule")
     parts = (kind.paths[0].split("/") for kind in kinds)
     watched = {(part[2] if part[1] == "apis" else "", part[-1]) for part in parts}
     rules = everything["ClusterRole", NAME]["rules"]

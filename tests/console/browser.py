@@ -100,6 +100,12 @@ class Page:
         """Wait until an element shows a text."""
         await self.until(f"(document.querySelector({selector!r})?.innerText ?? '').includes({text!r})")
 
+    async def rows(self, selector: str = "#list tbody tr") -> list[list[str]]:
+        """Return the texts of a table's cells."""
+        cells = "(row) => [...row.cells].map((cell) => cell.textContent)"
+        found: list[list[str]] = await self.run(f"[...document.querySelectorAll({selector!r})].map({cells})")
+        return found
+
     async def click(self, text: str, within: str = "body") -> None:
         """Click, as with a mouse, on the link or button that has a text."""
         script = f"""(() => {{

@@ -161,7 +161,11 @@ async def test_the_map_names_nodes_and_gangs_and_frames_the_nearest_rack(
     await page.shows("24 free", "#use")
     await page.shows("Waiting (1)", "#lists")
     await page.click("Running (2)")
-    await page.shows("3 pods with 24 GPUs on 3 nodes in rack", "#list")
+    await page.shows("Elapsed", "#list")
+    assert sorted(row[:5] for row in await page.rows()) == [
+        ["gangplacement/gang-finetune", "default", "0", "16", "2"],
+        ["gangplacement/gang-pretrain", "default", "0", "24", "3"],
+    ]
     texts = [shape.get("text") for shape in await pictures.painted(page)]
     assert set(nodes) <= set(texts) and (texts.count("gang-pretrain"), texts.count("gang-finetune")) == (3, 2)
     await pictures.take(page, "running")
@@ -201,7 +205,7 @@ async def test_no_gang_has_a_colour_like_that_of_shared_or_failed_gpus(page: bro
         await page.call("Page.navigate", url=f"{url}/console/")
         await page.shows("0 free", "#use")
         await page.click("Running (64)")
-        await page.shows("ml/<img63", "#list")
+        await page.shows("gangplacement/<img63", "#list")
         await page.run(COLOUR_BY.format("workload"))
         for scheme in ("light", "dark"):
             await page.prefer(scheme)
@@ -224,9 +228,11 @@ async def test_the_page_follows_gangs_from_their_start_to_their_end(home: live.C
     for name in ("train-0", "train-1"):
         await home.api.delete(f"/api/v1/namespaces/default/pods/{name}", grace_s=0)
     await page.shows("64 free", "#use")
-    await page.click("Finished (1)")
-    await page.shows("2 pods on 2 nodes in rack", "#list")
-    await page.click("default/train", "#list")
+    await page.click("Finished")
+    await page.shows("the scheduler remembers", "#list")
+    await page.shows("gang-train", "#list")
+    assert [(row[3], row[-1]) for row in await page.rows()] == [("16", "Ended")]
+    await page.click("gang-train", "#list")
     await page.shows("Ended", "#detail")
 
 

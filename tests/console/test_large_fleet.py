@@ -34,7 +34,7 @@ async def test_5000_nodes_are_drawn_at_once_and_stay_smooth_while_gangs_start(pa
         frame_ms = await page.run(FRAMES)
         await page.shows(f"{core.snapshot.free_gpus:,} free", "#use")
         await page.click("Running (45)")
-        await page.shows("64 pods with 512 GPUs on 64 nodes", "#list")
+        await page.shows("512\t64", "#list")
         await pictures.take(page, "fleet")
         await page.run("for (let step = 0; step < 10; step += 1) document.getElementById('larger').click()")
         names = [shape["text"] for shape in await pictures.painted(page) if shape["kind"] == "text"]

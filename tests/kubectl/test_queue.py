@@ -217,6 +217,31 @@ async def test_a_researcher_sees_true_positions_and_no_other_names(home, monkeyp
     assert not [word for word in ("birch", "secret", "gang-full") if word in listed + explained]
 
 
+@pytest.mark.regression
+async def test_a_running_row_has_the_gpus_and_nodes_of_all_its_gangs(home, user):
+    await home.start(port=user.asker.port)
+    await home.create(*(live.pod(f"sweep-{number}", claim="one") for number in range(12)))
+    nodes = len(set((await home.bound(*(f"sweep-{number}" for number in range(12)))).values()))
+    await user.sees((12, 1, 12, nodes), section="running", fields=("count", "gpus", "totalGpus", "totalNodes"))
+    printed_row = (await user.run("queue", "--running")).splitlines()[-1].split()
+    [shown] = (await user.asker.ask("/explain/overview", table="running"))["table"]["rows"]
+    assert printed_row[3:5] == ["12", str(nodes)] and nodes > 1
+    assert list(shown["cells"].values())[1:6] == printed_row[:5]
+
+
+@pytest.mark.regression
+async def test_a_finished_job_has_the_gpus_of_all_its_pods(home, user):
+    await home.start(port=user.asker.port)
+    owner = await job(home, "train")
+    await home.create(*(owner_objects.indexed(f"train-{number}", owner, number) for number in range(2)))
+    await home.bound("train-0", "train-1")
+    for number, left in enumerate([[(8,)], []]):
+        path = paths.of("v1", "pods", "default", f"train-{number}", "status")
+        await home.api.patch(path, {"status": {"phase": "Succeeded"}})
+        await user.sees(*left, section="running", fields=("gpus",))
+    await user.sees(("train", 16), section="finished", fields=("name", "gpus"))
+
+
 async def test_the_loop_runs_during_a_listing(home, user, monkeypatch):
     await home.start(port=user.asker.port)
     await fill(home)

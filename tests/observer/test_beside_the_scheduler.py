@@ -184,7 +184,7 @@ async def test_finished_jobs_are_listed(saved):
     for text, problem in (
         ("", "no column name"),
         (whole.replace(",", ";"), "between commas"),
-        (whole + "x\n", "no row"),
+        (whole + "x\n", "not a valid row"),
     ):
         (saved / records.TRACE).write_text(text)
         assert problem in (await plugin.call("history", "--from", saved)).err

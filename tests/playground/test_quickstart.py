@@ -67,6 +67,7 @@ def follow() -> None:
         assert shown is None or manuals.agrees(done.stdout, shown), f"{command}\n{done.stdout}"
     for command in re.findall(r"^  (kubectl .*)$", playground.READY, re.M):
         assert run(f"{source}; {command}").returncode == 0, command
+    assert "namespace/ml" in run(f"{source}; kubectl get namespaces -l muster.dev/managed=true -o name").stdout
 
 
 @pytest.mark.testbed

@@ -13,6 +13,8 @@ from tests.testbed import clusters
 from tests.testbed.machine import process
 
 GUIDE, OWN = sites.DEPLOY / "small-cluster", sites.ROOT / "deploy/trial/playground"
+NAMESPACE = sites.DEPLOY / "examples/namespace.yaml"
+"""The namespace ml, which the guides assume."""
 
 START_S = 60
 """How long the pods of one file may take to start."""
@@ -20,7 +22,7 @@ START_S = 60
 
 def submit(home: clusters.Cluster) -> None:
     """Apply the files in turn, so that the same workloads run at every start."""
-    home.kubectl("apply", "-f", str(GUIDE / "teams.yaml"))
+    home.kubectl("apply", "-f", str(GUIDE / "teams.yaml"), "-f", str(NAMESPACE))
     for path, running in ((GUIDE / "services.yaml", 4), (OWN / "running.yaml", 14), (OWN / "borrowing.yaml", 18)):
         for _ in process.until(START_S, 0.2):  # A new namespace refuses pods until it has its service account.
             with contextlib.suppress(process.Failed):

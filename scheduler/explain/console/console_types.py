@@ -131,6 +131,22 @@ class RunningGang(Value, frozen=True):
     domain: str
     message: str
     workload: str = ""
+    priority: int = 0
+
+
+class TableRow(Value, frozen=True):
+    """The texts of a row by their headings, and the `namespace/name` of the gang that it links to."""
+
+    gang: str
+    cells: dict[str, str]
+
+
+class Table(Value, frozen=True):
+    """A table as `kubectl muster` prints it. `note` says what it leaves out, or is ""."""
+
+    name: str
+    rows: list[TableRow]
+    note: str
 
 
 class Overview(Value, frozen=True):
@@ -139,7 +155,7 @@ class Overview(Value, frozen=True):
     `total_waiting` counts gangs that do not run, also where fewer are listed. `running` has the largest of the
     `totalRunning` gangs. `freeGpus` is as in `Top`. Waiting gangs of one workload with the same message are listed
     once, and `replicas` has their number by the `namespace/name` of that entry. `queue` has the waiting rows of
-    `/explain/queue`.
+    `/explain/queue`. `table` is null unless the request names one.
     """
 
     by: answer_types.Replica
@@ -157,6 +173,7 @@ class Overview(Value, frozen=True):
     free_gpus: list[answer_types.FreeGpus] = msgspec.field(default_factory=list)
     replicas: dict[str, int] = msgspec.field(default_factory=dict)
     queue: list[listings.Row] = msgspec.field(default_factory=list)
+    table: Table | None = None
 
 
 class NodeDevice(Value, frozen=True):

@@ -92,6 +92,7 @@ def _running_gang(explainer: explain_gangs.Explain, placement: placements.Placem
         domain=placement.domain,
         message=tracked.status.message if tracked else "",
         workload=explainer.workload_name(placement.gang.name, whole=False),
+        priority=placement.gang.priority,
     )
 
 

@@ -42,6 +42,7 @@ class Row(answer_types.Value, frozen=True):
     `lastPosition` count the gangs of all namespaces from 1, and are null outside the queue. `gpus` is per gang, and
     null if unknown. `since` is when the wait or the run began. `ends` is the real or expected end, or "". `reason` is a
     code, and `why` the message. `ownPriority` is null unless an administrator has overridden it with `priority`.
+    `totalGpus` and `totalNodes` are what all gangs of a running row hold together, and 0 in other rows.
     """
 
     namespace: str
@@ -63,6 +64,8 @@ class Row(answer_types.Value, frozen=True):
     ends: str = ""
     nodes: int = 0
     own_priority: int | None = None
+    total_gpus: float = 0
+    total_nodes: int = 0
 
 
 class Queue(answer_types.Value, frozen=True):
@@ -113,7 +116,7 @@ class Listing:
         finished = await self._finished({*waiting, *running}) if self.finished_s else []
         sections = list(waiting.values()), list(running.values()) if self.running else [], finished
         groups = [await self._groups(each) for each in sections]
-        rows = [[_row(group) async for group in _paced(each[: self.most])] for each in groups]
+        rows = [[self._row(group) async for group in _paced(each[: self.most])] for each in groups]
         omitted = sum(map(len, groups)) - sum(map(len, rows))
         return Queue(self.explainer.by(), len(positions), omitted, *rows)
 
@@ -185,6 +188,19 @@ class Listing:
             is_sweep = self.sweeps and owners[each.alike] >= SWEEP
             groups.setdefault((each.alike, is_sweep or each.owner), []).append(each)
         return list(groups.values())
+
+    def _row(self, group: Sequence[_Item]) -> Row:
+        first, last = group[0], group[-1]
+        row = msgspec.structs.replace(
+            first.row(), count=len(group), position=first.position, last_position=last.position
+        )
+        held = self.explainer.loop.machine.held
+        holdings = [held[each.order[1]] for each in group if row.state in STARTED and each.order[1] in held]
+        return msgspec.structs.replace(
+            row,
+            total_gpus=sum(quotas.requested_milli(each.counted()) for each in holdings) / quotas.WHOLE,
+            total_nodes=len({node for each in holdings for node in each.placement.nodes}),
+        )
 
     def _basic_row(self, workload: observed_gangs.ObservedGang, state: str, why: str, since: str) -> Row:
         identity, gang, (kind, name) = workload.identity, workload.gang, _owner(workload)
@@ -264,11 +280,6 @@ def _item(
     request = gang and (gang.tenant, gang.priority, gang.own_priority, quotas.gpu_milli(gang), gang.expected_s)
     alike = workload.identity.namespace, templates.of_name(*owner), state, position is None, request
     return _Item((order, workload.identity.key), owner, alike, position, row)
-
-
-def _row(group: Sequence[_Item]) -> Row:
-    first, last = group[0], group[-1]
-    return msgspec.structs.replace(first.row(), count=len(group), position=first.position, last_position=last.position)
 
 
 async def _paced(items: Iterable[T]) -> AsyncIterator[T]:

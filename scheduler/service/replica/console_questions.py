@@ -1,6 +1,7 @@
 """The API endpoints that the web console needs in addition to those of `kubectl muster`."""
 
 import asyncio
+import math
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
@@ -10,7 +11,7 @@ import msgspec
 import structlog
 
 from scheduler.explain import explain_gangs, loop_views
-from scheduler.explain.console import console_types, fleet_maps, gang_capacity, node_devices, overviews
+from scheduler.explain.console import console_types, fleet_maps, gang_capacity, gang_tables, node_devices, overviews
 from scheduler.explain.queue import listings, podless_gangs
 from scheduler.gang.queries import queue_positions
 from scheduler.record import gang_records, journals
@@ -77,7 +78,10 @@ class Console:
                 "GPU use, tenants, recent decisions, and waiting, running and finished gangs.",
                 console_types.Overview,
                 self._overview,
-                (explain_routes.Parameter("limit", "Maximum length of each list.", int, 200, MANY),),
+                (
+                    explain_routes.Parameter("limit", "Maximum length of each list.", int, 200, MANY),
+                    explain_routes.Parameter("table", "`running` or `finished` adds that table of the queue.", str, ""),
+                ),
             ),
             explain_routes.Question(
                 "/explain/nodes/{name}",
@@ -111,17 +115,23 @@ class Console:
         await asked.readable.learn({key.partition("/")[0] for _, key in self._recorded})
         now, fresh_s = time.monotonic(), FRESH_S if explainer.loop.leads else FRESH_STANDBY_S
         self._overviews = {key: kept for key, kept in self._overviews.items() if now <= kept[0]}
-        key = id(explainer.loop), most, asked.readable.limits
+        table = asked.words["table"] if asked.words["table"] in ("running", "finished") else ""
+        key = id(explainer.loop), most, table, asked.readable.limits
         if key not in self._overviews:
             positions = queue_positions.of(explainer.loop.machine, explainer.loop.clock())
             numbers = await asyncio.to_thread(lambda: {each.name: each.number for each in positions})
+            running, finished_s = table == "running", math.inf if table == "finished" else 0
             listing = listings.Listing(
-                explainer, self.predictions, "", most, running=False, finished_s=0, grouped=True, sweeps=True
+                explainer, self.predictions, "", most, running, finished_s, grouped=True, sweeps=True
             )
-            rows = (await listing.answer(numbers)).waiting
+            queue = await listing.answer(numbers)
             overview = overviews.overview(explainer, most, self._recorded, list(numbers))
+            if running:
+                overview = msgspec.structs.replace(overview, table=gang_tables.running(overview, queue.running))
+            elif finished_s:
+                overview = msgspec.structs.replace(overview, table=gang_tables.finished(overview, queue.finished))
             until = now + max(fresh_s, REST * (time.monotonic() - now))
-            self._overviews[key] = until, msgspec.structs.replace(overview, queue=rows)
+            self._overviews[key] = until, msgspec.structs.replace(overview, queue=queue.waiting)
         return self._overviews[key][1]
 
     def _read_log(self, loop: loop_views.LoopView) -> None:

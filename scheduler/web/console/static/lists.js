@@ -1,12 +1,8 @@
 // The lists beside the map: waiting and running gangs, tenants, decisions, finished gangs, reservations and capacity.
 
-import { address, age, count, element, facts, gangLink, nodeLink, place, state, table, when } from "./elements.js";
-import { queue, rows, total } from "./queue.js";
+import { count, element, facts, gangLink, nodeLink, state, table, when } from "./elements.js";
+import { elastic, queue, rows, total } from "./queue.js";
 import * as tenants from "./tenants.js";
-
-const gangAddress = (gang) => address("gang", gang.namespace, gang.kind, gang.name);
-
-const title = (gang) => element("a", { href: gangAddress(gang) }, `${gang.namespace}/${gang.owner || gang.name}`);
 
 function entries(items, empty) {
   return items.length ? element("ul", { class: "entries" }, items.map((item) => element("li", {}, item))) : element("p", { class: "quiet" }, empty);
@@ -29,20 +25,24 @@ function waiting(news) {
   ];
 }
 
-function running(news) {
-  const more = news.totalRunning - news.running.length;
+const NAMES = ["WORKLOAD", "NAME"];
+const HEADINGS = { "GPUS": "GPUs", "GPU-HOURS": "GPU-hours" };
+
+/** Return a table whose headings and cells come from the code of `kubectl muster`. Like the queue, it omits redundant namespaces. */
+function printed(name, empty, { table: answer }) {
+  if (answer?.name !== name) return element("p", { class: "quiet" }, "Loading…");
+  const hasNamespaces = answer.rows.some(({ cells }) => cells.NAMESPACE !== cells.TENANT);
+  const heads = Object.keys(answer.rows[0]?.cells ?? {}).filter((head) => head !== "NAMESPACE" || hasNamespaces);
+  const cell = ({ gang, cells }, head) => (NAMES.includes(head) ? element("span", { class: "workload", title: cells[head] }, gangLink(gang, elastic(cells[head]))) : cells[head] || "-");
+  const lines = answer.rows.map((row) => heads.map((head) => cell(row, head)));
   return [
-    entries(
-      news.running.map((gang) => [
-        element("div", { class: "row" }, gangLink(gang.gang, gang.workload || gang.gang), element("span", { class: "quiet" }, gang.tenant && `tenant ${gang.tenant}`)),
-        element("div", {}, `${count(gang.pods, "pod")} with ${count(gang.gpus, "GPU")} on `, gang.level === "node" ? nodeLink(gang.domain) : [count(gang.nodes, "node"), gang.domain && ` in ${place(gang.level, gang.domain)}`]),
-        gang.message && element("div", { class: "quiet" }, gang.message),
-      ]),
-      "No gangs are running.",
-    ),
-    more > 0 ? element("p", { class: "quiet" }, `${count(more, "smaller gang")} not listed. Use the search to find one.`) : null,
+    lines.length ? element("div", { class: "queue" }, table(heads.map((head) => HEADINGS[head] ?? head[0] + head.slice(1).toLowerCase()), lines)) : element("p", { class: "quiet" }, empty),
+    answer.note && element("p", { class: "quiet" }, answer.note),
   ];
 }
+
+const running = (news) => printed("running", "No gangs are running.", news);
+const ended = (news) => printed("finished", "No jobs have finished yet.", news);
 
 const HAPPENED = {
   Start: "started",
@@ -66,17 +66,6 @@ function decisions(news) {
       decision.because && element("div", { class: "quiet" }, `Trigger: ${decision.because}`),
     ]),
     "No decisions since this replica became the leader.",
-  );
-}
-
-function ended(news) {
-  return entries(
-    news.ended.map((gang) => [
-      element("div", { class: "row" }, title(gang), when(gang.at)),
-      element("div", {}, gang.text),
-      element("div", { class: "quiet" }, [gang.gpus && count(gang.gpus, "GPU"), gang.tenant && `tenant ${gang.tenant}`].filter(Boolean).join(" · ")),
-    ]),
-    "No gangs have finished yet.",
   );
 }
 
@@ -110,19 +99,19 @@ function fleet(news) {
     }),
     freeGpus(news),
     element("h3", {}, "Fragmentation"),
-    table(["GPUs per pod", "Free GPUs that such pods can't use", "Share of free GPUs"], fragments),
+    table(["GPUs per pod", "Free GPUs that such pods cannot use", "Share of free GPUs"], fragments),
     news.leftOut.length ? element("h3", {}, "Nodes that Muster cannot use") : null,
     news.leftOut.length ? table(["Node", "Reason"], news.leftOut.map((node) => [node.node, node.why])) : null,
   ];
 }
 
-/** Each list with its title and what it counts. */
+/** Each list with its title, what it counts, and the table that it needs in the overview. */
 export const LISTS = {
   waiting: { title: "Waiting", write: waiting, size: (news) => Math.max(news.totalWaiting, total(rows(news))) },
-  running: { title: "Running", write: running, size: (news) => news.totalRunning },
+  running: { title: "Running", write: running, table: "running", size: (news) => news.totalRunning },
   tenants: { title: "Tenants", write: tenants.list, size: (news) => news.tenants.length },
   decisions: { title: "Decisions", write: decisions },
-  ended: { title: "Finished", write: ended, size: (news) => news.ended.length },
+  ended: { title: "Finished", write: ended, table: "finished" },
   calendar: { title: "Reservations", write: calendar, size: (news) => news.reservations.length },
   fleet: { title: "Capacity", write: fleet },
 };

@@ -82,6 +82,7 @@ function choose(name) {
   list = name;
   writeList();
   part(`tab-${name}`).focus();
+  if (LISTS[name].table) update();
 }
 
 document.querySelector("[role=tablist]").addEventListener("click", (event) => {
@@ -299,7 +300,7 @@ async function refresh() {
     if (isNew) drawing.arrange();
     else if (isChanged) drawing.draw();
   }
-  news = await ask("overview");
+  news = await ask("overview", { table: LISTS[list].table ?? "" });
   if (fleet.takeFree(news.freeGpus)) drawing.draw();
   const { gpus, closed, inMaintenance, failed, heldByPlugin, heldByDriver } = news.devices;
   const ofNodes = news.freeGpus.filter((each) => each.nodes.length && each.cause !== "Excluded");
@@ -324,6 +325,7 @@ async function update() {
   } catch (error) {
     report(error);
   }
+  clearTimeout(timer); // another update may have ended meanwhile
   if (!document.hidden && !part("entry").open) timer = setTimeout(update, REST_MS);
 }
 

@@ -29,7 +29,7 @@ function runTime({ runTime: time }) {
 }
 
 /** Return a name that loses its middle in a narrow column, since the jobs of a sweep differ at the end. */
-function elastic(name) {
+export function elastic(name) {
   return name.length <= 3 * TAIL ? name : [element("span", {}, name.slice(0, -TAIL)), name.slice(-TAIL)];
 }
 
