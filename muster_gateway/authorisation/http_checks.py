@@ -24,6 +24,7 @@ from muster_gateway.authorisation import bodies, client_requests, headers, refus
 from muster_gateway.authorisation.deciders import Decider
 from muster_gateway.authorisation.decisions import Decision
 from muster_gateway.endpoints import envoy_configs
+from muster_gateway.policies import pool_access
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 from scheduler.common.http import extender_messages, request_bodies
@@ -125,6 +126,8 @@ def read(method: str, target: str, sent: Mapping[str, str], body: bodies.Body, c
     path, host = "/" + "".join(rest), sent.get("host", "")
     named = "" if "-" in (namespace, pool) else f"{namespace}/{pool}"
     route = envoy_configs.route_context(named, "header") if prefix.endswith(envoy_configs.EXTENDED_SUFFIX) else {}
+    if f"{namespace}/{pool}" == pool_access.NO_POOL_PREFIX:
+        named = pool_access.NO_POOL
     credentials = Credentials(
         authorization=headers.authorization(sent),
         forwarded=sent.get("x-forwarded-client-cert", ""),

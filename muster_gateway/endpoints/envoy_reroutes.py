@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 
 from muster_gateway.endpoints import envoy_configs, envoy_parts
 from muster_gateway.endpoints.envoy_parts import Fault, Part, Scopes, type_of
-from muster_gateway.policies.pool_access import NO_POOL
+from muster_gateway.policies.pool_access import NO_POOL, NO_POOL_PREFIX
 
 KEEP_THE_ROUTE = re.compile(
     r"\.(Router|Cors|CsrfPolicy|HealthCheck|HeaderMutation|Buffer|Compressor|RBAC|(Local)?RateLimit|BandwidthLimit"
@@ -47,7 +47,7 @@ def named_pool(scopes: Scopes) -> str:
     context, metadata = _context(scopes), scopes[0].get("metadata", "filter_metadata", envoy_configs.ROUTE_METADATA)
     annotated = envoy_configs.annotated_pool(metadata) if isinstance(metadata, Mapping) else ""
     pool = context.get("pool") or by_prefix or (annotated if envoy_configs.is_guarded(context) else "")
-    return "" if pool in (NO_POOL, "-/-") else str(pool)
+    return "" if pool in (NO_POOL, NO_POOL_PREFIX, "-/-") else str(pool)
 
 
 def skips_authorisation(scopes: Scopes) -> bool:

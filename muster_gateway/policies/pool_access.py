@@ -18,8 +18,12 @@ from muster_gateway.policies.policy_documents import Pool
 NO_POOL = "-"
 """A route names this in place of a pool if it leads to none, as a route to an external provider does."""
 
+NO_POOL_PREFIX = "-/none"
+"""The same in the path prefix of a check over HTTP, where ``-/-`` leaves it open whether the route leads to a pool."""
+
 IF_NO_POOL = (
-    f'; if the route leads to no pool, name its pool "{NO_POOL}" (in Envoy Gateway, by the annotation muster-pool)'
+    f'; if the route leads to no pool, set its annotation muster-pool or its context extension pool to "{NO_POOL}", '
+    f"or end its path prefix with {NO_POOL_PREFIX}"
 )
 
 

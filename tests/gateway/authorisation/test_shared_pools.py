@@ -7,7 +7,7 @@ import pytest
 import yaml
 
 from muster_gateway.audit.reviews import replays
-from muster_gateway.authorisation import bodies, client_requests, headers
+from muster_gateway.authorisation import bodies, client_requests, headers, http_checks
 from muster_gateway.endpoints import hints
 from muster_gateway.policies import compiled_policies, policy_documents
 from muster_gateway.policies.gateway_requests import GatewayRequest
@@ -127,6 +127,13 @@ async def test_a_tool_with_the_path_of_a_model_is_told_to_name_no_pool(tmp_path,
     refused, *_ = await decided(tmp_path, TWO, "sales", **posted("/api/classify", content))
     allowed, *_ = await decided(tmp_path, TWO, "sales", **posted("/api/classify", content, "-"))
     assert (refused.status, "muster-pool" in refused.reason, allowed.status) == (403, True, 200)
+
+
+@pytest.mark.parametrize(("pool", "status"), [("-/none", 200), ("-/-", 403)])
+async def test_over_http_the_prefix_says_that_a_route_leads_to_no_pool(tmp_path, pool, status) -> None:
+    asked = http_checks.read("POST", f"/authorise/{pool}/api/things", {}, bodies.read(b"[1]"), b"[1]")
+    decision, *_ = await decided(tmp_path, TWO, "sales", path=asked.path, pool=asked.pool, unread=asked.unread)
+    assert (decision.status, "-/none" in decision.reason) == (status, status == 403)
 
 
 IN_META, IN_HEADER, OF_GATEWAY = (f"00-{digit * 32}-{digit * 16}-01" for digit in "123")
