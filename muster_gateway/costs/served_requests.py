@@ -130,7 +130,7 @@ class ServedRequests:
         start, end = request.busy or (request.start, request.end)
         is_long = request.end - request.start > envoy_configs.REPORT_S - 1  # another worker may have heard of it
         decision = request.decision if is_long or request.is_running or request.decision in self._running else ""
-        start = self._running.pop(request.decision, start)
+        start = max(start, self._running.pop(request.decision, start))  # it may have been reported while it was queued
         if request.is_running:
             if len(self._running) >= MOST:  # their ends went to another worker
                 self._running.clear()

@@ -163,6 +163,18 @@ async def test_a_request_stays_with_its_pod_when_another_has_got_the_address(tmp
     assert [(each["pod"], each["busy"][1] - NOW) for each in records] == [("ml/old", 30), ("ml/new", 33)]
 
 
+async def test_the_wait_for_a_pod_that_loads_is_not_charged_to_the_request(tmp_path) -> None:
+    known = hints.Hints.load(view(pool_pods.History(), 1, pod("a", 0)))
+    served = served_requests.ServedRequests(mock.AsyncMock(), lambda: known, tmp_path / "nobody")
+    queued = access_logs.ServedRequest("d", "t", "ml/chat", "", NOW, NOW + 25, 0, is_running=True)
+    ended = access_logs.ServedRequest("d", "t", "ml/chat", ADDRESS, NOW, NOW + 33, 200, busy=(NOW + 31, NOW + 33))
+    served.served([queued, ended])
+    reports = [served_requests.Report(*use) for use in served._uses]
+    await served.finish()
+    served._socket.close()
+    assert [(report.server, report.end - report.start) for report in reports] == [("", 25), ("uid-a", 2)]
+
+
 def test_a_pod_keeps_the_gpus_and_the_address_that_it_loses_as_it_ends_and_is_then_forgotten() -> None:
     history, item = pool_pods.History(), objects.pod("a", "10.0.0.1", node="n1", claim="c")
     slices = [objects.resource_slice("n1", objects.gpu(0, "n1"))]
