@@ -58,7 +58,7 @@ spec:
                 description: If true, stops all tenants.
                 type: boolean
               reason:
-                description: Shown in the status of the gangs that wait.
+                description: Shown in the status of the waiting gangs.
                 type: string
                 maxLength: 200
             x-kubernetes-preserve-unknown-fields: true
@@ -161,7 +161,8 @@ spec:
       openAPIV3Schema:
         type: object
         description: Gives a workload another priority. A higher one acts like a PriorityClass, so it can preempt.
-          Of several for one workload, the newest counts. Muster deletes it when the workload is gone.
+          If a workload has several overrides, the newest applies. Muster deletes an override when the workload
+          is gone.
         properties:
           spec:
             description: Which workload gets which priority.
@@ -201,14 +202,15 @@ spec:
                     minLength: 1
                     maxLength: 253
                   uid:
-                    description: Its UID. A later workload of the same name has another.
+                    description: Its UID. A later workload of the same name has a different UID, and is not affected.
                     type: string
                     minLength: 1
                     maxLength: 253
                 x-kubernetes-preserve-unknown-fields: true
               priority:
-                description: On the scale of PriorityClasses. A raised workload goes first, and can preempt lower
-                  priorities or make them borrowers. A lowered one only goes later in the queue.
+                description: A number like the value of a PriorityClass. A workload with a raised priority goes
+                  first in the queue, and can preempt lower-priority workloads or take their place within the quota.
+                  A lowered priority only moves the workload back in the queue.
                 type: integer
                 minimum: -1000000000
                 maximum: 1000000000
@@ -388,13 +390,13 @@ spec:
                   the parent; 0s turns it off.
               softTimeLimit:
                 type: string
-                description: A gang that has run this long is preempted when another gang waits. It is inherited
+                description: A gang that has run this long is preempted when another gang is waiting. It is inherited
                   from the parent; 0s turns it off.
               idleTimeLimit:
                 type: string
                 description: A gang whose GPUs stay idle for this long after the warning is preempted when another
-                  gang waits, even within the nominal quota. It needs the scheduler's setting prometheus. It is
-                  inherited from the parent; 0s turns it off.
+                  gang is waiting, even within the nominal quota. It needs the scheduler's setting prometheus. It
+                  is inherited from the parent; 0s turns it off.
               timeLimit:
                 type: string
                 description: A gang is evicted when it has run this long, such as 7d. It is inherited from the parent;
@@ -429,7 +431,7 @@ spec:
                 type: number
               share:
                 description: The weighted GPUs that the tenant borrows, plus pastUse, divided by its weight. Among
-                  siblings, the lowest borrows next.
+                  sibling tenants, the one with the lowest share borrows first.
                 type: number
               gpuModels:
                 description: The figures for each GPU model that the tenant uses or has a nominal quota for.
@@ -544,8 +546,8 @@ spec:
       openAPIV3Schema:
         type: object
         description: How Muster chooses among the nodes and GPUs that fit a gang. It applies to the cluster, to
-          tenants, or to the workloads that name it in the annotation muster.dev/scoring-policy. A change affects
-          no running pod.
+          tenants, or to the workloads that name it in the annotation muster.dev/scoring-policy. A change does not
+          affect running pods.
         properties:
           spec:
             description: Rules and weights. Each placement that fits costs the sum of weight times term, and the
@@ -999,15 +1001,15 @@ spec:
                 description: The tenant that may use the nodes. It is absent for maintenance.
                 type: string
               nodes:
-                description: The booked nodes.
+                description: The reserved nodes.
                 type: array
                 items:
                   type: string
               nodeCount:
-                description: The number of booked nodes.
+                description: The number of reserved nodes.
                 type: integer
               gpus:
-                description: The GPUs of those booked nodes that are in the cluster now.
+                description: The GPUs of those reserved nodes that are in the cluster now.
                 type: integer
               blockedBy:
                 description: Gangs on the nodes that may not be evicted, and why.

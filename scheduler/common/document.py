@@ -244,7 +244,10 @@ class _Reader:
         for key_node, child in node.value:
             line = key_node.start_mark.line + 1
             if not isinstance(key_node, yaml.ScalarNode):
-                problem = "a key has to be a text; if the file is a template ({{ ... }}), render it first, as helm template does"
+                problem = (
+                    "a key must be a string; if the file is a template ({{ ... }}), render it first, as helm "
+                    "template does"
+                )
                 raise self.error(problem, file=self.file, line=line, field=spell(place))
             key = str(key_node.value)
             if key in values:

@@ -110,7 +110,7 @@ class Location:
         """Load the API server's connection settings, with impersonation. Raises `KubeconfigError` or `CredentialError`."""
         server = await access.find(self.kubeconfig, self.context)
         if self.groups and not self.user:
-            raise access.KubeconfigError("--as-group: name the user too, by --as")
+            raise access.KubeconfigError("--as-group: also specify the user with --as")
         acting = [("Impersonate-User", self.user), *(("Impersonate-Group", group) for group in self.groups)]
         return replace(server, acting=tuple(acting)) if self.user else server
 
@@ -183,7 +183,7 @@ class Scheduler:
         except orjson.JSONDecodeError:
             answer = None
         if not isinstance(answer, dict):
-            raise Unreachable(f"{self._place()} answers, but not as Muster does; {self._remedy()}")
+            raise Unreachable(f"{self._place()} answers, but is not Muster's scheduler; {self._remedy()}")
         return answer
 
     async def _request(self, method: str, path: str, body: bytes | None, params: Mapping[str, str]) -> bytes:
@@ -224,8 +224,8 @@ class Scheduler:
             return NotNow(f"{self._place()}: {error.message}")
         if error.status in (401, 403):
             allow = (
-                "ask for the RBAC permissions to get and create services/proxy there (docs/reference/kubectl.md), or "
-                "name --server"
+                "ask for the RBAC permissions to get and create services/proxy there (docs/reference/kubectl.md), "
+                "or use --server"
             )
             return Unreachable(f"{self._place()}: {error.message}; {allow}")
         return Unreachable(f"{self._place()}: {error.status} {error.message}; {self._remedy()}")
@@ -235,8 +235,8 @@ class Scheduler:
 
     def _remedy(self) -> str:
         if self.where.server:
-            return "check --server and --ca, and that the scheduler runs"
-        return "check that it runs (kubectl -n muster-system get pods), or name --service or --server"
+            return "check --server and --ca, and that the scheduler is running"
+        return "check that the scheduler is running (kubectl -n muster-system get pods), or use --service or --server"
 
 
 async def _new_token(api: client.Client, space: str) -> str:

@@ -51,7 +51,7 @@ class Tenant(StrEnum):
     """
 
     ALSO_IN_QUOTAS_FILE = "AlsoInQuotasFile"
-    """The file of `--quotas` names this tenant too. The Tenant object applies, and the entry in the file is ignored.
+    """The `--quotas` file also lists this tenant. The Tenant object applies, and the entry in the file is ignored.
 
     Remedy: Remove the entry from the file.
     """
@@ -63,8 +63,8 @@ class Tenant(StrEnum):
     """
 
     PERCENT_OF_PRESENT_NODES = "PercentOfPresentNodes"
-    """The cluster has a node autoscaler, and the tenant's limit is a percentage of the present GPUs. Its gangs request
-    no nodes beyond that limit, and so none at all in a cluster without GPUs.
+    """The cluster has a node autoscaler, and the tenant's limit is a percentage of the present GPUs. Its gangs do not
+    trigger a scale-up beyond that limit, so they trigger none at all in a cluster without GPUs.
 
     Remedy: Write the quota and its `borrowingLimit` as numbers of GPUs.
     """
@@ -80,10 +80,10 @@ class Reservation(StrEnum):
     """Reasons for a Reservation's conditions: the phase in `Ready`, and the cause of a refusal in `Accepted`."""
 
     SCHEDULED = "Scheduled"
-    """The nodes are booked, and the reservation has not started yet."""
+    """The nodes have been chosen, and the reservation has not started yet."""
 
     ACTIVE = "Active"
-    """The reservation has started, and no gang that it excludes runs on its nodes."""
+    """The reservation has started, and only gangs that it allows are running on its nodes."""
 
     BLOCKED = "Blocked"
     """The reservation has started, but gangs that may not be evicted still run on its nodes.
@@ -102,7 +102,7 @@ class Reservation(StrEnum):
     """The reservation is over, and its nodes are available again. You can delete the object."""
 
     REFUSED = "Refused"
-    """No nodes could be booked.
+    """No nodes could be reserved.
 
     Remedy: The condition `Accepted` has one of the following reasons.
     """

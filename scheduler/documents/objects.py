@@ -71,7 +71,9 @@ class Objects(Generic[Value]):
         """Validate an object's current spec and store it in `accepted`. Return the error message, or "" on success."""
         metadata, spec = item["metadata"], spec_of(item)
         if site := self.quarantined.get(name):
-            return f"{self.kind.name} {name}: set aside after an internal error ({site}); the scheduler's log has the cause"
+            return (
+                f"{self.kind.name} {name}: ignored after an internal error ({site}); the scheduler's log has the cause"
+            )
         try:
             value = self.kind.read_object(name, spec)
             self.kind.check(name, value, {other: each.value for other, each in accepted.items() if other != name})

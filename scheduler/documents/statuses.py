@@ -65,10 +65,14 @@ def status(loop: interfaces.Loop, evaluated: objects.Objects[Any], item: JsonDic
         "type": definitions.ACCEPTED,
         "status": "True",
         "reason": condition_reasons.Accepted.IN_FORCE.value,
-        "message": "The spec is in force.",
+        "message": "The spec is in effect.",
     }
     if problem:
-        stays = f"Generation {version.generation} stays in force." if version else "No version of it is in force."
+        stays = (
+            f"Generation {version.generation} stays in effect."
+            if version
+            else "No version of this object is in effect."
+        )
         condition |= {
             "status": "False",
             "reason": condition_reasons.Accepted.INVALID.value,

@@ -66,8 +66,8 @@ class Eviction(Enum):
             for_capacity=True,
         ),
     )
-    """The tenants' quotas add up to more than the usable GPUs, and a service within its quota did not fit. It may then
-    preempt any tenant's jobs of a lower priority, even those that a quota covers.
+    """The tenants' quotas add up to more than the usable GPUs, and a service within its quota did not fit. Such a
+    service may preempt lower-priority jobs of any tenant, even jobs that are within their tenant's quota.
 
     Remedy: Repair or uncordon nodes, lower the `nominal` quotas, or raise the job's priority to that of the service.
     """
@@ -108,7 +108,8 @@ class Eviction(Enum):
     """The pod's node was unreachable for `--dead-node-after`, so Muster deleted the pod by force. A Job does not count
     it as a failure.
 
-    Remedy: Repair the node. If it is only cut off, stop it: the pod's containers may still be running there.
+    Remedy: Repair the node. If it is only cut off from the network, shut it down: the pod's containers may still be
+        running there.
     """
 
     DEVICE_FAILED = (
@@ -168,10 +169,11 @@ class Eviction(Enum):
             waits_for_budget=True,
         ),
     )
-    """The gang was moved so that another gang fits. Devices are already reserved for it at its new place.
+    """The gang was moved so that another gang fits. Its new devices are already reserved.
 
-    Remedy: To keep a gang in place, set `muster.dev/preemptible: "false"`. Without `--defragment execute`, only
-        resumable gangs are moved, and with `--preempt execute` the replicas of a service, one at a time.
+    Remedy: To keep a gang in place, set `muster.dev/preemptible: "false"`. Without `--defragment execute`, Muster moves
+        only gangs that can resume from a checkpoint. With `--preempt execute`, it also moves the replicas of a service,
+        one at a time.
     """
 
     BACKFILL = (
@@ -184,8 +186,8 @@ class Eviction(Enum):
             for_capacity=True,
         ),
     )
-    """The gang is resumable, and had started early on nodes that were reserved for a starving gang. It is queued again
-    at its former position.
+    """The gang can resume from a checkpoint, so it was allowed to start on nodes that were reserved for a long-waiting
+    gang. That gang can start now. The evicted gang is queued again at its former position.
 
     Remedy: None is needed. With `muster.dev/resumable: "false"`, a gang waits for other nodes instead.
     """
@@ -201,8 +203,9 @@ class Eviction(Enum):
             for_capacity=True,
         ),
     )
-    """The gang is resumable, had run for at least an hour since its last start, and was expected to run on for at least
-    three times as long as a waiting job that had no other way to start. It is queued again at its former position.
+    """The gang was preempted for a much shorter job that had no other way to start. This happens only to a gang that
+    can resume from a checkpoint, has run for at least an hour since its last start, and is expected to keep running for
+    at least three times as long as that job. The gang is queued again at its former position.
 
     Remedy: None is needed. To prevent it, set `muster.dev/resumable: "false"`, or give the gang a higher priority.
     """
@@ -261,9 +264,10 @@ class Eviction(Enum):
             uses_budget=False,
         ),
     )
-    """Muster's driver has refused to prepare a claim of a bound pod for `--bind-s`. Its replacement avoids the node.
+    """Muster's driver has refused to prepare a claim of a bound pod for `--bind-s` seconds. The pod's replacement
+    avoids the node.
 
-    Remedy: Correct what the pod's Event `FailedPrepareDynamicResources` names.
+    Remedy: Correct the error in the pod's Event `FailedPrepareDynamicResources`.
     """
 
     STRANDED = (
@@ -278,10 +282,10 @@ class Eviction(Enum):
             waits_for_budget=True,
         ),
     )
-    """A head or launcher had started, and its workers then lost the nodes that their affinity to it allows. For
-    `--bind-s`, the whole gang would have fitted elsewhere.
+    """A head or launcher pod had started, but its workers no longer fit on the nodes that their affinity to that pod
+    allows. The whole gang would have fitted elsewhere for `--bind-s` seconds.
 
-    Remedy: None is needed. The pod's controller recreates it, and the gang is planned afresh.
+    Remedy: None is needed. The pod's controller recreates it, and the whole gang is placed again.
     """
 
     STALE_SUBGROUP = (
@@ -353,8 +357,8 @@ class Eviction(Enum):
         "IdleTimeLimitExceeded",
         EvictionRule("its GPUs are idle, and another gang is waiting", for_capacity=True, caps_grace=True),
     )
-    """The gang's GPUs stayed idle after a warning, and a waiting gang could start on them. It is queued again, and
-    reserves nothing and preempts nobody until that gang ends, for at most a day.
+    """The gang's GPUs stayed idle after a warning, and a waiting gang could start on them. The idle gang is queued
+    again. It may neither reserve nodes nor preempt until the other gang ends, or for at most a day.
 
     Remedy: Stop workloads that do not use their GPUs, or raise the tenant's `idleTimeLimit` or `--idle-time-limit`.
     """

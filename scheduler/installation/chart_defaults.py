@@ -22,8 +22,11 @@ GPU_LABELS: Mapping[str, str | None] = {
 DEVICE_CLASSES = tuple(f"{name}.muster.dev" for name in ("accelerator", "gpu", "mig", "nic", "nvlink", "shared"))
 
 WEBHOOKS = {
-    "placement.muster.dev": "gates new pods of managed namespaces that ask for GPUs",
-    "scoring.muster.dev": "sees new pods with claims in other namespaces, and changes only those that ask for owned devices",
+    "placement.muster.dev": "gates new pods of managed namespaces that request GPUs",
+    "scoring.muster.dev": (
+        "sees new pods with claims in other namespaces, and changes only those that request devices which only "
+        "Muster may allocate"
+    ),
     "owners.muster.dev": "checks the muster.dev annotations of workloads in managed namespaces",
     "documents.muster.dev": "checks Muster's own custom resources, such as a ScoringPolicy",
     "queue.muster.dev": "refuses GPU pods that bypass the queue, once there are quotas, time limits or reservations",

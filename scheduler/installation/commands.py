@@ -134,7 +134,7 @@ def leave(kubeconfig: str, service: str, **options: Any) -> None:
         await removal.leave(api, service, click.echo, removal.Options(**options))
 
     _asked(kubeconfig, go)
-    click.echo("nothing waits for Muster any more")
+    click.echo("nothing is waiting for Muster any more")
 
 
 @click.command(name="manifests")

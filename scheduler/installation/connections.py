@@ -57,7 +57,9 @@ async def reach(extender: Extender) -> Finding:
             problem = f"HTTP {answer.status}"
     except errors.UNANSWERED as error:
         problem = str(error) or type(error).__name__
-    remedy = "see certificates.source in the chart's values, and whether pods reach the port `extender` of the Service"
+    remedy = (
+        "check certificates.source in the chart's values, and that pods can reach the port `extender` of the Service"
+    )
     return Finding("extender", "fail", f"kube-scheduler gets no answer from {extender.url}: {problem}", remedy)
 
 
@@ -94,7 +96,7 @@ def unanswered(subject: str, error: Exception, api: client.Client) -> Finding:
     if isinstance(error, errors.ApiError):
         remedy = "ask an administrator for this RBAC permission, or to run this command"
         return Finding(subject, "fail", error.message, remedy if error.status in (401, 403) else "")
-    return Finding(subject, "fail", f"no answer: {error}", f"see whether {api.server} is reachable")
+    return Finding(subject, "fail", f"no answer: {error}", f"check that {api.server} is reachable")
 
 
 async def _leader(installation: Installation, now: datetime.datetime) -> Finding:
@@ -143,7 +145,10 @@ async def _webhook(installation: Installation, _now: datetime.datetime) -> Findi
         configuration = await installation.api.get(paths.of(*WEBHOOKS, name=installation.service))
     except errors.NotFound:
         return Finding(
-            "gate", "warn", "no webhook", "apply deploy/scheduler/webhook.yaml, unless the policy does its work"
+            "gate",
+            "warn",
+            "no webhook",
+            "apply deploy/scheduler/webhook.yaml, unless you use the MutatingAdmissionPolicy instead",
         )
     untrusted = [
         hook["name"] for hook in configuration.get("webhooks") or () if not hook["clientConfig"].get("caBundle")
@@ -158,8 +163,11 @@ async def _webhook(installation: Installation, _now: datetime.datetime) -> Findi
     except errors.ApiError as error:
         if error.status == 403:
             raise
-        remedy = "allow the API server to reach the port `webhook` of the scheduler's pods: firewall, NetworkPolicy"
-        return Finding("gate", "fail", f"the API server does not reach the webhook: {error.message}", remedy)
+        remedy = (
+            "allow the API server to reach the port `webhook` of the scheduler's pods: check firewalls and "
+            "NetworkPolicies"
+        )
+        return Finding("gate", "fail", f"the API server cannot reach the webhook: {error.message}", remedy)
     return Finding("gate", "ok", "the API server reaches the webhook and trusts it")
 
 
@@ -173,7 +181,7 @@ async def _namespaces(installation: Installation, _now: datetime.datetime) -> Fi
     managed = await _managed(installation.api)
     if not managed:
         remedy = f"kubectl label namespace NAMESPACE {names.MANAGED}=true"
-        return Finding("namespaces", "warn", "none is managed", remedy)
+        return Finding("namespaces", "warn", "Muster manages no namespace", remedy)
     return Finding("namespaces", "ok", ", ".join(managed[:8]))
 
 

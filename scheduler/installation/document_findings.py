@@ -33,13 +33,17 @@ async def examine(api: client.Client, namespace: str) -> AsyncIterator[Finding]:
     record = await errors.ignore_not_found(api.get(paths.of("v1", "configmaps", namespace, files.RECORD)))
     data = (record or {}).get("data") or {}
     for kind in (kind for kind in registry.KINDS if kind.option in data):
-        remedy = f"correct the file, or scheduler.documents.{kind.option}; its last accepted version stays in force"
+        remedy = f"correct the file, or scheduler.documents.{kind.option}; its last accepted version stays in effect"
         verdicts.append((data.get(kind.option + files.PROBLEM, ""), remedy))
     refused = [Finding(SUBJECT, "fail", problem, remedy) for problem, remedy in verdicts if problem]
     for finding in refused:
         yield finding
     if verdicts and not refused:
-        yield Finding(SUBJECT, "ok", f"{reasons.counted(len(verdicts), 'document is', 'documents are')} in force")
+        yield Finding(
+            SUBJECT,
+            "ok",
+            f"{reasons.counted(len(verdicts), 'configuration object is', 'configuration objects are')} in effect",
+        )
     if missing and await errors.ignore_not_found(api.get(paths.of(names.API_VERSION, names.PLURAL), limit="1")):
         remedy = "upgrade the chart, or apply deploy/scheduler/document-crds.yaml"
         yield Finding(SUBJECT, "warn", f"the server has no {', '.join(missing)}", remedy)

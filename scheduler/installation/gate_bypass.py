@@ -83,9 +83,9 @@ async def _ungate(api: client.Client, home: str, changed: Report, waits: Report,
     if await connections.has_leader(api, home):
         if gated:
             waits(
-                f"{reasons.counted(len(gated), 'pod stays', 'pods stay')} gated, because Muster has a leader. If that "
-                f"starts nothing, run `kubectl scale deployment muster-scheduler -n {home} --replicas=0`, and repeat "
-                f"this command after {connections.LEASE_SILENCE_S:.0f} seconds"
+                f"{reasons.counted(len(gated), 'pod stays', 'pods stay')} gated, because Muster has a leader. If the "
+                f"leader starts no pods, run `kubectl scale deployment muster-scheduler -n {home} --replicas=0`, and "
+                f"repeat this command after {connections.LEASE_SILENCE_S:.0f} seconds"
             )
         return
     count, refusals = 0, []
@@ -98,7 +98,7 @@ async def _ungate(api: client.Client, home: str, changed: Report, waits: Report,
     if count:
         changed(f"ungated {reasons.counted(count, 'pod')}")
     if refusals:
-        failed(f"{reasons.counted(len(refusals), 'pod')} can't be ungated, first {refusals[0]}")
+        failed(f"{reasons.counted(len(refusals), 'pod')} can't be ungated; the first is {refusals[0]}")
     if named := sum(pods.awaits_binding(pod["spec"]) for pod in unbound):
         waits(f"only Muster can start {reasons.counted(named, 'pod')} with schedulerName: muster")
 

@@ -62,15 +62,19 @@ async def _of_check(api: client.Client, namespace: str, queues: Sequence[JsonObj
         named, remedy = findings.some(checked), "kubectl muster bypass lets them run without Muster"
         if await connections.has_leader(api, namespace):
             yield Finding(
-                "kueue", "ok", f"queues that admit only while Muster runs: {named}", f"in an outage, {remedy}"
+                "kueue",
+                "ok",
+                f"queues that admit Workloads only while Muster is running: {named}",
+                f"in an outage, {remedy}",
             )
         else:
             yield Finding("kueue", "fail", f"queues that are blocked, because Muster has no leader: {named}", remedy)
     for name, check in ours.items():
         if check.without_capacity == RETRY and (own := [queue for queue, used in uses if used == name]):
             observation = (
-                f"in {findings.some(own)}, a Workload that does not fit gets Retry: no autoscaler adds nodes for it without "
-                "a ProvisioningRequest, and smaller ones can overtake it indefinitely, even with StrictFIFO"
+                f"in {findings.some(own)}, a Workload that does not fit gets Retry: no autoscaler adds nodes for it "
+                "without a ProvisioningRequest, and smaller Workloads can overtake it indefinitely, even with "
+                "StrictFIFO"
             )
             yield Finding(
                 "kueue", "warn", observation, f"kubectl annotate admissioncheck {name} {names.WITHOUT_CAPACITY}-"
@@ -98,7 +102,7 @@ def _finding(resource: str, with_topology: set[str], device_class: str, kueue: C
     gaps += [] if mapped else ["queued Deployments and plain pods do not count against its quota"]
     if not gaps:
         return Finding("kueue", "ok", f"all kinds of workload count against one quota of {resource}")
-    unread = "" if kueue else "unless Kueue's configuration, which could not be read, provides for it, "
+    unread = "" if kueue else "unless Kueue's configuration (which could not be read) handles this, "
     if not device_class:
         observation = f"its queues for {resource} work on the device plugin; without it, {unread}{', and '.join(gaps)}"
         return Finding("kueue", "ok", observation, f"before you set extendedResources or remove the plugin, {REMEDY}")

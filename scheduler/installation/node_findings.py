@@ -110,17 +110,18 @@ def of(seen: Nodes, namespace: str, now: float) -> Iterator[Finding]:
             "nodes",
             "warn",
             f"Muster's driver still publishes the GPUs of {findings.some(names)}, where {why}. Muster allocates none "
-            "of them, but without the ownership taint kube-scheduler can allocate one twice",
+            "of them, but without the ownership taint kube-scheduler can allocate a GPU twice",
             f"upgrade Muster's driver, which then stands by, or finish handing these nodes over: {MANUAL}",
         )
     for why, names in by_owner(standing_by).items():
-        yield Finding("nodes", "ok", f"the driver stands by on {findings.some(names)}: {why}")
+        yield Finding("nodes", "ok", f"the driver is standing by on {findings.some(names)}: {why}")
     if seen.reported:
         first = min(seen.reported)
         yield Finding(
             "nodes",
             "ok",
-            f"the driver stands by on {findings.some(seen.reported)}; the Event of {first} says: {seen.reported[first]}",
+            f"the driver is standing by on {findings.some(seen.reported)}; the Event of {first} says: "
+            f"{seen.reported[first]}",
         )
     without = (node for node in seen.nodes.values() if node.name not in seen.drivers and not node.published)
     for why, names in by_owner(without).items():
@@ -145,19 +146,20 @@ def _driver(seen: Nodes, standing_by: list[node_owners.Node], namespace: str) ->
         nodes = sum(map(bool, counts.values()))
         return Finding("driver", "ok", f"{reasons.counted(devices, 'device')} on {reasons.counted(nodes, 'node')}")
     if standing_by:
-        observation = f"stands by on {reasons.counted(len(standing_by), 'node')} and serves none yet"
+        observation = f"is standing by on {reasons.counted(len(standing_by), 'node')} and serves none yet"
         return Finding("driver", "ok", observation, hand_over(standing_by[0]))
     others = {name: sum(bool(node.devices_of(name)) for node in seen.nodes.values()) for name in vendors.PLANNED}
     each = [f"{name} publishes on {reasons.counted(count, 'node')}" for name, count in others.items() if count]
     if plugins := sum(node.has_planned_plugin for node in seen.nodes.values()):
         each.insert(0, f"device plugins advertise on {reasons.counted(plugins, 'node')}")
     if each and not seen.drivers and not seen.unready:
-        planned = f"Muster plans the GPUs that {', and that '.join(each)}"
-        return Finding("driver", "ok", f"runs on no node; {planned}")
+        planned = f"Muster schedules the GPUs that {', and that '.join(each)}"
+        return Finding("driver", "ok", f"Muster's own driver is not running on any node; {planned}")
     remedy = f"see kubectl -n {namespace} get pods, and `muster-dra-driver doctor` in a driver pod"
     if not (seen.drivers or seen.unready):
         remedy = (
-            "check that a device plugin or a DRA driver runs on the GPU nodes; for Muster's: docs/guides/install.md"
+            "check that a device plugin or a DRA driver is running on the GPU nodes; to install Muster's driver, "
+            "see docs/guides/install.md"
         )
     return Finding("driver", "warn", "no devices are published", remedy)
 
@@ -184,7 +186,7 @@ def _silent(pods: list[DriverPod], namespace: str, now: float) -> Iterator[Findi
         yield Finding(
             "nodes",
             "fail",
-            f"the driver runs and publishes nothing on {findings.some(pod.node for pod in stuck)}",
+            f"the driver is running but publishes no devices on {findings.some(pod.node for pod in stuck)}",
             remedy,
         )
     if starting := [pod.node for pod in pods if now - pod.ready_since <= STARTING_S]:

@@ -98,7 +98,7 @@ def of_pod(pod: JsonObject) -> findings.Finding:
         return findings.Finding("observer", "ok", f"{name} is recording")
     if (scheduled := conditions.get("PodScheduled") or {}).get("status") == "False":
         remedy = "see record.storageClass, scheduler.nodeSelector and scheduler.tolerations in the chart's values"
-        return findings.Finding("observer", "fail", f"{name} has no node: {scheduled.get('message', '')}", remedy)
+        return findings.Finding("observer", "fail", f"{name} is not scheduled: {scheduled.get('message', '')}", remedy)
     logs = f"kubectl -n {pod['metadata']['namespace']} logs {name}"
     for container in status.get("containerStatuses") or ():
         state = container.get("state") or {}

@@ -74,9 +74,11 @@ def other_devices(
         if devices.owned:
             tainted = f"the devices of {driver} on {findings.some(devices.owned)} have the taint {names.OWNED}"
             if planned:
-                yield Finding("ownership", "ok", f"{tainted}, so pods of every namespace get them through Muster")
+                yield Finding(
+                    "ownership", "ok", f"{tainted}, so pods in all namespaces get these devices through Muster"
+                )
             else:
-                remedy = f"limit the DeviceTaintRule to the drivers that Muster plans: {MANUAL}"
+                remedy = f"limit the DeviceTaintRule to the drivers whose devices Muster allocates: {MANUAL}"
                 yield Finding("ownership", "warn", f"{tainted}, but Muster does not allocate them", remedy)
         if not devices.unowned:
             continue
@@ -87,7 +89,7 @@ def other_devices(
                 "gangs wait while pods of those namespaces are pending, and in rare cases a GPU is allocated twice"
             )
             remedy = "label every namespace that uses them as managed"
-            remedy += ", or hand their nodes over by the chart value ownedNodes" if rules.version else ""
+            remedy += ", or hand their nodes over with the chart value ownedNodes" if rules.version else ""
             yield Finding("ownership", "warn", f"{left}: {race}", f"{remedy}: {MANUAL}")
         else:
             until = " while no namespace is managed" if planned else ""
@@ -100,7 +102,7 @@ def _policy(protection: device_protection.Protection) -> Finding:
         return Finding(
             "policy", "ok", f"{name} stops other schedulers from allocating the devices of Muster's DeviceTaintRules"
         )
-    observation = f"{name} is not in force: a scheduler that ignores device taints can allocate owned devices"
+    observation = f"{name} is not in effect: a scheduler that ignores device taints can allocate owned devices"
     return Finding("policy", "warn" if protection.schedulers else "ok", observation, APPLY)
 
 
@@ -120,10 +122,10 @@ def other_schedulers(schedulers: Mapping[str, int], policy: bool) -> Finding:
     verb = "ignores" if len(known) == 1 else "ignore"
     ignoring = f"{' and '.join(known)} {verb} device taints. " if known else ""
     remains = (
-        "is refused owned devices, but may choose them again and again, so that its pods stay Pending; it allocates devices "
-        "that are not owned, faulty ones too"
+        "is refused owned devices, but may keep choosing them, so that its pods stay Pending; it can allocate "
+        "devices that are not owned, including faulty ones"
         if policy
-        else "allocates Muster's devices, faulty ones too, since no admission policy refuses that"
+        else "can allocate Muster's devices, including faulty ones, since no admission policy refuses that"
     )
     observation = f"other schedulers: {found}. {ignoring}A scheduler that ignores taints {remains}"
     return Finding(

@@ -193,7 +193,8 @@ async def _free_pods(api: client.Client, report: Report) -> None:
     if named := [pod["metadata"] for pod in pods if pod["spec"].get("schedulerName") == names.SCHEDULER]:
         report(
             f"{reasons.counted(len(named), 'pod has', 'pods have')} schedulerName: {names.SCHEDULER} and will stay "
-            f"Pending, first {named[0]['namespace']}/{named[0]['name']}. Recreate their workloads without that field"
+            f"Pending, for example {named[0]['namespace']}/{named[0]['name']}. Recreate their workloads without that "
+            "field"
         )
 
 
@@ -208,7 +209,6 @@ async def _name_users(api: client.Client, report: Report) -> None:
             users |= {f"{claim['metadata']['namespace']}/{name}" for name in pods}
     if users:
         report(
-            f"{reasons.counted(len(users), 'pod has', 'pods have')} devices, first {min(users)}. "
-            "Keep the driver until they have ended: "
-            "without it they stay Terminating"
+            f"{reasons.counted(len(users), 'pod has', 'pods have')} devices, for example {min(users)}. Keep the "
+            "driver until these pods have ended: without it, they stay Terminating"
         )

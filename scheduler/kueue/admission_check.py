@@ -63,12 +63,12 @@ SETTLE_S = 600.0
 cluster-autoscaler keeps such nodes for the same time.
 """
 
-SCALED = "the job was scaled after its admission; its GangPlacement says where it runs"
-GOES_ON = "a part of the job has completed; while other pods run, its GangPlacements say where"
+SCALED = "the job was scaled after its admission; its GangPlacement says where it is running"
+GOES_ON = "a part of the job has completed; its GangPlacements say where the other pods are running"
 NO_QUOTA = "the Workload has lost its quota, and no devices are reserved for it"
 NOT_STOPPED = (
-    "the Workload lost its quota while its job waited to grow, and Kueue stops no pods for that, not even in a queue "
-    "that is drained: deactivate the Workload (spec.active: false) to stop them"
+    "the Workload lost its quota while its job was waiting to scale up. Kueue does not stop pods in this case, even "
+    "if the queue is being drained: deactivate the Workload (spec.active: false) to stop them"
 )
 
 
@@ -534,7 +534,7 @@ def _entry(check: kueue.Check, check_state: Mapping[str, Any]) -> dict[str, Any]
 
 def _activation(check: kueue.AdmissionCheck) -> Iterator[Activate]:
     """Yield a write of the AdmissionCheck's Active condition if it is outdated. A check with parameters is inactive."""
-    active, reason, message = True, ACTIVE, "Muster plans the gangs of Workloads with this check"
+    active, reason, message = True, ACTIVE, "Muster places the pods of Workloads that have this check"
     if check.without_capacity not in (kueue.WAIT, kueue.ADMIT, kueue.RETRY):
         values = f"{kueue.WAIT}, {kueue.ADMIT} or {kueue.RETRY}"
         message += f"; the annotation {names.WITHOUT_CAPACITY} is ignored: set it to {values}"
@@ -570,5 +570,5 @@ def _ended(workload: kueue.Workload) -> str:
         if condition in workload.true:
             return f"the Workload has the condition {condition}"
     if workload.deleting or not workload.active:
-        return "the Workload is deleted" if workload.deleting else "the Workload was deactivated"
+        return "the Workload is being deleted" if workload.deleting else "the Workload was deactivated"
     return "the Workload has no quota any more"

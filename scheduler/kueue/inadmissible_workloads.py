@@ -31,9 +31,9 @@ def obstacle(workload: kueue.Workload, cache: caches.ClusterCache) -> str:
     for resource in sorted(asked if assigned else asked.intersection(_EXCLUDING.findall(workload.refusal))):
         if defaults.claim_class(resource, ""):
             return (
-                f"Kueue's topology-aware scheduling takes only nodes with {resource} in their allocatable, but the pods "
-                f"will have claims instead. Turn off Kueue's feature gate TopologyAwareScheduling, and Muster's admission "
-                f"check keeps the topology; {MANUAL}"
+                f"Kueue's topology-aware scheduling uses only nodes with {resource} in their allocatable, but the "
+                "pods will have claims instead. Turn off Kueue's feature gate TopologyAwareScheduling, so that "
+                f"Muster's admission check enforces the topology instead; {MANUAL}"
             )
     unmapped, uncovered = _UNMAPPED.findall(workload.refusal), set(_UNCOVERED.findall(workload.refusal)) - asked
     for resource, target in sorted(cache.options.claimed.items()):
@@ -41,7 +41,7 @@ def obstacle(workload: kueue.Workload, cache: caches.ClusterCache) -> str:
         if any(device_class in _claimed_classes(template) for template in templates):
             cause = f"Muster's webhook has turned {resource} into claims of DeviceClass {device_class}"
             mapping = f"{{name: {resource}, deviceClassNames: [{device_class}]}}"
-            remedy = f"Write {mapping} into resources.deviceClassMappings of Kueue's configuration; {MANUAL}"
+            remedy = f"Add {mapping} to resources.deviceClassMappings of Kueue's configuration; {MANUAL}"
             if device_class in unmapped:
                 return f"{cause}, which Kueue does not count. {remedy}"
             if uncovered and resource not in uncovered:

@@ -26,7 +26,7 @@ from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.messages import reservation_answer
 from scheduler.objects import kueue
 
-RELEASED = "Muster has no room for the Workload, and its quota serves others meanwhile"
+RELEASED = "Muster cannot place the Workload now, so its quota is released for other Workloads"
 ASKS_AGAIN = "Muster retries when the Workload has quota"
 BY_CHECK = "AdmissionCheck"
 """The reason of the Evicted condition when an admission check is in Retry."""

@@ -189,7 +189,7 @@ class Reservations:
         self.check.workloads.pods_run(workload.uid, runs)
         if runs and workload.admitted:  # its pod counts are from the start, and pods may have succeeded since
             self._cancel_prebuilt(workload)
-            self.check.answer(workload.uid, reservation_answer.Start("", "", "its pods run"))
+            self.check.answer(workload.uid, reservation_answer.Start("", "", "its pods are running"))
             self.loop.runs_for(workload_gang.key(workload, self.loop.view), workload.uid)
             return
         if workload_gang.has_started(workload, self.loop.view):

@@ -31,6 +31,6 @@ def text(cache: caches.ClusterCache, identity: observed_gangs.Identity, workload
             "delete them"
         )
     return (
-        f"its pods {reasons.some(names, NAMED)} lack what Kueue writes at the admission, and are placed when they are "
-        "created"
+        f"its pods {reasons.some(names, NAMED)} lack the fields that Kueue sets at admission, and are placed when "
+        "they are created"
     )

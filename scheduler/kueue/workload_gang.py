@@ -181,7 +181,7 @@ def _reservable(
         asked = _with_pod_details(identity, asked, view)
     podsets = tuple(podset for podset in asked.podsets if _has_devices(podset, asked, view, compiled))
     if not podsets:
-        raise NoGang(f"the pods of Workload {asked.key} ask for no devices that Muster plans")
+        raise NoGang(f"the pods of Workload {asked.key} request no devices that Muster manages")
     _check_queue(asked, view)
     if identity is not None:
         asked = replace(asked, podsets=_of_gang(identity, podsets, asked))
@@ -508,8 +508,9 @@ def _check_slices(podset: kueue.PodSet, assignment: kueue.Assignment, asked: kue
     places = assignment.count
     if places < podset.count and (podset.request.slice_size or podset.request.layers):
         raise Outdated(
-            f"Workload {asked.key}, pod set {podset.name}: Kueue assigns places only to whole slices, for {places} of "
-            f"{podset.count} pods, and the gang needs all; recreate the job with a count that the slices divide"
+            f"Workload {asked.key}, pod set {podset.name}: Kueue assigns nodes only to whole slices, which cover "
+            f"{places} of {podset.count} pods, but the gang needs all of them; recreate the job with a pod count "
+            "that is a multiple of the slice size"
         )
 
 

@@ -430,4 +430,4 @@ def _absences(annotations: Mapping[str, str], where: str) -> Iterator[bad_input.
     )
     for key, other in pairs:
         if key in annotations and other not in annotations:
-            yield _fault(where, other, f"is missing, but {key} is there", f"add {other}, or remove {key}")
+            yield _fault(where, other, f"is missing, but {key} is set", f"add {other}, or remove {key}")

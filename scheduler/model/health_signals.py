@@ -109,7 +109,9 @@ def table(rows: str) -> Table:
         if action not in get_args(Action):
             raise ValueError(f"{row!r} has no action; end it with one of :{', :'.join(get_args(Action))}")
         if not (signal == "*" or signal in BUILT_IN or _SIGNAL.fullmatch(signal)):
-            raise ValueError(f"{signal!r} is no signal; write condition:TYPE=True[/REASON] or label:KEY[=VALUE]")
+            raise ValueError(
+                f"{signal!r} is not a valid signal; write condition:TYPE=True[/REASON] or label:KEY[=VALUE]"
+            )
         if signal.startswith("condition:"):
             actions = {other: does for other, does in actions.items() if not other.startswith(f"{signal}/")}
         actions |= dict.fromkeys(actions if signal == "*" else (signal,), cast(Action, action))

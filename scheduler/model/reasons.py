@@ -47,7 +47,8 @@ class Reason(Enum):
     """
 
     NO_SUCH_LEVEL = "NoSuchLevel"
-    """The gang names neither a topology level nor a label of any node. The message lists the levels that exist.
+    """The level that the gang requests is neither a topology level nor a label of any node. The message lists the
+    levels that exist.
 
     Remedy: Use one of those levels or the full key of a node label, or label the nodes. `kubectl muster topology` shows
         the levels.
@@ -69,8 +70,8 @@ class Reason(Enum):
     """The nodes on which the gang would fit are excluded for it at the moment. They may be unschedulable, reserved for
     another gang or by a Reservation, or ruled out by pod affinity or by the location of a volume.
 
-    Remedy: The message names the nodes and what excludes them. Uncordon or repair them, relax that rule, or wait until
-        the reservation ends. `kubectl muster calendar` lists the Reservations.
+    Remedy: The message names the nodes and why they are excluded. Uncordon or repair them, relax that rule, or wait
+        until the reservation ends. `kubectl muster calendar` lists the Reservations.
     """
 
     GPUS = "InsufficientGPUs"
@@ -125,8 +126,8 @@ class Reason(Enum):
     """
 
     RESOURCE = "InsufficientResource"
-    """Another resource that the pods need is short, such as an extended resource, huge pages, ephemeral storage, a host
-    port, a volume attachment or a device of another DRA driver.
+    """There is too little of another resource that the pods need, such as an extended resource, huge pages, ephemeral
+    storage, a host port, a volume attachment or a device of another DRA driver.
 
     Remedy: The message names the resource and the missing amount. Lower that request, or free or add the resource.
     """
@@ -140,7 +141,7 @@ class Reason(Enum):
 
     DOMAIN = "NoDomainLargeEnough"
     """The gang must run inside one topology domain, such as one rack, and no domain of that level has enough free
-    capacity. The message names the nearest domain and what it lacks.
+    capacity. The message names the domain that comes closest to fitting, and what it lacks.
 
     Remedy: Wait, require a larger level, or use `muster.dev/preferred-level` instead of `muster.dev/required-level`. If
         the gang would not fit into an empty domain either, waiting does not help.
@@ -165,13 +166,13 @@ class Reason(Enum):
     within its tenant's nominal quota never has this reason.
 
     Remedy: Wait for the tenant's other gangs to finish, or raise its `nominal` quota or `borrowingLimit`. If the
-        message names a tenant that does not lend, raise that one's `lendingLimit`. `kubectl muster top` shows the
+        message names a tenant that does not lend, raise that tenant's `lendingLimit`. `kubectl muster top` shows the
         quotas and their use.
     """
 
     QUEUED = "BehindInQueue"
     """Another gang is ahead in the queue and this one may not overtake it, or the free capacity or quota is reserved
-    for that gang. GPUs can be idle meanwhile.
+    for that gang. GPUs can be idle while the gang is waiting.
 
     Remedy: Look at why the gang that the message names is waiting. An administrator can change the order with
         `kubectl muster priority`. With `--queue quick` or `easy`, a short job can start earlier if it declares
@@ -187,11 +188,11 @@ class Reason(Enum):
     """
 
     SLOW = "WaitsForBetterPlace"
-    """The gang could start now, but would run longer: on slow links or GPUs, across a costly topology level, or on a mix
-    of GPU models. A better placement is expected to become free.
+    """The gang could start now, but would run more slowly: it would get slow links or GPUs, cross a topology level that
+    slows it down, or get a mix of GPU models. A better placement is expected to become free.
 
-    Remedy: None is needed. A workload with `muster.dev/communicates: "false"` takes whatever is free. To have all gangs
-        do so, set the scheduler's `--least-bandwidth` to 0.
+    Remedy: None is needed. A workload with `muster.dev/communicates: "false"` takes whatever is free. To make all gangs
+        do that, set the scheduler's `--least-bandwidth` to 0.
     """
 
 

@@ -28,7 +28,7 @@ def _problems(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[str]:
     for resource, count in pod.extended:
         of_class = device_classes.of_resource(cache.store["classes"].values(), resource) if count else None
         if of_class and resource not in cache.options.claimed and not cache.live.anywhere(resource):
-            yield f"{resource} stands for DeviceClass {of_class.name}; request that class in spec.resourceClaims, or"
+            yield f"{resource} is provided by DeviceClass {of_class.name}; request that class in spec.resourceClaims, or"
     for volume in pod.volumes:
         if _needs_existing_volume(pod.namespace, volume.claim, cache):
             cache.subscribe(pod, STORAGE)

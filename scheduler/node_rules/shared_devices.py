@@ -38,7 +38,7 @@ def problem(members: Iterable[pods.Pod], cache: caches.ClusterCache) -> str:
     for claim, users in shared_claims.with_users(waiting, cache):
         if any(inter_pod_affinity.are_apart(*pair, cache) for pair in itertools.combinations(users, 2)):
             several = reasons.some([user.name for user in users], NAMED)
-            why = "it ties them to one node, and their podAntiAffinity keeps them off each other"
+            why = "the claim requires them to be on one node, but their podAntiAffinity forbids that"
             remedy = "name a ResourceClaimTemplate in spec.resourceClaims, or use one pod"
             return f"ResourceClaim {claim.namespace}/{claim.name} is used by pods {several}: {why}; {remedy}"
     return ""

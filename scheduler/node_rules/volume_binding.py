@@ -85,9 +85,9 @@ def check_without_scheduler(pod: pods.Pod, cache: caches.ClusterCache) -> None:
         node = cache.live.node(pod.node)
         host = dict(node.labels if node else ()).get(levels.HOSTNAME, pod.node)
         raise outlines.NotYet(
-            f"a volume for PersistentVolumeClaim {key}: class {name} gives one only when kube-scheduler places a pod, "
-            f"and it places none with spec.nodeName; recreate the pod with the nodeSelector {levels.HOSTNAME}: {host} "
-            "instead"
+            f"a volume for PersistentVolumeClaim {key}: class {name} provides one only when kube-scheduler places a "
+            "pod, and kube-scheduler skips pods that set spec.nodeName; recreate the pod with the nodeSelector "
+            f"{levels.HOSTNAME}: {host} instead"
         )
 
 

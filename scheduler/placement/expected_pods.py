@@ -45,9 +45,11 @@ class ExpectedPod(pydantic.BaseModel):
     @pydantic.model_validator(mode="after")
     def _consistent(self) -> "ExpectedPod":
         if self.gpu_milli < devices.WHOLE_GPU_MILLI and (self.gpus != 1 or self.mig):
-            raise ValueError("a share is of one GPU; set gpus to 1 and remove mig, or remove gpuMilli")
+            raise ValueError(
+                "a GPU fraction applies to exactly one whole GPU; set gpus to 1 and remove mig, or remove gpuMilli"
+            )
         if self.mig and not self.gpus:
-            raise ValueError("there is no partition of this profile; set gpus to their number")
+            raise ValueError("mig needs at least one partition; set gpus to the number of partitions")
         return self
 
     def request(self, present: Iterable[str]) -> requests.PodRequest:

@@ -47,7 +47,11 @@ def load(name: str) -> scoring_policies.ScoringPolicy:
     if name.startswith(PRESET):
         return scoring_documents.of_preset(name.removeprefix(PRESET), PolicyError)
     if name not in names():
-        raise PolicyError("no built-in policy of this name", value=name, remedy=f"built in are {', '.join(names())}")
+        raise PolicyError(
+            "there is no built-in policy with this name",
+            value=name,
+            remedy=f"the built-in policies are {', '.join(names())}",
+        )
     return document.parse(f"{name}.yaml", text(name), PolicyError).check(scoring_policies.ScoringPolicy)
 
 

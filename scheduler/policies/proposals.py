@@ -25,7 +25,7 @@ def checked(sources: Iterable[document.Document], file: str) -> list[Scoped]:
     for source in sources:
         policy = scoring_documents.checked(source)
         if policy.name in read:
-            raise source.fault(("metadata", "name"), "two policies of one name", policy.name)
+            raise source.fault(("metadata", "name"), "two policies have the same name", policy.name)
         try:
             scoring_documents.check_scope(policy, read.values(), policies.PolicyError)
         except policies.PolicyError as error:

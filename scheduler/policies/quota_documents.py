@@ -60,6 +60,6 @@ def checked(source: document.Document) -> tuple[queue_config.Quota, ...]:
     seen: set[str] = set()
     for row, tenant in enumerate(tenants):
         if tenant.name in seen:
-            raise source.fault(("spec", "tenants", row, "name"), "two quotas of one tenant", tenant.name)
+            raise source.fault(("spec", "tenants", row, "name"), "the tenant has two quotas", tenant.name)
         seen.add(tenant.name)
     return tuple(queue_config.Quota(tenant.name, tenant.nominal, tenant.borrow) for tenant in tenants)

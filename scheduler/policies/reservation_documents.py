@@ -103,11 +103,11 @@ def checked(source: document.Document) -> advance_reservations.AdvanceReservatio
     if spec.maintenance == bool(spec.tenant):
         raise source.fault(
             ("spec", "tenant"),
-            "it is for a tenant or for maintenance",
-            remedy="write either tenant or maintenance: true",
+            "a Reservation must be either for a tenant or for maintenance",
+            remedy="set either tenant or maintenance: true",
         )
     if not (spec.domains or spec.node_selector or spec.gpu_model or spec.gpus):
-        remedy = "write domains, nodeSelector, gpuModel or gpus; domains: [cluster] reserves all nodes"
+        remedy = "set domains, nodeSelector, gpuModel or gpus; domains: [cluster] reserves all nodes"
         raise source.fault(("spec", "domains"), "no nodes are selected", remedy=remedy)
     if spec.required_level and not spec.gpus:
         raise source.fault(
@@ -144,7 +144,9 @@ def _times(source: document.Document, spec: Spec) -> tuple[float, float]:
             raise source.fault(("spec", field), str(problem), text, REMEDY) from None
 
     if (spec.end is None) == (spec.duration is None):
-        raise source.fault(("spec", "end"), "it needs one end", remedy="write either end or duration")
+        raise source.fault(
+            ("spec", "end"), "exactly one of end and duration is required", remedy="set either end or duration"
+        )
     start = read_time("start", spec.start)
     end = (
         start + round(_duration_s(source, "duration", spec.duration))
@@ -154,7 +156,7 @@ def _times(source: document.Document, spec: Spec) -> tuple[float, float]:
     if end <= start:
         field = "duration" if spec.duration else "end"
         raise source.fault(
-            ("spec", field), "it does not end after its start", spec.duration or spec.end, "write a later end"
+            ("spec", field), "the end is not after the start", spec.duration or spec.end, "write a later end"
         )
     return start, end
 

@@ -84,7 +84,9 @@ def checked(source: document.Document) -> Scoped:
 def of_preset(name: str, error: type[bad_input.BadInput]) -> scoring_policies.ScoringPolicy:
     """Build a scoring policy from a built-in set of weights, such as "training". Raise `error` for an unknown name."""
     if name not in presets.SPECS:
-        raise error("no preset of this name", value=name, remedy=f"there are {', '.join(presets.SPECS)}")
+        raise error(
+            "there is no preset with this name", value=name, remedy=f"the presets are {', '.join(presets.SPECS)}"
+        )
     content = {"metadata": {"name": f"preset-{name}"}, "spec": {"preset": name}}
     return checked(document.of(name, content, error)).policy
 

@@ -88,14 +88,18 @@ class Spec(pydantic.BaseModel):
     )
     soft_time_limit: str | None = pydantic.Field(
         None,
-        description="A gang that has run this long is preempted when another gang waits. It is inherited from the "
-        "parent; 0s turns it off.",
+        description=(
+            "A gang that has run this long is preempted when another gang is waiting. It is inherited from the "
+            "parent; 0s turns it off."
+        ),
     )
     idle_time_limit: str | None = pydantic.Field(
         None,
-        description="A gang whose GPUs stay idle for this long after the warning is preempted when another gang waits, "
-        "even within the nominal quota. It needs the scheduler's setting prometheus. It is inherited from the parent; "
-        "0s turns it off.",
+        description=(
+            "A gang whose GPUs stay idle for this long after the warning is preempted when another gang is waiting, "
+            "even within the nominal quota. It needs the scheduler's setting prometheus. It is inherited from the "
+            "parent; 0s turns it off."
+        ),
     )
     time_limit: str | None = pydantic.Field(
         None,
@@ -119,9 +123,16 @@ def checked(source: document.Document) -> tenant_specs.Tenant:
     name, spec = written.metadata.name, written.spec or Spec()
     if not re.fullmatch(NAME, name):
         remedy = "use at most 63 letters, digits, dashes and dots"
-        raise source.fault(("metadata", "name"), "pods could not name this tenant in a label", name, remedy)
+        raise source.fault(
+            ("metadata", "name"),
+            "the name is not a valid label value, so pods could not select this tenant",
+            name,
+            remedy,
+        )
     if spec.parent == name:
-        raise source.fault(("spec", "parent"), "a tenant can't be its own parent", name, "name another, or none")
+        raise source.fault(
+            ("spec", "parent"), "a tenant can't be its own parent", name, "choose another parent, or remove spec.parent"
+        )
     models = [cluster_models.canonical(quota.gpu_model) for quota in spec.quotas]
     for row, model in enumerate(models):
         if model in models[:row]:
@@ -162,7 +173,7 @@ def _quota(source: document.Document, row: int, quota: Quota) -> tenant_specs.Gp
         if re.fullmatch("[0-9]{1,8}", text) and int(text) <= MOST_GPUS:
             return tenant_specs.Amount(float(text))
         remedy = "write a whole number of GPUs, or a percentage up to 100%"
-        raise source.fault(("spec", "quotas", row, field), "no amount of GPUs", value, remedy)
+        raise source.fault(("spec", "quotas", row, field), "is not a valid amount of GPUs", value, remedy)
 
     return tenant_specs.GpuQuota(
         quota.gpu_model,

@@ -112,8 +112,8 @@ class Config(pydantic.BaseModel):
         "offer",
         description=(
             "Preemption of lower-priority gangs: disabled (never), only reported in Events (offer), or carried out "
-            "(execute). Resumable gangs are moved, and backfill on reserved nodes, unless this is never. With execute, "
-            "they also yield to much shorter jobs."
+            "(execute). Unless this is never, gangs that can resume from a checkpoint may be moved, and may run on "
+            "reserved nodes until those are needed. With execute, they are also preempted for much shorter jobs."
         ),
     )
     defragment: Way = pydantic.Field(
@@ -193,8 +193,8 @@ class Config(pydantic.BaseModel):
     reservation_idle_percent: Annotated[float, pydantic.Field(ge=0.1, le=100)] = pydantic.Field(
         time_limits.IDLE_PERCENT,
         description=(
-            "Percentage of GPU time that reservations for starving gangs may leave idle in the long run, in the queue "
-            "quick. With more, large gangs start sooner and the others later. 100 removes the limit."
+            "Percentage of GPU time that reservations for long-waiting gangs may leave idle in the long run, in the "
+            "queue quick. With a higher value, large gangs start sooner and the others later. 100 removes the limit."
         ),
     )
     fair_share_after_s: Annotated[float, pydantic.Field(ge=0, le=31_536_000)] = pydantic.Field(
@@ -216,8 +216,8 @@ class Config(pydantic.BaseModel):
         60,
         description=(
             "Minimum predicted bandwidth, in percent of the best that a gang could get. Below it, the gang waits if "
-            "a better placement is expected soon. 0 disables this wait and those for a compact placement or one GPU "
-            "model, and so do queues other than quick and skip."
+            "a better placement is expected soon. 0 disables this wait, and also the waits for a compact placement "
+            "or a single GPU model. Only the queues quick and skip have these waits."
         ),
     )
     reservation_s: Annotated[float, pydantic.Field(gt=0, le=86_400)] = pydantic.Field(
@@ -240,9 +240,9 @@ class Config(pydantic.BaseModel):
     scale_up_s: Annotated[float, pydantic.Field(gt=0, le=86_400)] = pydantic.Field(
         600.0,
         description=(
-            "Time in seconds that a gang waits for its next node. After it, a gang that keeps empty nodes from being "
-            "removed pauses its request for nodes, at first for twice this time. If no node registers within half of "
-            "it, the pool counts as full, and owners reclaim their quota."
+            "Time in seconds that a gang waits for its next node. After this time, a gang that prevents empty nodes "
+            "from being removed pauses its request for nodes, at first for twice as long. If no node registers "
+            "within half this time, the pool counts as full, and tenants reclaim the quota that they have lent."
         ),
     )
     extended_resources: Annotated[
@@ -364,7 +364,9 @@ class Config(pydantic.BaseModel):
         if bool(self.tls_certificate) != bool(self.tls_key):
             raise ValueError("tls_certificate and tls_key must be set together")
         if self.tls_secret and self.tls_certificate:
-            raise ValueError("tls_secret and tls_certificate are two sources of the same certificate; give one")
+            raise ValueError(
+                "tls_secret and tls_certificate both provide the serving certificate; set only one of them"
+            )
         if self.limits.idle_limit_s and not self.prometheus:
             raise ValueError("idle_time_limit needs prometheus")
         if self.prometheus_secret_folder and not self.prometheus:

@@ -37,7 +37,7 @@ from scheduler.web import explain_routes, openapi
 from scheduler.web.console import pages
 from scheduler.web.extender_api import extenders
 
-MANIFEST = "Objects as for kubectl apply, YAML or JSON: pods, owners of pods, claims and claim templates."
+MANIFEST = "Objects in YAML or JSON, as for kubectl apply: pods, owners of pods, claims and claim templates."
 
 REPLICAS = 1000
 """The maximum number of copies of a gang that a capacity query counts."""
@@ -49,18 +49,23 @@ LONG_ANSWER = 200_000
 """From this number of characters on, names are redacted in a thread, so that the control loop goes on."""
 
 OF_QUEUE = (
-    explain_routes.Parameter("namespace", "Namespace; all where empty.", str, ""),
-    explain_routes.Parameter("limit", "Most rows of each list.", int, 500, MANY),
+    explain_routes.Parameter("namespace", "Namespace. If empty, all namespaces.", str, ""),
+    explain_routes.Parameter("limit", "Maximum number of rows in each list.", int, 500, MANY),
     explain_routes.Parameter("running", "1 adds the running gangs.", int, 0, 1),
-    explain_routes.Parameter("finished", "Adds the gangs that ended within so many seconds.", int, 0, 10**9),
+    explain_routes.Parameter("finished", "Adds the gangs that ended within this many seconds.", int, 0, 10**9),
     explain_routes.Parameter("grouped", "0 gives each gang its own row.", int, 1, 1),
     explain_routes.Parameter("sweeps", "0 gives each workload its own row.", int, 1, 1),
 )
 
 OF_MANIFEST = (
-    explain_routes.Parameter("namespace", "Of objects that name none.", str, "default"),
+    explain_routes.Parameter("namespace", "Namespace of the objects that specify none.", str, "default"),
     explain_routes.Parameter(
-        "priority", "Of all gangs of the manifest, where not 0.", int, 0, priorities.MOST, priorities.LEAST
+        "priority",
+        "Priority of all gangs of the manifest. If 0, it is not overridden.",
+        int,
+        0,
+        priorities.MOST,
+        priorities.LEAST,
     ),
 )
 
@@ -109,7 +114,7 @@ class Explainer:
 
     def questions(self) -> tuple[explain_routes.Question, ...]:
         """Return the definitions of all explain endpoints, with namespace access control applied."""
-        at_most = explain_routes.Parameter("limit", "Most to list.", int, 500, MANY)
+        at_most = explain_routes.Parameter("limit", "Maximum number of gangs to list.", int, 500, MANY)
         kind = explain_routes.Parameter(
             "kind", "Kind of the owner (JobSet, Job, ...), Annotated, Pod, or `gang` for any."
         )
@@ -117,12 +122,12 @@ class Explainer:
             explain_routes.Question(
                 "/explain/gangs",
                 "listGangs",
-                "Gangs that run or wait: state, pods, nodes, why they wait, since when.",
+                "Running and waiting gangs, with their state, pods, nodes, wait reason and age.",
                 answer_types.Gangs,
                 self._gangs,
                 (
-                    explain_routes.Parameter("namespace", "Namespace; all where empty.", str, ""),
-                    explain_routes.Parameter("state", "State; any where empty.", str, ""),
+                    explain_routes.Parameter("namespace", "Namespace. If empty, all namespaces.", str, ""),
+                    explain_routes.Parameter("state", "State. If empty, all states.", str, ""),
                     at_most,
                 ),
             ),
@@ -137,7 +142,8 @@ class Explainer:
             explain_routes.Question(
                 "/explain/gangs/{namespace}/{kind}/{name}",
                 "explainGang",
-                "One gang: devices by rank, the score, the runners-up, or why it waits and what is missing.",
+                "One gang: its devices by rank, its score and the next-best placements, or why it is waiting and "
+                "what is missing.",
                 answer_types.Gang,
                 self._gang,
                 (
@@ -149,7 +155,7 @@ class Explainer:
             explain_routes.Question(
                 "/explain/pods/{namespace}/{name}",
                 "explainPod",
-                "One pod: its gang and place in the plan, or what the extender says of the nodes.",
+                "One pod: its gang, node and devices, or the nodes on which it fits.",
                 answer_types.Pod,
                 self._pod,
                 (NAMESPACE, NAME),
@@ -157,7 +163,7 @@ class Explainer:
             explain_routes.Question(
                 "/explain/services/{namespace}/{kind}/{name}",
                 "explainService",
-                "One service: how many replicas it wants, and how many have devices, are ready or wait.",
+                "One service: how many replicas it wants, and how many have devices, are ready or are waiting.",
                 explain_services.Service,
                 self._service,
                 (NAMESPACE, explain_routes.Parameter("kind", "Kind of its object, such as Deployment."), NAME),
@@ -170,7 +176,7 @@ class Explainer:
                 self._topology,
                 (
                     explain_routes.Parameter("under", "Domain to show; the whole cluster if empty.", str, ""),
-                    explain_routes.Parameter("depth", "Levels to show; all where 0.", int, 0, 32),
+                    explain_routes.Parameter("depth", "Number of levels to show. If 0, all levels.", int, 0, 32),
                 ),
             ),
             explain_routes.Question(
@@ -179,7 +185,7 @@ class Explainer:
                 "Devices by use, tenants, fragmentation, and the busiest nodes.",
                 answer_types.Top,
                 self._top,
-                (explain_routes.Parameter("limit", "Most nodes to list.", int, 50, MANY),),
+                (explain_routes.Parameter("limit", "Maximum number of nodes to list.", int, 50, MANY),),
             ),
             explain_routes.Question(
                 "/explain/calendar",
@@ -203,13 +209,15 @@ class Explainer:
                 self._usage,
                 (
                     explain_routes.Parameter("since", "How far to look back, such as 12h or 7d.", str, "7d"),
-                    explain_routes.Parameter("by", "Some of tenant, workload and model.", str, "tenant,model"),
+                    explain_routes.Parameter(
+                        "by", "One or more of tenant, workload and model, separated by commas.", str, "tenant,model"
+                    ),
                 ),
             ),
             explain_routes.Question(
                 "/explain/whatif",
                 "whatIf",
-                "What would become of a manifest now; nothing is changed.",
+                "Whether and where a manifest would fit now. Nothing is changed.",
                 answer_types.WhatIf,
                 self._whatif,
                 OF_MANIFEST,
@@ -221,13 +229,16 @@ class Explainer:
                 "How many more copies of a manifest's gangs could start now, and when the next one could.",
                 answer_types.Capacity,
                 self._capacity,
-                (*OF_MANIFEST, explain_routes.Parameter("replicas", "Most copies to count.", int, 1, REPLICAS)),
+                (
+                    *OF_MANIFEST,
+                    explain_routes.Parameter("replicas", "Maximum number of copies to count.", int, 1, REPLICAS),
+                ),
                 reads=MANIFEST,
             ),
             explain_routes.Question(
                 "/explain/policy",
                 "tryPolicy",
-                "What other scoring policies would change for the gangs that run or wait; nothing is changed.",
+                "What other scoring policies would change for the running and waiting gangs. Nothing is changed.",
                 answer_types.PolicyTrial,
                 self._policy,
                 reads="ScoringPolicy objects as for kubectl apply, YAML or JSON.",
@@ -285,8 +296,8 @@ class Explainer:
     async def _gangs(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         words = asked.words
         if words["state"].lower() not in ("", *(state.lower() for state in explain_gangs.STATES)):
-            remedy = f"there are {', '.join(explain_gangs.STATES)}"
-            raise bad_input.BadInput("is no state of a gang", field="state", value=words["state"], remedy=remedy)
+            remedy = f"the states are {', '.join(explain_gangs.STATES)}"
+            raise bad_input.BadInput("is not a valid gang state", field="state", value=words["state"], remedy=remedy)
         return self._explainer(asked).gangs(words["namespace"], words["state"], asked.numbers["limit"])
 
     async def _queue(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:

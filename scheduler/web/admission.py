@@ -278,7 +278,8 @@ def verdict_for(
     if pod.spec.node_name:  # the API server rejects a gate together with nodeName
         return AdmissionVerdict(
             warnings=(
-                f"Muster chooses only the devices of a pod that names its node itself ({pod.spec.node_name[:40]})",
+                f"this pod sets spec.nodeName ({pod.spec.node_name[:40]}), so Muster chooses only its devices and "
+                "not its node",
             )
         )
     where = _where(namespace, pod.metadata)

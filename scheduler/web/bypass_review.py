@@ -21,11 +21,11 @@ def decided(present: document_review.Present | None, body: bytes | bytearray) ->
         return admission_review.allowed(asked.uid)
     if asked.operation != "CREATE":
         what = f"removing the gate {names.GATE} or changing the planned rank or node"
-        remedy = "`kubectl muster explain` says why the pod waits"
+        remedy = "`kubectl muster explain` says why the pod is waiting"
     elif spec.node_name:
         what, remedy = "spec.nodeName", "use a nodeSelector for kubernetes.io/hostname"
     else:
-        what, remedy = "spec.schedulerName", "write default-scheduler"
+        what, remedy = "spec.schedulerName", "set it to default-scheduler"
     return admission_review.denied(asked.uid, f"{what} {BYPASSES}; {remedy}", 403, "Forbidden")
 
 

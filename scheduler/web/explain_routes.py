@@ -122,7 +122,7 @@ async def _answer(question: Question, problem: Callable[[int, str], msgspec.Stru
     except Forbidden as error:
         return _json(problem(403, str(error)), 403)
     except ClientDisconnect:
-        return _json(problem(400, "the client closed the connection before its body was whole"), 400)
+        return _json(problem(400, "the client closed the connection before it had sent the whole body"), 400)
     except (NotSynced, Busy) as error:
         return _json(problem(503, str(error)), 503, {"Retry-After": "1"})
 
@@ -194,7 +194,7 @@ class OneAtATime:
             async with asyncio.timeout(self.wait_s):
                 await self._lock.acquire()
         except TimeoutError:
-            raise Busy("another question is being answered; ask again in a second") from None
+            raise Busy("the scheduler is busy with another query; try again in a second") from None
         try:
             return await asyncio.to_thread(job)
         finally:

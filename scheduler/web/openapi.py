@@ -16,10 +16,10 @@ REF = "#/components/schemas/{name}"
 
 
 ERRORS = {
-    "400": "What was asked can't be read; `detail` names the field and the remedy.",
+    "400": "The request is not valid; `detail` names the field and the remedy.",
     "403": "The caller may not read gangs of this namespace.",
     "404": "There is no such object.",
-    "503": "Not synced with the API server yet, or busy; ask again.",
+    "503": "Not synced with the API server yet, or busy; try again.",
 }
 
 
@@ -30,9 +30,7 @@ def document(questions: Sequence[explain_routes.Question], problem: type[msgspec
     paths: JsonDict = {}
     for question in questions:
         paths.setdefault(question.path, {})[question.method.lower()] = _operation(question, problem)
-    about = (
-        "Read-only answers about gangs, pods, devices and what a manifest would become. Nothing here changes anything."
-    )
+    about = "Read-only queries about gangs, pods and devices, and about where a manifest would be placed."
     return {
         "openapi": "3.1.0",
         "info": {"title": "Muster explain", "version": version, "description": about},

@@ -99,7 +99,7 @@ def _lost_marks(item: JsonObject) -> Iterator[str]:
     if any(template.may_have_devices for template in _templates(item, "", {})):
         keys = sorted(key for each in operators.registry().schedulers for key in each.owner_keys)
         lost = (key for key in keys if key in own and not any(key in each for each in inner))
-        yield from (f"Muster does not read {key} here: write it on the pod template" for key in lost)
+        yield from (f"Muster does not read {key} here: set it on the pod template" for key in lost)
 
 
 def _advice(item: JsonObject, operator: interfaces.WorkloadOperator, may_suspend: bool) -> Iterator[str]:
@@ -109,7 +109,7 @@ def _advice(item: JsonObject, operator: interfaces.WorkloadOperator, may_suspend
     if isinstance(template, dict) and "containers" in (template.get("spec") or {}):
         if any(pod.may_have_devices for pod in _templates(item, "", {})):
             yield from (
-                f"evictions may end this Job: add {field}"
+                f"this Job may fail if it is preempted: add {field}"
                 for field in operator.missing_fields(item["spec"], may_suspend)
             )
         return

@@ -156,7 +156,7 @@ class Routes:
         except extender_messages.BadRequest as error:
             return self._refuse(verb, 400, str(error))
         except ClientDisconnect:
-            return self._refuse(verb, 400, "the client closed the connection before its body was whole")
+            return self._refuse(verb, 400, "the client closed the connection before it had sent the whole body")
         self.metrics.seconds.labels(verb).observe(time.perf_counter() - begin)
         self.metrics.answers.labels(verb, "200").inc()
         return Response(answer, media_type="application/json")

@@ -110,7 +110,7 @@ class Webhook:
         except extender_messages.BadRequest as error:
             return self._refuse(str(error))
         except ClientDisconnect:
-            return self._refuse("the client closed the connection before its body was whole")
+            return self._refuse("the client closed the connection before it had sent the whole body")
         self.seconds.observe(time.perf_counter() - begin)
         self.answers.labels("200").inc()
         if verdict is not None:

@@ -344,7 +344,7 @@ class GangOperator(Operator, ABC):
 
         `problem` is the error of the pod's PodGroup, or the result of `obstacle`.
         """
-        why = f"{identity.where} has no such index to run now, or another pod has it"
+        why = f"{identity.where} does not need a pod with this index now, or another pod already has the index"
         return f"pod {pod.name} has no rank and keeps its gate: {why}; delete the pod, or scale the {self.kind}", True
 
 

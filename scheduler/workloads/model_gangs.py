@@ -267,7 +267,7 @@ def _check_name(outline: outlines.GangOutline, owner: Mapping[str, str]) -> None
             file=outline.where,
             field=f"metadata.annotations[{names.GANG_NAME}]",
             value=owner[names.GANG_NAME],
-            remedy="write it, and the gang's size, on the pod template",
+            remedy="set it, and the gang's size, on the pod template",
         )
 
 
@@ -322,11 +322,11 @@ def _together(
     for group in sorted(sets - {""}) if len(sets) > 1 else ():
         if len({each.constraint for each in asked if each.together == group}) > 1:
             raise bad_input.BadInput(
-                "groups pod sets that ask for different levels",
+                "groups pod sets that request different levels",
                 file=outline.where,
                 field=f"metadata.annotations[{well_known.KUEUE_SET_GROUP}]",
                 value=group,
-                remedy="write the same required or preferred level on all pod templates of the group",
+                remedy="set the same required or preferred level on all pod templates of the group",
             )
     written = {pod.annotations.get(names.ROLE, "") for role in gang_roles for pod in _pods(role)}
     parted = any(indexed.neighbours for part in outline.parts for indexed in part.indexed_pods)
@@ -349,10 +349,13 @@ def _split(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role]) -> b
         notes = topology_requests.notes(role.part, _pods(role))
         if any(key in notes for key in (names.REQUIRED_LEVEL, well_known.KUEUE_REQUIRED, names.SPREAD_LEVEL)):
             raise bad_input.BadInput(
-                "has a topology of its own, and pods that ask for different things",
+                "has its own topology constraint, but its pods have different resource requests",
                 file=role.part.where,
                 field="metadata.annotations",
-                remedy="write the level on the owner object, or let whatever changes pods at creation change all alike",
+                remedy=(
+                    "set the level on the owner object, or make sure that admission webhooks change all these pods "
+                    "in the same way"
+                ),
             )
     return bool(several) and len(set(parts)) == 1
 
@@ -406,7 +409,11 @@ def _check_matches_group(minimum: int, outline: outlines.GangOutline, gang_roles
     if minimum and outline.min_member > 1 and minimum != outline.min_member:
         named = any(names.ROLE in pod.annotations for role in gang_roles for pod in _pods(role))
         may_wait = named and minimum < outline.min_member and not any(part.role for part in outline.parts)
-        of_role = "as the minimum of a role it holds once pods of another role exist; else " if may_wait else ""
+        of_role = (
+            "if it is meant as the minimum of one role, it applies once pods of another role exist; otherwise "
+            if may_wait
+            else ""
+        )
         raise bad_input.BadInput(
             f"is {minimum}, but the group's own minimum is {outline.min_member}",
             file=outline.where,

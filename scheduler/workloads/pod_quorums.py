@@ -28,8 +28,8 @@ def lacking(waiting: Iterable[pods.Pod], members: Sequence[pods.Pod], objects: o
         has = living.count(group) + len(group_rules.beside(*group, members, objects))
         if has < least:
             return (
-                f"{least} active pods in PodGroup {'/'.join(group)}, which has {has}: kube-scheduler binds none "
-                "before, and counts no pod that has ended; lower the minCount of the group, or of its Job"
+                f"{least} active pods in PodGroup {'/'.join(group)}, which has {has}: kube-scheduler binds no pod "
+                "until then, and does not count pods that have ended; lower the minCount of the group, or of its Job"
             )
     return ""
 

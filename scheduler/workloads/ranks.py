@@ -140,11 +140,13 @@ def _by_written_rank(living: Sequence[outlines.IndexedPod], places: Mapping[int,
             continue
         if rank not in places:
             raise _refused(
-                indexed.pod, f"is none of the role's {len(places)} ranks, {min(places)} to {max(places)}", "change it"
+                indexed.pod,
+                f"is not one of the role's {len(places)} ranks, {min(places)} to {max(places)}",
+                "change it",
             )
         other = chosen.get(places[rank])
         if other is not None and not other.deleting:
-            raise _refused(indexed.pod, f"is that of pod {other.key} too", "write another rank on one of them")
+            raise _refused(indexed.pod, f"is also the rank of pod {other.key}", "give one of the two pods another rank")
         chosen[places[rank]] = indexed.pod
     return chosen
 

@@ -464,7 +464,7 @@ def _anywhere(asked: requests.PodRequest) -> requests.PodRequest:
 def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, request_of: RequestOf) -> Role:
     """Predict a role from its pod template, with one sample pod. Raise `BadInput` if there is no template."""
     if not part.template:
-        raise bad_input.BadInput("has no template of its pods", file=part.where, remedy="wait until the pods exist")
+        raise bad_input.BadInput("has no pod template", file=part.where, remedy="wait until the pods exist")
     named = {
         **(part.template.get("metadata") or {}),
         "name": f"{identity.owner}-{part.role}",
@@ -673,11 +673,12 @@ def _check_free(kinds: Sequence[Sequence[outlines.IndexedPod]], role: str) -> No
         for key in topology_requests.KEYS
     ):
         raise bad_input.BadInput(
-            f"is also that of pod {kinds[0][0].pod.key}, which asks for something else, and the role has a topology",
+            f"is also that of pod {kinds[0][0].pod.key}, which has different resource requests, but the role has a "
+            "topology constraint",
             file=f"pod {kinds[1][0].pod.key}",
             field=f"metadata.annotations[{names.ROLE}]",
             value=role,
-            remedy="give pods that ask for different things different roles",
+            remedy="use different roles for pods with different requests",
         )
 
 

@@ -94,7 +94,7 @@ def notes(part: outlines.RoleOutline, members: Sequence[pods.Pod]) -> Notes:
                     file=f"pod {other.key}",
                     field=f"metadata.annotations[{key}]",
                     value=other.annotations.get(key, ""),
-                    remedy=outlines.remedy(members, "write the same on all pods of a role"),
+                    remedy=outlines.remedy(members, "set the same value on all pods of a role"),
                 )
     label = first.labels.get(names.GANG_NAME)
     return {names.GANG_NAME: label, **first.annotations} if label else first.annotations
@@ -156,7 +156,10 @@ def agreed(values: Iterable[_Value], where: str, key: str, updated: bool = False
     if len(several) > 1 and not updated:
         each = " and ".join(str(value) for value in several[:3])
         raise bad_input.BadInput(
-            f"is said to be {each}", file=where, field=key, remedy="write it once, or the same everywhere"
+            f"has conflicting values: {each}",
+            file=where,
+            field=key,
+            remedy="set it in one place, or to the same value everywhere",
         )
     return several[0] if several else None
 
@@ -220,7 +223,9 @@ def _segment(
         return None
     if part.grows:
         lacks = reasons.counted(-count % segment.size, "more pod")
-        raise outlines.Unfilled(f"{lacks}: segments of {segment.size} do not divide the {count} that ask for them")
+        raise outlines.Unfilled(
+            f"{lacks}: segments of {segment.size} do not divide the {count} pods that request segments"
+        )
     if part.followers and part.followers.level:
         raise bad_input.BadInput(
             "is not possible for a leader that starts before the other pods of its segment exist",
@@ -268,7 +273,7 @@ def _slice(pod_notes: Notes, part: outlines.RoleOutline) -> gangs.Segment | None
         return None
     if not (level and pods_each):
         missing = well_known.KUEUE_SLICE_SIZE if level else well_known.KUEUE_SLICE_LEVEL
-        raise bad_input.BadInput("is missing", file=part.where, field=missing, remedy="write both, or none")
+        raise bad_input.BadInput("is missing", file=part.where, field=missing, remedy="set both, or neither")
     return gangs.Segment(pods_each, level)
 
 
@@ -291,7 +296,7 @@ def _layers(text: str, where: str, beside: bool) -> gangs.Segment | None:
     elif len(dict(slices)) < len(slices):
         problem = "names a level twice"
     elif not all(sizes):
-        problem = "has a layer of no pods"
+        problem = "has a layer of size 0"
     elif any(around % size for around, size in itertools.pairwise(sizes)):
         problem = "has a layer that does not divide the one before it"
     if problem:

@@ -149,10 +149,10 @@ def _timeout_error(cache: caches.ClusterCache, new: plans.Plan, holding: list[Ho
     if not occupied_devices.holders(cache, new):
         what = "its pods can run on their nodes"
     elif is_final:
-        what = "it has waited too long for its devices, which are freed"
+        what = "it has waited too long for its devices, which become free"
     else:
-        what = "its devices are freed"
-    return TimeoutError(f"{what} when these have terminated: {', '.join(named[:3])}")
+        what = "its devices become free"
+    return TimeoutError(f"{what} when the following have terminated: {', '.join(named[:3])}")
 
 
 def _remaining(cache: caches.ClusterCache, new: plans.Plan, holding: list[Holder]) -> list[Holder]:

@@ -51,7 +51,7 @@ async def _try(
         if error.passing or isinstance(error, errors.NotFound):
             raise
         verb = "bound" if pod.binds_directly else "ungated"
-        raise Denied(f"pod {pod.name} can't be {verb}, so no pod of its gang is: {error}") from error
+        raise Denied(f"pod {pod.name} can't be {verb}, so none of the gang's pods will be: {error}") from error
 
 
 async def _with_pin(

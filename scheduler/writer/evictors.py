@@ -32,7 +32,7 @@ WHOLE = f"{names.EVICTED_BY}the gang of this pod is evicted"
 """The condition message for the eviction of a whole gang. A new leader that finds it evicts the rest of the gang."""
 
 
-SPARE = "another gang needs the devices of this pod; its own gang is left with fewer pods"
+SPARE = "another gang needs the devices of this pod; its own gang continues with fewer pods"
 """The condition message for a pod above its gang's minimum. Like any message but `WHOLE`, it evicts only that pod."""
 
 
@@ -314,7 +314,7 @@ def _without_tracking(item: JsonDict) -> JsonDict | None:
 
 def _forced(mark: Condition, against: str, refusal: str) -> str:
     """Return the Event message for a pod that was deleted despite a refused eviction, with advice if it was preempted."""
-    text = f"the pod is deleted despite {against} ({refusal})"
+    text = f"the pod is being deleted despite {against} ({refusal})"
     if mark["reason"] not in FOR_OTHERS or mark["reason"] in CAPPED:
         return text
     return f'{text}; the annotation {names.PREEMPTIBLE}: "false" protects a gang within its quota and time limits'

@@ -231,7 +231,7 @@ class FencedClient:
             fields = metadata["resourceVersion"], metadata.get("annotations") or {}, metadata.get("finalizers") or ()
             body = metadata_fields.changed(body, *fields)
         except ValueError as problem:
-            raise Refused(f"{path.rpartition('namespaces/')[2]} takes no write in JSON, and {problem}") from problem
+            raise Refused(f"{path.rpartition('namespaces/')[2]} cannot be written as JSON, and {problem}") from problem
         return orjson.loads(await self._write(lambda: self.api.request("PUT", path, body, metadata_fields.CONTENT)))
 
     async def apply(self, path: str, item: Mapping[str, Any], manager: str) -> Any:

@@ -307,7 +307,7 @@ class GangReports:
 
     def report_unpublished(self, gang: tracked_gangs.TrackedGang, beside: str) -> None:
         """Report that no node publishes devices of the gang's DeviceClasses yet, as in a cluster that scales from zero."""
-        why = "no node publishes any yet; if nodes have such devices, check that their driver is running"
+        why = "no node publishes such devices yet; if nodes have them, check that their driver is running"
         text = f"waiting for devices of DeviceClass {' or '.join(gang.workload.unpublished)}: {why}{beside}"
         self.publish(
             gang, Channel(kubernetes_events.Reason.GANG_WAITING, status_reasons.WAITS_FOR_DEVICES, Limit.NEWS), text
@@ -393,7 +393,10 @@ class GangReports:
 
     def report_unasked(self, gang: tracked_gangs.TrackedGang) -> None:
         """Report in the status that Kueue has not retried since the gang's admission check was declined."""
-        text = f"waiting for Kueue to ask again, see its Workload; the last answer was {gang.status.message}"
+        text = (
+            "waiting for Kueue to retry the admission check (see the Workload); the last answer was "
+            f"{gang.status.message}"
+        )
         gang.set_message(text)
         self._write_status(gang, status_reasons.WAITS_FOR_KUEUE, text)
 

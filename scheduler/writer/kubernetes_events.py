@@ -48,7 +48,7 @@ class Reason(enum.Enum):
     """
 
     START_EXPECTED = ("StartExpected", "Normal", "Planning")
-    """The estimated start time of a waiting gang is new, has changed or no longer holds. The GangPlacement has the
+    """The estimated start time of a waiting gang is new, has changed or no longer applies. The GangPlacement has the
     current estimate in `status.starts`.
 
     Object: workload and pods
@@ -73,13 +73,14 @@ class Reason(enum.Enum):
     """
 
     QUEUE_STOPPED = ("StartsStopped", "Normal", "Planning")
-    """A stop of new starts has taken effect. The Event is in the namespace `default`.
+    """A QueueStop has taken effect, so new gangs of its tenant, or of the whole cluster, do not start. The Event is in
+    the namespace `default`.
 
     Object: QueueStop
     """
 
     QUEUE_RESUMED = ("StartsResumed", "Normal", "Planning")
-    """A stop of new starts has ended. The Event is in the namespace `default`.
+    """A QueueStop was removed, and no longer prevents gangs from starting. The Event is in the namespace `default`.
 
     Object: QueueStop
     """
@@ -180,7 +181,7 @@ class Reason(enum.Enum):
     """
 
     NOTICE_WITHDRAWN = ("EvictionNoticeWithdrawn", "Normal", "Preempting")
-    """The eviction of which the gang had notice was cancelled.
+    """An eviction that an `EvictionNotice` had announced was cancelled.
 
     Object: workload and pods
     Remedy: None is needed.
@@ -195,8 +196,8 @@ class Reason(enum.Enum):
 
     GANG_SHRUNK = ("GangShrunk", "Warning", "Preempting")
     """Muster deleted some pods of the gang: those whose capacity another gang needs, or those of a subgroup that
-    is below its minimum. Muster leaves the other pods running. The message says if they are too few to work, or if
-    the job lacks the retries.
+    is below its minimum. Muster leaves the other pods running. The message says so if the remaining pods are too few to
+    work, or if the job has too few retries left.
 
     Object: workload and pods
     Remedy: Usually none: the gang grows again when capacity is free. If a Job lacks retries, give it a
@@ -212,16 +213,16 @@ class Reason(enum.Enum):
     """
 
     STARTED_WITHOUT_MUSTER = ("StartedWithoutMuster", "Warning", "Reading")
-    """kube-scheduler bound some pods of a job before its namespace was managed, or while Muster was down, and the others
-    do not fit. Muster leaves such a job alone, so two of them can block each other.
+    """kube-scheduler bound some pods of a job before its namespace was managed, or while Muster was down, and the other
+    pods do not fit. Muster does not manage such a job, so two such jobs can block each other.
 
     Object: the controller of the pending pods, or else one of these pods
     Remedy: If its pods need each other, suspend and resume the job, or recreate it.
     """
 
     SET_ASIDE = ("SetAside", "Warning", "Reading")
-    """Muster met an internal error with this object, or cannot read it or something that it depends on. Running pods
-    keep their devices.
+    """Muster hit an internal error while processing this object, or cannot read it or something that it depends on.
+    Running pods keep their devices.
 
     Object: a gang's first pod and its controller, or the node or other object
     Remedy: The scheduler's log has the error. A change to the object makes Muster try again.
@@ -240,7 +241,7 @@ class Reason(enum.Enum):
     scheduler that Muster does not support.
 
     Object: workload and pods, or the object with the annotation
-    Remedy: Correct or remove what the message names.
+    Remedy: Correct or remove the annotation or field that the message names.
     """
 
     LEVEL_MISSING = ("LevelMissing", "Warning", "Reading")
@@ -267,23 +268,24 @@ class Reason(enum.Enum):
     """
 
     EVICTIONS_COUNT = ("EvictionsCount", "Warning", "Following")
-    """A preemption may end the Job. Muster lacks the permission to suspend it (chart value `suspendJobs`), its
-    `podFailurePolicy` fails it for the exit code of an evicted pod, or it is a work queue.
+    """The Job may fail if it is preempted. There are three possible causes: Muster lacks the permission to suspend the
+    Job (chart value `suspendJobs`), the Job's `podFailurePolicy` fails it on the exit code of an evicted pod, or the
+    Job is a work queue (it has no `completions`).
 
     Object: Job
     Remedy: Add the fields that the message names, such as a `podFailurePolicy` that ignores `DisruptionTarget`.
     """
 
     QUOTA_EXCEEDED = ("QuotaExceeded", "Warning", "Following")
-    """This pod takes its tenant above its quota, and the tenant's other gangs wait. Either it started without Muster,
-    or a shared ResourceClaim now counts for it, because the pod that first used the claim is gone.
+    """This pod takes its tenant above its quota, and the tenant's other gangs are waiting. Either the pod started
+    without Muster, or a shared ResourceClaim is now charged to it, because the pod that first used the claim is gone.
 
     Object: Pod
     Remedy: Raise the tenant's quota, or delete some of its pods.
     """
 
     ROLLOUT_BLOCKED = ("RolloutBlocked", "Warning", "Following")
-    """An updated replica of a service waits for capacity or quota, and the old replicas stay until it is ready.
+    """An updated replica of a service is waiting for capacity or quota, and the old replicas stay until it is ready.
 
     Object: Deployment, StatefulSet or LeaderWorkerSet
     Remedy: Set `maxSurge: 0` and `maxUnavailable: 1`, or add capacity or quota for one more replica.
@@ -314,14 +316,14 @@ class Reason(enum.Enum):
     """
 
     NODE_UNHEALTHY = ("NodeUnhealthy", "Warning", "Verifying")
-    """A health signal fires on the node, so Muster uses it last or gives it no new gang.
+    """The node reports a health problem, so Muster uses the node only as a last resort, or places no new gangs on it.
 
     Object: Node
-    Remedy: Repair the node, or overrule a false signal with its annotation `muster.dev/ignore-health-signals`.
+    Remedy: Repair the node, or override a false signal with the node annotation `muster.dev/ignore-health-signals`.
     """
 
     HEALTH_SIGNAL_IGNORED = ("HealthSignalIgnored", "Warning", "Verifying")
-    """A health signal fires on so many GPU nodes that Muster takes it only as a hint.
+    """So many GPU nodes report the same health problem that Muster treats it only as a hint, and does not exclude them.
 
     Object: one of the Nodes
     Remedy: Check the agent that sets the signal. If the nodes are really faulty, cordon them.

@@ -412,5 +412,5 @@ def _check_size(body: JsonDict, pods: int) -> None:
     if size > SIZE:
         raise fenced_client.Refused(
             f"the record of a plan for {pods} pods has {size} bytes, but an API object may have at most {SIZE}: "
-            "split it into several gangs, each a part that must start together"
+            "split the workload into several smaller gangs"
         )

@@ -16,8 +16,8 @@ Remedy: Correct the field that the message names. For most kinds of workload you
 """
 
 SET_ASIDE = "SetAside"
-"""Muster met an internal error with this gang, or cannot read something that the gang depends on. Its running pods keep
-their devices, and its other pods wait.
+"""Muster hit an internal error while processing this gang, or cannot read something that the gang depends on. Its
+running pods keep their devices, and its other pods wait.
 
 Remedy: The message names the cause, and the scheduler's log has the error. A change to the workload makes Muster try
     again.
@@ -25,9 +25,9 @@ Remedy: The message names the cause, and the scheduler's log has the error. A ch
 
 HELD = "Held"
 """The workload, or one of its pods, has the annotation `muster.dev/hold: "true"`. It keeps its position in the queue, and
-reserves nothing. A running gang has this reason while its further pods wait.
+reserves nothing. A running gang has this reason if it has additional pods that are waiting.
 
-Remedy: Run the command `kubectl muster release` that the message gives.
+Remedy: Run the `kubectl muster release` command that the message shows.
 """
 
 QUEUE_STOPPED = "QueueStopped"
@@ -45,15 +45,16 @@ Remedy: If the nodes exist, check that their DRA driver runs and that `kubectl g
 """
 
 WAITS_FOR_NODES = "WaitsForNodes"
-"""The gang does not fit the present nodes even when they are empty, and its pods request more. The cluster has a node
-autoscaler, or no GPU nodes at all.
+"""The gang would not fit on the current nodes even if they were empty, so it is waiting for new nodes. This reason
+appears only if the cluster has a node autoscaler, or has no GPU nodes at all.
 
 Remedy: None is needed during a scale-up. If the GPU nodes exist, check that their device plugin runs.
 """
 
 SCALE_UP_STALLED = "ScaleUpStalled"
-"""The gang needs more nodes, and has got none for `--scale-up-s` seconds. If it kept empty nodes from being removed, it
-has paused its request until the time in the message. It starts whenever it fits.
+"""The gang needs more nodes, but none has been added for `--scale-up-s` seconds. If the gang was preventing empty nodes
+from being removed, Muster has paused its request for nodes until the time in the message. The gang still starts as soon
+as it fits.
 
 Remedy: Check the limits of the node pool, the cloud's quota and the autoscaler's Events. To end a pause early, recreate
     the workload.
@@ -99,7 +100,8 @@ NOT_BOUND = "NotBound"
 """The gang's pods are ungated, but their scheduler has not bound them to their nodes.
 
 Remedy: The message quotes kube-scheduler's refusal, if there is one. Check that the pods' `schedulerName` names a
-    running scheduler. After `--bind-s` seconds, Muster has pods that have a controller recreated and places them again.
+    running scheduler. After `--bind-s` seconds, Muster deletes the pods if they have a controller, and places their
+    replacements.
 """
 
 NOT_STARTED = "NotStarted"
@@ -132,7 +134,7 @@ Remedy: Check the DRA driver's pod on the node that the message names.
 """
 
 IDLE = "Idle"
-"""The gang runs, but has used none of its GPUs for `--idle-after`.
+"""The gang is running, but has used none of its GPUs for `--idle-after`.
 
 Remedy: Stop the workload if it no longer needs them. The message says whether it can be preempted for this.
 """

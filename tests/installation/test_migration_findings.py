@@ -31,12 +31,12 @@ async def test_a_driver_that_stands_by_everywhere_is_fine_and_the_first_step_is_
     for name in "abc":
         await clusters_in_use.driver_pod(api, name)
     driver, *nodes = await said(api, "driver", "nodes")
-    assert (driver.verdict, driver.observation) == ("ok", "stands by on 3 nodes and serves none yet")
+    assert (driver.verdict, driver.observation) == ("ok", "is standing by on 3 nodes and serves none yet")
     assert "kubectl label node a nvidia.com/gpu.deploy.device-plugin=false" in driver.remedy
     assert [(each.verdict, each.observation) for each in nodes] == [
-        ("ok", "the driver stands by on a: a device plugin offers nvidia.com/gpu"),
-        ("ok", "the driver stands by on b: the DRA driver gpu.nvidia.com publishes GPUs"),
-        ("ok", "the driver stands by on c: pods still hold nvidia.com/gpu from a device plugin"),
+        ("ok", "the driver is standing by on a: a device plugin offers nvidia.com/gpu"),
+        ("ok", "the driver is standing by on b: the DRA driver gpu.nvidia.com publishes GPUs"),
+        ("ok", "the driver is standing by on c: pods still hold nvidia.com/gpu from a device plugin"),
     ]
 
 
@@ -54,7 +54,10 @@ async def test_simulated_gpus_are_a_warning_that_names_their_nodes(api):
 async def test_device_plugins_without_the_driver_are_no_fault(api):
     await clusters_in_use.node(api, "a", allocatable=PLUGIN)
     assert [(each.verdict, each.observation) for each in await said(api, "driver", "nodes", "ownership", "policy")] == [
-        ("ok", "runs on no node; Muster plans the GPUs that device plugins advertise on 1 node"),
+        (
+            "ok",
+            "Muster's own driver is not running on any node; Muster schedules the GPUs that device plugins advertise on 1 node",
+        ),
         ("ok", "on a: a device plugin offers nvidia.com/gpu"),
     ]
 
@@ -142,14 +145,14 @@ async def test_other_schedulers_are_found_by_their_pods_with_claims(api):
     await clusters_in_use.volcano_pod(api, "train")
     assert await device_protection.other_schedulers(api) == {"volcano": 1}
     policy, schedulers = await said(api, "policy", "schedulers")
-    assert policy.verdict == "warn" and "is not in force" in policy.observation
+    assert policy.verdict == "warn" and "is not in effect" in policy.observation
     assert (
         "volcano (1 pod with claims)" in schedulers.observation
-        and "allocates Muster's devices" in schedulers.observation
+        and "can allocate Muster's devices" in schedulers.observation
     )
 
 
 def test_with_the_policy_pods_of_other_schedulers_may_stay_pending():
     finding = ownership_findings.other_schedulers({"kai-scheduler": 0, "volcano": 2}, policy=True)
     assert "KAI 0.17 and Volcano 1.15 ignore device taints" in finding.observation
-    assert "stay Pending" in finding.observation and "allocates Muster's devices" not in finding.observation
+    assert "stay Pending" in finding.observation and "can allocate Muster's devices" not in finding.observation

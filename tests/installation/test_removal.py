@@ -132,8 +132,8 @@ async def test_pods_that_cannot_end_without_the_driver_are_named(api):
     said = []
     await removal.leave(api, "muster-scheduler", said.append)
     assert said == [
-        "1 pod has devices, first default/ours-0. Keep the driver until they have ended: "
-        "without it they stay Terminating"
+        "1 pod has devices, for example default/ours-0. Keep the driver until these pods have ended: "
+        "without it, they stay Terminating"
     ]
 
 
@@ -188,7 +188,9 @@ async def test_pods_that_only_muster_can_bind_are_reported(api):
     named["spec"]["schedulerName"] = names.SCHEDULER
     await api.create(paths.of("v1", "pods", "default"), named)
     await removal.leave(api, "muster-scheduler", lines.append)
-    assert any("1 pod has schedulerName: muster and will stay Pending, first default/named" in line for line in lines)
+    assert any(
+        "1 pod has schedulerName: muster and will stay Pending, for example default/named" in line for line in lines
+    )
 
 
 @pytest.mark.usefixtures("policies")

@@ -76,8 +76,8 @@ async def test_doctor_before_and_after_an_installation(home):
         found = [each async for each in connections.examine(installation, datetime.datetime.now(datetime.UTC))]
     assert not [each for each in found if "forbidden" in each.observation]
     said = {each.observation: each.verdict for each in found}
-    assert said["the driver stands by on plugin: a device plugin offers nvidia.com/gpu"] == "ok"
-    assert said["stands by on 2 nodes and serves none yet"] == "ok"
+    assert said["the driver is standing by on plugin: a device plugin offers nvidia.com/gpu"] == "ok"
+    assert said["is standing by on 2 nodes and serves none yet"] == "ok"
     assert [each.verdict for each in found if each.subject == "policy"] == ["ok"] * len(changes["taintedDrivers"])
 
     # Uninstalling keeps the CRD, and the cluster is without Muster all the same.

@@ -432,7 +432,7 @@ def test_a_new_leader_says_too_that_a_job_was_scaled(desk: admission_check.Check
     running = workload(true=QUOTA | {"Admitted"}, checks=(kueue.Check("place", READY, "3 pods"),))
     desk.changed(running, 0)
     desk.pods_run("u", True)
-    assert desk.answered("u", reservation_answer.Start("", "", "its pods run"), 1) == []
+    assert desk.answered("u", reservation_answer.Start("", "", "its pods are running"), 1) == []
     smaller = dataclasses.replace(running, podsets=(dataclasses.replace(running.podsets[0], count=2),))
     assert entries(desk.changed(smaller, 2))[0]["message"] == admission_check.SCALED
 

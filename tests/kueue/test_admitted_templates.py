@@ -88,7 +88,7 @@ async def test_nothing_is_reserved_on_a_device_plugin_for_pods_that_get_no_gate(
         await home.api.patch("/api/v1/namespaces/default", {"metadata": {"labels": None}}, client.MERGE)
         await asyncio.sleep(1)
         await ask(home, "ring", 3, 8)
-        assert "no devices that Muster plans" in (await state(home, "ring", "Ready"))["message"]
+        assert "no devices that Muster manages" in (await state(home, "ring", "Ready"))["message"]
 
 
 @every_setup

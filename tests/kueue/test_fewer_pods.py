@@ -136,7 +136,7 @@ async def test_pods_that_are_left_beyond_the_last_slice_are_named(home: live.Clu
     await home.api.patch(workload_path("ring"), {"spec": {"podSets": [podset]}}, client.MERGE)
     await home.start()
     await admit(home, "ring", 3, dict.fromkeys(sorted(await nodes(home))[:hosts], 2 // hosts))
-    assert "only to whole slices, for 2 of 3 pods" in (await state(home, "ring", "Retry"))["message"]
+    assert "only to whole slices, which cover 2 of 3 pods" in (await state(home, "ring", "Retry"))["message"]
 
 
 async def test_what_is_left_of_a_job_runs_in_whole_slices_and_then_the_rest(home: live.Cluster) -> None:

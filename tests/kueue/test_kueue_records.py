@@ -171,7 +171,7 @@ async def test_a_refusal_is_not_reported_as_news_while_kueue_does_not_ask(
     """Its queue was stopped, or others got the quota: there may be room by now."""
     monkeypatch.setattr(reservation_requests, "ASKS_AGAIN_S", 0.5)
     await declined(home)
-    said = await home.until(status(home, "job-ring", "waiting for Kueue to ask again"))
+    said = await home.until(status(home, "job-ring", "waiting for Kueue to retry the admission check"))
     assert "lacks 8 GPUs" in str(said)
     await admit(home, "ring", 4)
     await state(home, "ring", "Retry")
@@ -189,7 +189,7 @@ async def test_a_refusal_is_an_old_one_as_soon_as_the_workload_asks_for_somethin
     [podset] = (await home.api.get(workload_path("ring")))["spec"]["podSets"]
     specs = {"count": {"podSets": [podset | {"count": 2}]}, "priority": {"priority": 1000}, "queue": {"queueName": "b"}}
     await home.api.patch(workload_path("ring"), {"spec": specs[what]}, client.MERGE)
-    said = await home.until(status(home, "job-ring", "waiting for Kueue to ask again"))
+    said = await home.until(status(home, "job-ring", "waiting for Kueue to retry the admission check"))
     assert "the last answer was" in str(said)
 
 

@@ -82,7 +82,7 @@ async def test_nothing_is_kept_for_pods_that_have_got_nothing_from_kueue(home: l
     await home.api.patch(f"{workload_path('m')}/status", {"status": status}, client.MERGE)
     await make(home, owner, {"labels": {}, "annotations": {}}, "master", *WORKERS[:2])
     await asyncio.sleep(2 * patience.REPORT_S)
-    assert "lack what Kueue writes" in (await state(home, "m", "Ready"))["message"]
+    assert "lack the fields that Kueue sets" in (await state(home, "m", "Ready"))["message"]
     await home.create(live.pod("rival"))
     await home.bound("rival", "master", *WORKERS[:2])
 

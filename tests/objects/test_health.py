@@ -31,5 +31,5 @@ def test_later_rows_override_earlier_ones():
 
 @pytest.mark.parametrize("row", ["condition:Fan=True", "condition:Fan=true:avoid", "Fan:avoid", "label:a=b:drain"])
 def test_a_wrong_row_is_refused(row):
-    with pytest.raises(ValueError, match=r"has no action|is no signal"):
+    with pytest.raises(ValueError, match=r"has no action|is not a valid signal"):
         health_signals.table(row)

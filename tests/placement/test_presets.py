@@ -101,7 +101,7 @@ def test_a_preset_gives_what_is_left_out():
     ("pod", "said"),
     [
         ({"gpus": 40}, r"spec.expectedPods\[0\].gpus"),
-        ({"gpus": 2, "gpuMilli": 500}, "a share is of one GPU"),
+        ({"gpus": 2, "gpuMilli": 500}, "a GPU fraction applies to exactly one whole GPU"),
         ({"gpus": 0, "mig": "1g.10gb"}, "set gpus"),
         ({"gpus": 1, "cpu": 4}, "cpu: unknown field"),
     ],

@@ -243,7 +243,7 @@ def test_a_limit_that_no_pod_with_claims_can_keep_is_named_with_the_remedy(field
     response = asked(limited("Container", **{field: "1"}), gpu_pod(1))
     assert not response["allowed"]
     assert response["status"]["message"].startswith(
-        f"LimitRange fair has {field} for nvidia.com/gpu, which becomes a claim"
+        f"LimitRange fair has {field} for nvidia.com/gpu, which Muster converts to a ResourceClaim"
     )
     assert response["status"]["message"].endswith(f"remove nvidia.com/gpu from {field}")
 

@@ -79,7 +79,7 @@ def test_a_place_for_pods_without_devices_is_refused_in_words() -> None:
     spec = obj["spec"]["template"]["spec"]
     assert asked_of_owner("Job", obj)["allowed"]
     del spec["resourceClaims"]
-    assert "Muster only places pods that ask for GPUs" in asked_of_owner("Job", obj)["status"]["message"]
+    assert "Muster only places pods that request GPUs" in asked_of_owner("Job", obj)["status"]["message"]
     spec["containers"][0]["resources"] = {"limits": {"muster.dev/gpu": "1"}}
     assert asked_of_owner("Job", obj)["allowed"]
     driver = jobset(level)

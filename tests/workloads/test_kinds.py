@@ -665,7 +665,7 @@ def test_ranks_that_the_user_wrote_count() -> None:
     assert bodies.names_by_rank(bodies.Cluster().gang(*some)) == ["b", "c", "a"]
 
 
-@pytest.mark.parametrize(("ranks", "says"), [("011", "too"), ("013", "none of the role's"), ("01x", "whole number")])
+@pytest.mark.parametrize(("ranks", "says"), [("011", "too"), ("013", "not one of the role's"), ("01x", "whole number")])
 def test_ranks_that_can_not_be_are_refused(ranks: str, says: str) -> None:
     pods = [_annotated(name, 3, **{names.RANK: rank}) for name, rank in zip("abc", ranks, strict=True)]
     gang = bodies.Cluster().gang(*pods)

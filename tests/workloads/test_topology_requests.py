@@ -138,7 +138,7 @@ def test_segments_end_when_pods_have_finished() -> None:
         ),
         ({LAYERS: json.dumps([{"topology": RACK, "size": -4}])}, (LAYERS, "-4")),
         ({LAYERS: json.dumps([{"topology": RACK, "size": 4}]), SLICE: RACK}, (LAYERS, SLICE)),
-        ({LAYERS: json.dumps([{"topology": RACK, "size": 0}])}, (LAYERS, "no pods")),
+        ({LAYERS: json.dumps([{"topology": RACK, "size": 0}])}, (LAYERS, "of size 0")),
         ({LAYERS: json.dumps([{"topology": 7, "size": 4}])}, (LAYERS, "node label")),
         ({REQUIRED: "rack one"}, (REQUIRED, "rack one")),
         ({REQUIRED: ""}, (REQUIRED, "empty")),

@@ -44,7 +44,8 @@ async def test_a_plan_that_no_object_can_hold_is_refused_before_anything_is_writ
     (first, *_), written = site.plan.pods, len(site.api.asked)
     many = tuple(replace(first, rank=rank, name=f"w-{rank}", uid=f"uid-{rank}") for rank in range(20_000))
     with pytest.raises(
-        plan_writer.StartFailed, match=r"plan for 20000 pods has \d+ bytes.*split it into several gangs"
+        plan_writer.StartFailed,
+        match=r"plan for 20000 pods has \d+ bytes.*split the workload into several smaller gangs",
     ):
         await site.writer().start(writing.GANG, replace(site.plan, pods=many), None)
     assert {method for method, _ in site.api.asked[written:]} <= {"GET"}

@@ -88,7 +88,10 @@ class Access:
         url = self.proxy or proxies.of(self.server, os.environ)
         if url and not url.startswith(("http://", "https://")):
             scheme = url.partition("://")[0]
-            raise ProxyError(f"API server {self.server}: proxy {scheme}://... is no HTTP proxy; name one with http://")
+            raise ProxyError(
+                f"API server {self.server}: proxy {scheme}://... is not an HTTP proxy; use an address that begins "
+                "with http://"
+            )
         return url or None
 
     async def current(self) -> Access:
@@ -253,7 +256,7 @@ class _Named:
     def text(self, field: str) -> str:
         value = self.fields.get(field) or ""
         if not isinstance(value, str):
-            raise self.error(field, f"must be a text, not {type(value).__name__}")
+            raise self.error(field, f"must be a string, not {type(value).__name__}")
         return value
 
     def path(self, named: str) -> Path:
@@ -267,13 +270,13 @@ class _Named:
         try:
             return base64.b64decode(data, validate=True).decode("ascii")
         except (binascii.Error, UnicodeDecodeError) as error:
-            raise self.error(f"{field}-data", "is no base64 of a PEM text") from error
+            raise self.error(f"{field}-data", "is not base64-encoded PEM") from error
 
     def acting(self) -> tuple[tuple[str, str], ...]:
         """Return the impersonation headers for the user's ``as``, ``as-uid``, ``as-groups`` and ``as-user-extra``."""
         groups, extra = self.fields.get("as-groups") or (), self.fields.get("as-user-extra") or {}
         if not isinstance(groups, list | tuple) or not isinstance(extra, dict):
-            raise self.error("as-groups" if isinstance(extra, dict) else "as-user-extra", "must be a list of texts")
+            raise self.error("as-groups" if isinstance(extra, dict) else "as-user-extra", "must be a list of strings")
         name, uid = self.text("as"), self.text("as-uid")
         if not name and (uid or groups or extra):
             raise self.error("as", "missing beside as-uid, as-groups or as-user-extra; write the name of the user")
@@ -310,7 +313,7 @@ class _Named:
             asked = asked | {"env": env}  # an empty value is empty text in kubectl, and an error in the library
             plugin = _library().ExecProvider(_library().ConfigNode("exec", asked), None)
         except (_library().ConfigException, TypeError, ValueError) as error:
-            raise self.error("exec", "args must be a list of texts, and env a list of names with values") from error
+            raise self.error("exec", "args must be a list of strings, and env a list of names with values") from error
         command, *args = map(str, plugin.args)
         argv = [str(self.path(command)) if "/" in command else command, *args]
         variables = {str(name): str(value) for name, value in plugin.env.items() if os.environ.get(str(name)) != value}
@@ -356,7 +359,7 @@ class _Merged:
             raise KubeconfigError(f"kubeconfig {path}: {error}") from error
         except (_library().ConfigException, TypeError, KeyError, AttributeError):
             if path.stat().st_size and yaml.safe_load(_text(path, "kubeconfig")):  # kubectl accepts an empty file
-                problem = "no mapping at its top, or a cluster, context or user without a name"
+                problem = "the top level is not a mapping, or a cluster, context or user has no name"
                 raise KubeconfigError(f"kubeconfig {path}: {problem}; see kubectl config view") from None
 
     def entry(self, group: str, kind: str, name: str) -> _Named:
@@ -370,7 +373,7 @@ class _Merged:
             raise KubeconfigError(
                 f"kubeconfig {files}: current-context: missing; set it with kubectl config use-context"
             )
-        raise KubeconfigError(f"kubeconfig {files}: {group}: none is called {name!r}")
+        raise KubeconfigError(f"kubeconfig {files}: {group}: there is no entry named {name!r}")
 
 
 def _text(path: Path, what: str) -> str:

@@ -137,7 +137,7 @@ class Program:
         except TimeoutError as error:
             child.kill()
             await child.wait()
-            raise CredentialError(f"exec plugin {self.argv[0]} gave nothing within {PROGRAM_S:.0f} s") from error
+            raise CredentialError(f"exec plugin {self.argv[0]} did not answer within {PROGRAM_S:.0f} s") from error
         if child.returncode:
             text = complained[-500:].decode(errors="replace").strip()
             raise CredentialError(f"exec plugin {self.argv[0]} ended with {child.returncode}: {text}")
@@ -175,7 +175,7 @@ def given(stdout: bytes, version: str, name: str) -> PluginCredential:
             _seconds(status.get("expirationTimestamp")),
         )
     except (orjson.JSONDecodeError, KeyError, TypeError, AttributeError, ValueError) as error:
-        raise CredentialError(f"exec plugin {name}: what it printed is no ExecCredential with a status") from error
+        raise CredentialError(f"exec plugin {name}: its output is not an ExecCredential with a status") from error
     if not (result.token or (result.certificate and result.key)):
         raise CredentialError(f"exec plugin {name}: status has neither a token nor a certificate with its key")
     return result

@@ -32,5 +32,5 @@ async def read(request: Request, limit: int) -> bytearray:
                 if len(body) > limit:
                     raise extender_messages.BadRequest(f"body is larger than {limit} bytes")
     except TimeoutError:
-        raise HTTPException(408, f"body is not whole after {BODY_S:g} s", {"Connection": "close"}) from None
+        raise HTTPException(408, f"body is still incomplete after {BODY_S:g} s", {"Connection": "close"}) from None
     return body

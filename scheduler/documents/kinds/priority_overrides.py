@@ -24,7 +24,9 @@ class Workload(pydantic.BaseModel):
     kind: Name = pydantic.Field(description="Its kind.")
     namespace: Name = pydantic.Field(description="Its namespace.")
     name: Name = pydantic.Field(description="Its name.")
-    uid: Name = pydantic.Field(description="Its UID. A later workload of the same name has another.")
+    uid: Name = pydantic.Field(
+        description="Its UID. A later workload of the same name has a different UID, and is not affected."
+    )
 
 
 class Spec(pydantic.BaseModel):
@@ -37,8 +39,11 @@ class Spec(pydantic.BaseModel):
         ge=-(10**9),
         le=10**9,
         strict=True,
-        description="On the scale of PriorityClasses. A raised workload goes first, and can preempt lower priorities "
-        "or make them borrowers. A lowered one only goes later in the queue.",
+        description=(
+            "A number like the value of a PriorityClass. A workload with a raised priority goes first in the queue, "
+            "and can preempt lower-priority workloads or take their place within the quota. A lowered priority only "
+            "moves the workload back in the queue."
+        ),
     )
 
 
@@ -49,8 +54,8 @@ class _Document(envelopes.Envelope[Literal["PriorityOverride"], Name]):
 RESOURCE = interfaces.Resource(
     "priorityoverrides",
     Spec,
-    "Gives a workload another priority. A higher one acts like a PriorityClass, so it can preempt. Of several for one workload, "
-    "the newest counts. Muster deletes it when the workload is gone.",
+    "Gives a workload another priority. A higher one acts like a PriorityClass, so it can preempt. If a workload "
+    "has several overrides, the newest applies. Muster deletes an override when the workload is gone.",
     columns=(
         interfaces.Column("Namespace", "string", ".spec.workload.namespace"),
         interfaces.Column("Kind", "string", ".spec.workload.kind"),

@@ -26,7 +26,7 @@ class Spec(pydantic.BaseModel):
         None, description="Stops this tenant and its descendants. Set either tenant or cluster."
     )
     cluster: bool = pydantic.Field(False, description="If true, stops all tenants.")
-    reason: str = pydantic.Field("", max_length=200, description="Shown in the status of the gangs that wait.")
+    reason: str = pydantic.Field("", max_length=200, description="Shown in the status of the waiting gangs.")
 
 
 class _Document(envelopes.Envelope[Literal["QueueStop"], Name]):
@@ -49,8 +49,10 @@ def read(source: document.Document) -> QueueStop:
     whole = source.check(_Document)
     spec = whole.spec
     if spec.cluster == bool(spec.tenant):
-        remedy = "write either tenant or cluster: true"
-        raise source.fault(("spec", "tenant"), "it is for a tenant or for the cluster", remedy=remedy)
+        remedy = "set either tenant or cluster: true"
+        raise source.fault(
+            ("spec", "tenant"), "a QueueStop must apply to either one tenant or the cluster", remedy=remedy
+        )
     if not spec.reason.isprintable():
         raise source.fault(("spec", "reason"), "has a control character", remedy="write one line of text")
     return QueueStop(whole.metadata.name, spec.tenant or "", spec.reason)

@@ -32,9 +32,9 @@ class Status(pydantic.BaseModel):
     start: str = pydantic.Field(description="The start, in UTC.")
     end: str = pydantic.Field(description="The end, in UTC.")
     tenant: str = pydantic.Field("", description="The tenant that may use the nodes. It is absent for maintenance.")
-    nodes: list[str] = pydantic.Field([], description="The booked nodes.")
-    node_count: int = pydantic.Field(0, description="The number of booked nodes.")
-    gpus: int = pydantic.Field(0, description="The GPUs of those booked nodes that are in the cluster now.")
+    nodes: list[str] = pydantic.Field([], description="The reserved nodes.")
+    node_count: int = pydantic.Field(0, description="The number of reserved nodes.")
+    gpus: int = pydantic.Field(0, description="The GPUs of those reserved nodes that are in the cluster now.")
     blocked_by: list[str] = pydantic.Field([], description="Gangs on the nodes that may not be evicted, and why.")
 
 
@@ -86,7 +86,7 @@ def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequ
     """
     machine, today = loop.machine, timestamps.now()
     if wanted.end <= today:
-        return [f"it has ended already, at {calendar_messages.moment(wanted.end)}"]
+        return [f"the reservation has already ended, at {calendar_messages.moment(wanted.end)}"]
     entry = None  # stays None until the selector's node labels are indexed
     if not (loop.cache.look_for(node_constraints.NodeConstraints(wanted.selector)) or loop.cache.pending.fleet_changed):
         entry = calendars.try_out(machine, wanted, today - loop.clock())
@@ -118,7 +118,10 @@ def status(loop: interfaces.Loop, name: str, _wanted: AdvanceReservation) -> Map
     reason, words = str(state.phase), state.message
     if state.phase == "Active" and not state.tenant and (used := calendars.in_use(loop.machine, state.nodes)):
         reason = condition_reasons.Reservation.PODS_REMAIN.value
-        words = f"terminating pods, or pods of no gang, use GPUs of {reasons.some(used, calendar_messages.NAMED)}"
+        words = (
+            "terminating pods, or pods that belong to no gang, are still using GPUs of "
+            f"{reasons.some(used, calendar_messages.NAMED)}"
+        )
     conditions = [{"type": "Ready", "status": str(reason == "Active"), "reason": reason, "message": words}]
     if state.refusal:
         conditions.append(

@@ -34,12 +34,15 @@ def _about_run_time(loop: interfaces.Loop, value: scoring_documents.Scoped) -> I
     tree = loop.machine.scoring.topology.tree
     for level, _ in value.policy.spec.run_time.crossings:
         if not slowdowns.domains(tree, level)[1:].any():
-            yield f"spec.runTime.crossingPercent: no node has the level {level}; there are {', '.join(tree.levels[1:])}"
+            yield (
+                f"spec.runTime.crossingPercent: no node has the level {level}; the levels are "
+                f"{', '.join(tree.levels[1:])}"
+            )
     models = model_prices.names(loop.machine.scoring.topology)
     for name, _ in value.policy.spec.run_time.speeds:
         if not any(gpu_products.best_match(model, [name]) for model in models):
             known = ", ".join(sorted(set(map(cluster_models.product, models)))) or "none"
-            yield f"spec.runTime.gpuSpeeds: no node has the GPU model {name}; there are {known}"
+            yield f"spec.runTime.gpuSpeeds: no node has the GPU model {name}; the models are {known}"
 
 
 def _about_scope(loop: interfaces.Loop, name: str, value: scoring_documents.Scoped) -> list[str]:
@@ -49,7 +52,10 @@ def _about_scope(loop: interfaces.Loop, name: str, value: scoring_documents.Scop
         of_namespaces = {loop.cache.tenant(namespace) for _, namespace in loop.cache.store["namespaces"]}
         unknown = sorted(set(value.tenants) - defined - of_namespaces) if defined else []
         return [f"there is no Tenant {tenant}; check spec.appliesTo.tenants" for tenant in unknown]
-    return [f"{name} is only for workloads that name it; for the whole cluster set spec.appliesTo.cluster: true"]
+    return [
+        f"{name} applies only to workloads that name it; to use it in the whole cluster, set spec.appliesTo.cluster: "
+        "true"
+    ]
 
 
 KIND: interfaces.Kind[scoring_documents.Scoped] = interfaces.Kind(
@@ -59,8 +65,9 @@ KIND: interfaces.Kind[scoring_documents.Scoped] = interfaces.Kind(
     interfaces.Resource(
         "scoringpolicies",
         scoring_documents.Spec,
-        "How Muster chooses among the nodes and GPUs that fit a gang. It applies to the cluster, to tenants, or to the "
-        "workloads that name it in the annotation muster.dev/scoring-policy. A change affects no running pod.",
+        "How Muster chooses among the nodes and GPUs that fit a gang. It applies to the cluster, to tenants, or to "
+        "the workloads that name it in the annotation muster.dev/scoring-policy. A change does not affect running "
+        "pods.",
         columns=(
             interfaces.Column("Preset", "string", ".status.accepted.preset"),
             interfaces.Column("Cluster", "boolean", ".status.accepted.appliesTo.cluster"),

@@ -48,8 +48,10 @@ class Status(pydantic.BaseModel):
         description="The moving average of what the tenant has borrowed, in weighted GPUs."
     )
     share: float = pydantic.Field(
-        description="The weighted GPUs that the tenant borrows, plus pastUse, divided by its weight. Among siblings, "
-        "the lowest borrows next."
+        description=(
+            "The weighted GPUs that the tenant borrows, plus pastUse, divided by its weight. Among sibling tenants, "
+            "the one with the lowest share borrows first."
+        )
     )
     gpu_models: list[ModelStatus] = pydantic.Field(
         description="The figures for each GPU model that the tenant uses or has a nominal quota for."
@@ -71,7 +73,9 @@ def check(name: str, tenant: tenant_specs.Tenant, others: Mapping[str, tenant_sp
         parent = others[parent].parent
     if parent == name:
         problem = f"the parents form a cycle, {' -> '.join((*path, name))}"
-        raise interfaces.DocumentError(problem, field="spec.parent", remedy="name another parent, or none")
+        raise interfaces.DocumentError(
+            problem, field="spec.parent", remedy="choose another parent, or remove spec.parent"
+        )
 
 
 def admit(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> list[str]:
@@ -122,7 +126,7 @@ def status(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> dic
                 "type": ACTIVE,
                 "status": str(node.is_object),
                 "reason": problems[0].reason if problems else condition_reasons.Tenant.READY.value,
-                "message": tenant_messages.describe(problems) or "Its quotas are in force as they are written.",
+                "message": tenant_messages.describe(problems) or "The tenant's quotas are in effect as specified.",
             }
         ],
     }

@@ -146,7 +146,7 @@ class GangView:
         wish = next((key for key in (*annotations.PLACING, names.GANG_SIZE) for each in notes if key in each), "")
         if wish and any(not pod.gone for pod in members) and not self.misses_pods(identity, members):
             other = next((pod.scheduler for pod in members if pod.scheduler in ownership.OTHER_SCHEDULERS), "")
-            why = f"{other} places these pods itself" if other else "no pod asks for a device that Muster plans"
+            why = f"{other} places these pods itself" if other else "no pod requests a device that Muster manages"
             remedy = "remove it, and use pod affinity or Kueue's topology-aware scheduling"
             if unmanaged := [pod for pod in members if not ownership.wants_other_devices(pod, self.cache)]:
                 if not any(ownership.planned_requests(pod, self.cache) for pod in unmanaged):

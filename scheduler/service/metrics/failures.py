@@ -18,7 +18,7 @@ class Failures(registry.Collector):
     def collect(self) -> Iterator[metrics_core.Metric]:
         errors = metrics_core.CounterMetricFamily(
             "muster_internal_errors",
-            "Unexpected exceptions, by the part that began again: `term` for scheduling itself, or a side task.",
+            "Unexpected exceptions, by the part that was restarted: `term` for scheduling itself, or a side task.",
             labels=["part"],
         )
         for part, count in list(self._counts.items()):
@@ -27,7 +27,7 @@ class Failures(registry.Collector):
         kinds = Counter(each.kind for each in list(self._quarantine.entries))
         yield gauge(
             "muster_quarantined_objects",
-            "Objects that this replica has set aside after an exception. Its log names them.",
+            "Objects that this replica is ignoring after an exception. Its log names them.",
             ["kind"],
             {quarantines.GANGS: 0, "nodes": 0, **kinds}.items(),
         )

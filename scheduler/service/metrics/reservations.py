@@ -18,14 +18,14 @@ GANGS = 20
 def families(machine: state_views.StateView, now: float) -> Iterator[metrics_core.Metric]:
     yield metrics_core.GaugeMetricFamily(
         "muster_reservation_debt_gpu_seconds",
-        "GPU time that reservations for starving gangs have left idle beyond --reservation-idle-percent. No new "
+        "GPU time that reservations for long-waiting gangs have left idle beyond --reservation-idle-percent. No new "
         "reservation begins on those nodes until it is 0.",
         idle_budget.debt_gpu_s(machine, now),
     )
     yield gauges.gauge(
         "muster_blocked_gang",
-        "1 for a waiting gang that gets no reservation, because it needs capacity of the blockers, which have no end. "
-        f"It shows one of identical gangs, and at most {GANGS}.",
+        "1 for a waiting gang that gets no reservation, because it needs the capacity of workloads that are not "
+        f"expected to end (the blockers). Identical gangs share one sample, and there are at most {GANGS} samples.",
         ("tenant", "gang", "blockers"),
         _blocked(machine),
     )

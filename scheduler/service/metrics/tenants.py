@@ -163,7 +163,7 @@ def _borrowing(
     )
     shares = ((tenant, own.share) for tenant, own in rows)
     words = (
-        "The weighted GPUs that a tenant borrows, plus their moving average, divided by its weight. Among "
-        "siblings, the lowest borrows next. 0 without Tenant objects."
+        "The weighted GPUs that a tenant borrows, plus their moving average, divided by its weight. Among sibling "
+        "tenants, the one with the lowest share borrows first. 0 without Tenant objects."
     )
     yield gauge("muster_tenant_weighted_share", words, ["tenant"], shares)

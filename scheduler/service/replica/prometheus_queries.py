@@ -118,7 +118,7 @@ def _headers(secret: Mapping[str, str]) -> dict[str, str]:
         if header := _HEADER.fullmatch(line):
             headers[header[1].lower()] = header[2]
         elif line:
-            raise QueryError(f"headers of {SECRET}: line {number} is no header; write NAME: VALUE")
+            raise QueryError(f"headers of {SECRET}: line {number} is not a header; write NAME: VALUE")
     return headers
 
 
@@ -138,9 +138,9 @@ def _problem(error: Exception) -> str:
     if isinstance(error, aiohttp.ClientSSLError):
         return "TLS with Prometheus failed; check the host in --prometheus, and ca.crt in scheduler.prometheusSecret"
     if isinstance(error, msgspec.MsgspecError):
-        return "the answer is not that of Prometheus's query API; check --prometheus"
+        return "the response does not come from Prometheus's query API; check --prometheus"
     if isinstance(error, ValueError):
-        return "--prometheus is no valid URL; move any password to scheduler.prometheusSecret"
+        return "--prometheus is not a valid URL; move any password to scheduler.prometheusSecret"
     code = (error.errno or 0) if isinstance(error, OSError) else 0
     return (
         f"Prometheus cannot be reached ({os.strerror(code) if code > 0 else type(error).__name__}); check --prometheus"

@@ -221,7 +221,7 @@ class Readers:
 def _unchecked(error: Exception) -> str:
     """Log that a review request to the API server failed, and return the message for the client."""
     log.warning("permissions of readers can't be checked", problem=str(error) or type(error).__name__)
-    return "the API server did not confirm that this token may read; retry"
+    return "the API server did not confirm that this token has read access; try again"
 
 
 @dataclass(frozen=True, slots=True)

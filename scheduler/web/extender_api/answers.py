@@ -27,9 +27,9 @@ MAX_ROWS = 256
 NO_GPU_NODE = "muster: the node publishes no devices that Muster manages"
 DOWN = "muster: the node is cordoned or failed"
 UNSUITED = f"muster: {reasons.Reason.NO_SUCH_DEVICE.value}: the node has too few GPUs that match the pod"
-TAKEN = f"muster: {reasons.Reason.GPUS.value}: too few suitable GPUs of the node are free"
-FULL = "muster: CPU, memory, pods, NICs or accelerators of the node do not suffice"
-PLANNED = "muster: the free capacity of the node is planned for a gang that is starting"
+TAKEN = f"muster: {reasons.Reason.GPUS.value}: the node has too few free GPUs that match the pod"
+FULL = "muster: the node has too little free CPU or memory, or too few pod slots, NICs or accelerators"
+PLANNED = "muster: the node's free capacity is reserved for a gang that is starting"
 
 REASONS = (NO_GPU_NODE, DOWN, UNSUITED, TAKEN, FULL)
 """Filter failure messages. There are few, because kube-scheduler aggregates identical ones."""
@@ -255,7 +255,7 @@ class Answers:
     def _only(self, planned: str, names: Sequence[str]) -> extenders.FilterVerdict:
         """Return a filter result in which only the planned node passes."""
         nodes = self._sheet.rows(names)
-        reason = f"muster: the plan of the pod's gang puts it on {planned}"
+        reason = f"muster: the pod is assigned to node {planned}, as part of its gang"
         causes = np.where(self._is(planned, names, nodes), extenders.FITS, 0)
         return extenders.FilterVerdict(names, causes, (reason,), 1, self._sheet.quoted(names, nodes))
 

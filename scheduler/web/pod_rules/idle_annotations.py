@@ -7,8 +7,8 @@ from scheduler.common import bad_input
 from scheduler.model import names
 from scheduler.model.annotations import PLACING
 
-PROBLEM = "does nothing: Muster only places pods that ask for GPUs or other devices"
-REMEDY = "ask for GPUs, or remove it and use pod affinity"
+PROBLEM = "has no effect: Muster only places pods that request GPUs or other devices"
+REMEDY = "request GPUs, or remove the annotation and use pod affinity"
 
 
 def faults(annotations: Mapping[str, str], where: str) -> tuple[bad_input.BadInput, ...]:

@@ -36,8 +36,8 @@ def _check(limit: JsonObject, where: str, pod: admission_review.Pod, resource: s
     for field in ("min", "maxLimitRequestRatio"):
         if quantities.milli((limit.get(field) or {}).get(resource, 0)) > 0:
             raise Forbidden(
-                f"{where} has {field} for {resource}, which becomes a claim in this namespace, and no LimitRange counts "
-                f"claims: remove {resource} from {field}"
+                f"{where} has {field} for {resource}, which Muster converts to a ResourceClaim in this namespace, "
+                f"and a LimitRange cannot limit claims: remove {resource} from {field}"
             )
     most = (limit.get("max") or {}).get(resource)
     if most is None:

@@ -99,10 +99,10 @@ def disagreement(group: str, among: Sequence[pods.Pod]) -> str:
     if not declared or declared[0][0] == declared[-1][0]:
         return ""
     (low, first, key), (high, last, _) = declared[0], declared[-1]
-    remedy = "write the same number on all pods of the group"
+    remedy = "set the same number on all pods of the group"
     if not any(counted(pod.labels, pod.annotations) for pod in among if pod.name == first):
-        return f"{key} is {low} on pod {first}, which starts alone and does not count; {remedy}"
-    return f"{key} is {high} on pod {last} and {low} on pod {first}, and the largest counts; {remedy}"
+        return f"{key} is {low} on pod {first}, which therefore starts alone, outside the gang; {remedy}"
+    return f"{key} is {high} on pod {last} and {low} on pod {first}, and Muster uses the largest value; {remedy}"
 
 
 def field(pod: pods.Pod, key: str) -> str:

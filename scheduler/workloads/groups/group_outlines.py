@@ -137,7 +137,7 @@ def agreed_size(members: Sequence[pods.Pod], key: str, where: str) -> int:
             f"differs: {each}",
             file=where,
             field=f"metadata.annotations[{key}]",
-            remedy=outlines.remedy(members, "write one size on all pods"),
+            remedy=outlines.remedy(members, "set the same size on all pods"),
         )
     return next(iter(pod_by_size))
 

@@ -8,20 +8,25 @@ from scheduler.objects import pods
 from scheduler.workloads import identities, observed_gangs, operators, outlines
 from scheduler.workloads.groups import batch_pod_groups, group_labels, group_objects
 
-REMEDY = f"for one gang, annotate all its pods with {names.GANG_NAME} and {names.GANG_SIZE}"
+REMEDY = f"to form a gang, annotate all the pods with {names.GANG_NAME} and {names.GANG_SIZE}"
 
-INSTEAD = f"it uses the pods' tenant, their priorityClassName and the annotations {names.PREFIX}*"
+INSTEAD = f"instead, Muster uses the pods' tenant, their priorityClassName and the annotations {names.PREFIX}*"
 
 QUEUE = "spec.queue"
 
-QUEUE_REMEDY = f"for a queue's quota, name it as a tenant in --quotas, and no other in the label {names.TENANT}"
+QUEUE_REMEDY = (
+    "to give a queue a quota, list the queue as a tenant in --quotas, and do not select another tenant with the "
+    f"label {names.TENANT}"
+)
 
-LEVEL_REMEDY = f"for a topology, name a node label in the annotation {names.REQUIRED_LEVEL} or {names.PREFERRED_LEVEL}"
+LEVEL_REMEDY = (
+    f"to set a topology, put a node label in the annotation {names.REQUIRED_LEVEL} or {names.PREFERRED_LEVEL}"
+)
 
 PRIORITY = "spec.priorityClassName"
 
 PRIORITY_REMEDY = (
-    f"for a priority, name a PriorityClass that exists and does not begin with {group_objects.SYSTEM_CLASSES}"
+    f"to set a priority, use a PriorityClass that exists and does not begin with {group_objects.SYSTEM_CLASSES}"
 )
 
 SOURCES = re.compile(r".*/(group-min-member|network-topology-highest-tier-allowed|segment-size|pod-index-label)")
@@ -29,12 +34,12 @@ SOURCES = re.compile(r".*/(group-min-member|network-topology-highest-tier-allowe
 
 REMEDIES = (
     ("numa|resource-spec", "the kubelet's topology manager chooses the CPUs and memory of a node"),
-    ("anti-?affinity|spread", "to keep pods apart, write a podAntiAffinity or a topology spread"),
+    ("anti-?affinity|spread", "to keep pods apart, use a podAntiAffinity or a topology spread constraint"),
     ("task-order", "to start some pods first, give them a higher priorityClassName"),
     ("topology", LEVEL_REMEDY),
-    ("min-member", f"for a minimum of pods, write {names.MIN_MEMBER}"),
-    ("segment-size", f"for segments, write {names.SEGMENT_SIZE}"),
-    ("node-pool|nodegroup|revocable-zone", "to choose nodes, write a nodeSelector"),
+    ("min-member", f"to set a minimum number of pods, use {names.MIN_MEMBER}"),
+    ("segment-size", f"to set segments, use {names.SEGMENT_SIZE}"),
+    ("node-pool|nodegroup|revocable-zone", "to choose nodes, use a nodeSelector"),
     ("preemption-policy", "to disable preemption, name a PriorityClass with preemptionPolicy: Never"),
     ("gpu|device", "devices are chosen by the pod's claims"),
     ("", INSTEAD),
@@ -100,7 +105,7 @@ def _fields(
     try:
         fields = list(group.unread(planned, [member.pod for member in workload.members]))
         if workload.share is not None and group.has_part_minimums():
-            fields.append("the minimums of its parts, but only their sum")
+            fields.append("the minimums of its parts (only their sum)")
     except ValueError:
         return  # the gang is rejected for this error elsewhere
     followed = {
@@ -111,7 +116,7 @@ def _fields(
     if fields := [field for field in fields if not followed.get(field)]:
         remedies = (PRIORITY, PRIORITY_REMEDY), (QUEUE, QUEUE_REMEDY)
         remedy = "".join(f"; {text}" for field, text in remedies if field in fields) + group.remedy(fields) * planned
-        yield f"of {group.where} Muster does not read {', '.join(fields)}; {INSTEAD}{remedy}"
+        yield f"in {group.where}, Muster does not read {', '.join(fields)}; {INSTEAD}{remedy}"
 
 
 def _ungrouped(workload: observed_gangs.ObservedGang, pod: pods.Pod, objects: outlines.Objects) -> Iterator[str]:
@@ -125,7 +130,7 @@ def _ungrouped(workload: observed_gangs.ObservedGang, pod: pods.Pod, objects: ou
     ):
         return
     alone = identity.kind == identities.STANDALONE
-    so = "this pod starts alone" if alone else f"{identity.where} waits for no other pods"
+    so = "this pod starts alone" if alone else f"{identity.where} does not wait for other pods"
     yield f"{label.key} does not form a gang in Muster, so {so}; {REMEDY}"
 
 

@@ -122,5 +122,5 @@ def _same_name(pod: pods.Pod) -> None:
             file=f"pod {pod.key}",
             field=f"metadata.labels[{names.GANG_NAME}]",
             value=label,
-            remedy="write one of the two, or the same in both",
+            remedy="set only one of the two, or the same value in both",
         )

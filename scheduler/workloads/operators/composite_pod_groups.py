@@ -79,8 +79,8 @@ class CompositePodGroup(interfaces.GroupOperator):
     def unranked(self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str) -> tuple[str, bool]:
         group = f"PodGroup {pod.namespace}/{pod.group}"
         if problem:
-            return f"the other groups go on without {group}: {problem}", True
-        return f"{group} has fewer pods than its minCount; the other groups go on without it", False
+            return f"the other groups continue without {group}: {problem}", True
+        return f"{group} has fewer pods than its minCount; the other groups continue without it", False
 
 
 def _above(namespace: str, group: str, objects: outlines.Objects) -> list[str]:
@@ -110,10 +110,10 @@ def _below(identity: observed_gangs.Identity, group: str, objects: outlines.Obje
         where = f"{KIND} {identity.namespace}/{name}"
         if outlines.topology(item.get("spec") or {}, where):
             raise bad_input.BadInput(
-                "is set between a group and its PodGroups, where Muster plans no topology",
+                "is set between a group and its PodGroups, where Muster does not support a topology",
                 file=where,
                 field="spec.schedulingConstraints.topology",
-                remedy="write it on the PodGroups, or on the topmost group",
+                remedy="set it on the PodGroups, or on the topmost group",
             )
     return between[-1] if between else group
 

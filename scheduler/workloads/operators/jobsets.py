@@ -234,7 +234,7 @@ class JobSet(interfaces.WorkloadOperator):
         first, item = self.first_stage(stage), self.owner(stage, objects)
         failed = failed_leaders(item, objects.members(first), follower) if item and first != stage else []
         rule = "JobSet 0.12 refuses new pods of a Job that has two leaders"
-        return f"; if no pod comes, delete the failed leader {failed[0].name}: {rule}" if failed else ""
+        return f"; if no pod is created, delete the failed leader {failed[0].name}: {rule}" if failed else ""
 
 
 def _cohesion(item: JsonObject, objects: outlines.Objects) -> outlines.Cohesion:

@@ -333,18 +333,24 @@ class Kai(interfaces.BatchScheduler):
             named = objects.get(well_known.PRIORITY_CLASS, "", name) if name else None
             of_kai = name and (named or group_labels.value(items, QUEUE))  # the unprefixed label may not be KAI's
             if of_kai and (named or {}).get("value") != gang.priority:
-                yield f"the label {PRIORITY} is not read; for a priority, name the class in the pods' {unread_keys.PRIORITY}"
+                yield (
+                    f"the label {PRIORITY} is not read; to set a priority, name the class in the pods' "
+                    f"{unread_keys.PRIORITY}"
+                )
         # A PodGroup that KAI created from the annotation has the same minimum in its fields.
         for source in () if operator.of_batch_scheduler else sources:
             least = group_labels.value(source.items, MIN_MEMBER) or ""
             applies = least.isdecimal() and len(least) < 10 and gang.minimum == min(int(least), gang.size)
             if least and not (applies and operator.uniform):
-                yield f"{MIN_MEMBER} is not read here; for a minimum of pods, write {names.MIN_MEMBER}"
+                yield f"{MIN_MEMBER} is not read here; to set a minimum number of pods, use {names.MIN_MEMBER}"
 
     def unread_on_template(self, notes: Mapping[str, str], scheduler: str | None) -> Iterator[str]:
         for key in SHARES if scheduler not in SCHEDULERS else ():
             if key in notes:
-                yield f"annotation {key} gives no share of a GPU without KAI; ask for one in capacity.requests of a claim"
+                yield (
+                    f"annotation {key} does not allocate a GPU fraction without KAI; request the fraction in "
+                    "capacity.requests of a claim"
+                )
 
 
 def of_subgroups(

@@ -113,7 +113,8 @@ class Koordinator(interfaces.BatchScheduler):
         others = listed(group.namespace, group.name, outlines.annotations(group.item or {}))
         if far := [name for name in others if is_elsewhere(group.namespace, name)]:
             raise bad_input.BadInput(
-                f"has the group start together with {far[0]}, and Muster plans no gang across namespaces",
+                f"requires the group to start together with {far[0]}, but Muster does not support gangs across "
+                "namespaces",
                 file=group.where,
                 field=f"metadata.annotations[{LINKED_GROUPS}]",
                 remedy="put these groups into one namespace, or remove the annotation",
@@ -149,7 +150,7 @@ class Koordinator(interfaces.BatchScheduler):
 
     def partly_read(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Mapping[str, str]:
         level, is_all = gathered([member.pod for member in workload.members], objects)
-        rest = f"of {GATHER} only MustGather in {level} is read; {unread_keys.remedy_for('segment-size')}"
+        rest = f"in {GATHER}, Muster reads only MustGather in {level}; {unread_keys.remedy_for('segment-size')}"
         if not (level and operators.of(workload.identity).of_batch_scheduler):
             return {}
         return {GATHER: "" if is_all else rest}

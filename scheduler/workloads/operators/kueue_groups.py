@@ -87,7 +87,7 @@ def _sized(
             f"has {len(living)} pods, but its size allows only {size} that have not succeeded",
             file=where,
             field=f"metadata.annotations[{key}]",
-            remedy="raise the size, or delete the pods that are too many",
+            remedy="raise the size, or delete the extra pods",
         )
     return outlines.GangOutline(
         identity,

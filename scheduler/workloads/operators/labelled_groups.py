@@ -125,7 +125,10 @@ class BatchGroup(interfaces.GroupOperator):
     def unranked(self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str) -> tuple[str, bool]:
         subgroups = (pod.labels.get(each.subgroup_label) for each in operators.registry().schedulers)
         if subgroup := next(filter(None, subgroups), ""):
-            return f"subgroup {subgroup} or one above it lacks pods for its minimum; the others go on without it", False
+            return (
+                f"subgroup {subgroup} or one above it lacks pods for its minimum; the other subgroups continue "
+                "without it"
+            ), False
         return super().unranked(identity, pod, problem)
 
 
@@ -170,6 +173,6 @@ def described(members: Sequence[pods.Pod], objects: outlines.Objects) -> JsonObj
                         f"is {value}, but a linked PodGroup has {entries[key]}, and they are one gang",
                         file=group.where,
                         field=f"metadata.{kind}[{key}]",
-                        remedy=f"write one value, or write it on the pods and give each group a {names.ROLE}",
+                        remedy=f"use the same value, or set it on the pods and give each group a {names.ROLE}",
                     )
     return {"metadata": merged} if any(merged.values()) else {}

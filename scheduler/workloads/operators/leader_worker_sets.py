@@ -208,7 +208,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
             size, ordinals = leader.annotations.get(SIZE, ""), objects.ordinals(leader.namespace, leader.name)
             if ordinals and size.isdecimal() and len(size) < 10 and len(ordinals) != int(size) - 1:
                 has = f"StatefulSet {leader.name} has {reasons.counted(len(ordinals), 'replica')}"
-                return f"{has}, where its group has {int(size) - 1}: scale it back, or change the size of the {KIND}"
+                return f"{has}, but its group needs {int(size) - 1}: scale it back, or change the size of the {KIND}"
         return ""
 
     def unranked(self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str) -> tuple[str, bool]:

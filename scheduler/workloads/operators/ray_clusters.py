@@ -38,7 +38,7 @@ class RayCluster(custom_workloads.CustomWorkload):
     grouping_keys = (CLUSTER,)
     unwatched_jobs = {KIND: interfaces.UnwatchedJob(keeps_pod_names=False)}
     keeps_companions = True  # the head has the state of all jobs, and Ray survives the loss of workers
-    retry_advice = "its RayJob ends with the head, so recreate that with a head that requests no GPUs"
+    retry_advice = "its RayJob ends when the head pod is lost, so recreate the RayJob with a head that requests no GPUs"
     failure_events = "FailedToCreateWorkerPod"
     spec_types = {
         "RayClusterSpec": "authOptions autoscalerOptions enableInTreeAutoscaling gcsFaultToleranceOptions "

@@ -36,8 +36,8 @@ Tier = tuple[int, str]
 """The tier number and tier name of a Volcano HyperNode."""
 
 TIER_REMEDY = (
-    "a networkTopology holds with the mode hard, and a number only if the HyperNodes of its tier have one tierName"
-    " that is a level (--level-labels), and no lower tier has several"
+    "a networkTopology applies only with the mode hard; a tier number applies only if the HyperNodes of that tier "
+    "share one tierName that is a topology level (--level-labels), and no lower tier has several names"
 )
 
 UNREAD_TERMS = {
@@ -48,7 +48,7 @@ UNREAD_TERMS = {
     ),
     **dict.fromkeys(
         ("volcano.sh/jdb-min-available", "volcano.sh/jdb-max-unavailable"),
-        f"to keep pods running, write a PodDisruptionBudget or {names.MIN_MEMBER}",
+        f"to keep pods running, use a PodDisruptionBudget or {names.MIN_MEMBER}",
     ),
 }
 """Volcano's SLA and disruption budget annotations, which Muster ignores, each with advice on an alternative."""
@@ -94,10 +94,10 @@ class PodGroup(group_objects.PodGroup):
     parts_field, preempts_only_to_minimum = POLICIES, True
     # Muster never sets the Inqueue phase: if Volcano also runs, its jobs would bypass their queues.
     podless_advice = (
-        "has no pods; if its job has not ended and its operator waits for the phase Inqueue, none will come: "
-        "only Volcano's scheduler writes that. Then set status.phase of this one to Inqueue, "
-        "or have the operator make PodGroups of scheduling.x-k8s.io instead, if it can. "
-        "Either way its pod templates need schedulerName: default-scheduler, or the operator writes another"
+        "has no pods; if its job has not ended and its operator waits for the phase Inqueue, no pods will be "
+        "created, because only Volcano's scheduler sets that phase. In that case, set status.phase of this PodGroup "
+        "to Inqueue, or have the operator make PodGroups of scheduling.x-k8s.io instead, if it can. Either way its "
+        "pod templates need schedulerName: default-scheduler, because otherwise the operator sets another scheduler"
     )
 
     @property

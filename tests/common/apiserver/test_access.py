@@ -310,7 +310,7 @@ async def test_the_kubeconfigs_proxy_comes_before_that_of_the_environment(monkey
         ({"token": "t"}, credentials.VERSIONS[0], 3, "exec plugin .*plug ended with 3"),
         ({}, credentials.VERSIONS[0], 0, "neither a token nor a certificate"),
         ({"token": "t"}, "v9", 0, "apiVersion is 'v9'"),
-        ({"token": "t", "expirationTimestamp": "soon"}, credentials.VERSIONS[0], 0, "no ExecCredential"),
+        ({"token": "t", "expirationTimestamp": "soon"}, credentials.VERSIONS[0], 0, "not an ExecCredential"),
     ],
 )
 async def test_plugins_that_fail_are_named(tmp_path: Path, status: Entry, version: str, code: int, said: str) -> None:
@@ -328,9 +328,9 @@ async def test_plugins_that_fail_are_named(tmp_path: Path, status: Entry, versio
             {},
             r"certificate-authority: .*none\.crt cannot",
         ),
-        ({"server": "https://s"}, {"client-key-data": "%"}, r"user 'one'\.client-key-data: is no base64"),
+        ({"server": "https://s"}, {"client-key-data": "%"}, r"user 'one'\.client-key-data: is not base64-encoded"),
         ({"server": "https://s"}, {"auth-provider": {"name": "gcp"}}, r"user 'one'\.auth-provider: not supported"),
-        ({"server": "https://s"}, {"token": 5}, r"user 'one'\.token: must be a text, not int"),
+        ({"server": "https://s"}, {"token": 5}, r"user 'one'\.token: must be a string, not int"),
         ({"server": "https://s"}, {"exec": {"command": "x"}}, r"exec\.apiVersion: None"),
         ({"server": "https://s"}, {"exec": {}}, r"exec\.command: missing"),
     ],
@@ -343,9 +343,9 @@ async def test_errors_name_file_and_field(tmp_path: Path, cluster: Entry, user: 
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("- a", "no mapping at its top"),
+        ("- a", "the top level is not a mapping"),
         ("a: [", "kubeconfig .*config"),
-        ("current-context: x", "contexts: none is called 'x'"),
+        ("current-context: x", "contexts: there is no entry named 'x'"),
         ("kind: Config", "current-context: missing; set it with kubectl config use-context"),
     ],
 )

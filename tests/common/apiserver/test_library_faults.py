@@ -81,7 +81,7 @@ async def test_an_error_quotes_the_token(tmp_path):
 async def test_a_missing_user_is_anonymous(tmp_path):
     path = write(tmp_path / "config", CONTEXT | named("cluster", {"server": SERVER}))
     assert not library(path).api_key
-    with pytest.raises(access.KubeconfigError, match="users: none is called 'one'"):
+    with pytest.raises(access.KubeconfigError, match="users: there is no entry named 'one'"):
         await access.read([path])
 
 
@@ -142,7 +142,7 @@ async def test_a_plugin_that_hangs_cannot_be_stopped(config, monkeypatch):
     source = inspect.getsource(kube_config.ExecProvider)
     assert "process.communicate()" in source and "timeout" not in source
     monkeypatch.setattr(credentials, "PROGRAM_S", 0.01)
-    with pytest.raises(credentials.CredentialError, match="gave nothing within"):
+    with pytest.raises(credentials.CredentialError, match="did not answer within"):
         await access.read([config(plugin("exec sleep 600"))])
 
 
@@ -152,7 +152,7 @@ async def test_a_plugin_is_not_given_the_ca_of_a_file(config, tmp_path):
     path = config(plugin(script, provideClusterInfo=True), {"certificate-authority": "ca.crt"})
     library(path)
     assert "certificate-authority-data" not in json.loads((tmp_path / "info").read_text())["spec"]["cluster"]
-    with pytest.raises(credentials.CredentialError, match="no ExecCredential"):
+    with pytest.raises(credentials.CredentialError, match="not an ExecCredential"):
         await access.read([path])
     assert json.loads((tmp_path / "info").read_text())["spec"]["cluster"]["certificate-authority-data"] == "Q0E="
 

@@ -117,5 +117,5 @@ async def test_a_replica_waits_for_its_secret_and_then_serves_with_it(api, monke
 
 
 def test_two_sources_of_a_certificate_are_refused():
-    with pytest.raises(ValueError, match="two sources"):
+    with pytest.raises(ValueError, match="both provide the serving certificate"):
         config.Config(tls_secret=SECRET, tls_certificate="a", tls_key="b")

@@ -45,7 +45,7 @@ async def test_a_policy_is_changed_mistyped_and_mended(site: sites.Site, team: t
         finally:
             site.start_muster()
         refused = await team.verdict(PATH)
-        assert refused["status"] == "False" and refused["message"].endswith("Generation 1 stays in force.")
+        assert refused["status"] == "False" and refused["message"].endswith("Generation 1 stays in effect.")
         assert await nodes_of_three(team) == 3
 
         await team.create(work.gang("train", 2))

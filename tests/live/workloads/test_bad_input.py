@@ -97,7 +97,7 @@ CONTRADICTIONS = {
     "rank": (
         {names.RANK: "2"},
         f"pod POD, {RANK} is outside a gang of 2 pods, got '2'; write a rank from 0 to 1, or raise {names.GANG_SIZE}",
-        f"pod POD, {RANK} is none of the role's 2 ranks, 0 to 1, got '2'; change it",
+        f"pod POD, {RANK} is not one of the role's 2 ranks, 0 to 1, got '2'; change it",
     ),
     "segment": (
         {names.SEGMENT_SIZE: "3", names.SEGMENT_LEVEL: work.RACK},
@@ -137,7 +137,7 @@ async def test_a_contradiction_that_came_while_muster_was_down_is_reported_when_
     finally:
         team.site.start_muster()
     each = f"pod {team.name}/bad-0 says 2, pod {team.name}/bad-1 says 3"
-    text = f"gang {team.name}/bad, field metadata.annotations[{names.GANG_SIZE}]: differs: {each}; write one size on all pods"
+    text = f"gang {team.name}/bad, field metadata.annotations[{names.GANG_SIZE}]: differs: {each}; set the same size on all pods"
     await refused(team, "bad", "GangInvalid", "Invalid", text, team.site.tainted)
     await team.api.delete(team.path("v1", "pods", "bad-1"), grace_s=0)
     await team.create([work.gang("bad", 2, "one")[1]])

@@ -71,7 +71,7 @@ def test_a_preemptor_stays_gated_until_its_victims_are_gone(tmp_path, monkeypatc
         cluster.submit(gang("vip", "job", 2, priority=1000))
         await asyncio.sleep(20)
         assert sum(used(cluster).values()) == 8 and all_gated(cluster, "vip", 2)
-        assert f"when these have terminated: pod {slow}" in message(cluster, "job-vip")
+        assert f"when the following have terminated: pod {slow}" in message(cluster, "job-vip")
         del cluster.delete
         cluster.delete("pods", slow, 0)
         await asyncio.sleep(30)

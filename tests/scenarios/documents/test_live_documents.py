@@ -38,7 +38,7 @@ def test_a_policy_is_changed_mistyped_and_deleted_across_restarts(tmp_path, monk
     async def play(cluster):
         assert await nodes_of_three(cluster) == 1
         await apply(cluster, "ours", SPREAD | {"appliesTo": {"cluster": True}})
-        assert accepted(cluster, "ours") == ("True", "The spec is in force.")
+        assert accepted(cluster, "ours") == ("True", "The spec is in effect.")
         assert await nodes_of_three(cluster) == 3
 
         await apply(cluster, "ours", TYPO | {"appliesTo": {"cluster": True}})
@@ -46,7 +46,7 @@ def test_a_policy_is_changed_mistyped_and_deleted_across_restarts(tmp_path, monk
             verdict, message = accepted(cluster, "ours")
             assert verdict == "False" and metric(cluster, "ScoringPolicy", "ours") == 0
             assert message.startswith("ScoringPolicy ours, field spec.pods") and "bandwith" in message
-            assert message.endswith("Generation 1 stays in force.")
+            assert message.endswith("Generation 1 stays in effect.")
             assert await doctor(cluster) == [("fail", message)]
             assert await nodes_of_three(cluster) == 3
             assert replays.replay(tmp_path / "log").difference is None
@@ -149,7 +149,7 @@ def test_a_file_is_followed_and_its_last_good_version_outlasts_a_restart(tmp_pat
         assert metric(cluster, made(first)["kind"], str(path)) == 0
         assert await becomes(first) == first
         assert recorded(cluster) == {option: path.read_text()}
-        assert await doctor(cluster) == [("ok", "1 document is in force")]
+        assert await doctor(cluster) == [("ok", "1 configuration object is in effect")]
 
     scenarios.run(tmp_path, monkeypatch, play)
 
@@ -188,12 +188,12 @@ def test_the_webhook_refuses_what_the_loop_would(tmp_path, monkeypatch):
         await apply(cluster, "theirs", {"appliesTo": {"tenants": ["ml"]}})
         present = cluster.home.scheduler.loop, cluster.home.scheduler.loop.documents
         assert review(present, "theirs", {"appliesTo": {"tenants": ["ml", "web"]}}) == ""
-        assert review(present, "empty", None).startswith("empty is only for workloads that name it")
+        assert review(present, "empty", None).startswith("empty applies only to workloads that name it")
         for number, spec in enumerate((TYPO, {"pod": {}}, {"appliesTo": {"tenants": ["ml"]}})):
             said = review(present, f"p{number}", spec)
             await apply(cluster, f"p{number}", spec)
             assert said.startswith(f"ScoringPolicy p{number}, field spec.")
-            assert accepted(cluster, f"p{number}") == ("False", f"{said}. No version of it is in force.")
+            assert accepted(cluster, f"p{number}") == ("False", f"{said}. No version of this object is in effect.")
         assert review(None, "p0", TYPO) == review(present, "p0", TYPO)
 
     scenarios.run(tmp_path, monkeypatch, play)

@@ -48,7 +48,7 @@ def test_one_moment_in_many_spellings(tmp_path, quote, text, zone):
         ({"timeZone": "Berlin"}, "spec.timeZone.*unknown"),
         ({"duration": "4"}, "spec.duration.*with units"),
         ({"duration": None}, "either end or duration"),
-        ({"duration": None, "end": "2027-01-05T07:00:00Z"}, "spec.end.*does not end after its start"),
+        ({"duration": None, "end": "2027-01-05T07:00:00Z"}, "spec.end.*is not after the start"),
         ({"tenant": "ml"}, "either tenant or maintenance"),
         ({"maintenance": None}, "either tenant or maintenance"),
         ({"domains": None}, "no nodes are selected"),

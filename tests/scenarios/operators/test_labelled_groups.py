@@ -277,9 +277,9 @@ def test_executors_are_told_of_drivers_that_have_their_cpu_and_wait_too(
     ("minimums", "words", "started"),
     [
         ((2, 2), "", 2),
-        ((2, 3, 2), "is 3 on pod p-1 and 2 on pod p-0, and the largest counts", 3),
-        ((2, 3), "is 3 on pod p-1 and 2 on pod p-0, and the largest counts", 0),
-        ((1, 2), "is 1 on pod p-0, which starts alone and does not count", 1),
+        ((2, 3, 2), "is 3 on pod p-1 and 2 on pod p-0, and Muster uses the largest value", 3),
+        ((2, 3), "is 3 on pod p-1 and 2 on pod p-0, and Muster uses the largest value", 0),
+        ((1, 2), "is 1 on pod p-0, which therefore starts alone, outside the gang", 1),
     ],
 )
 def test_pods_of_one_group_with_different_minimums_are_notified(

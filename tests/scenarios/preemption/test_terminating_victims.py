@@ -56,7 +56,7 @@ def test_a_gang_starts_whole_when_its_victim_has_ended(
         assert all(pod["spec"]["schedulingGates"] for pod in cluster.pods("web"))
         assert (
             message(cluster, "gang-web")
-            == "waiting: its pods can run on their nodes when these have terminated: pod old-a"
+            == "waiting: its pods can run on their nodes when the following have terminated: pod old-a"
         )
         await asyncio.sleep(10)
         assert running_pods(cluster) == {"a", "b"}

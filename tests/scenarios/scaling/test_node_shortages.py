@@ -79,8 +79,8 @@ async def test_pods_show_why_they_wait_now(tmp_path: Path, monkeypatch: pytest.M
 
             return shown
 
-        await home.until(shows("picky", "no node publishes any"))
-        await home.until(shows("unclear", "no node publishes any"))
+        await home.until(shows("picky", "no node publishes such devices"))
+        await home.until(shows("unclear", "no node publishes such devices"))
         await live.furnish(home.api, nodes.bodies(presets.read("hgx-h100=1"), 37))
         await home.until(shows("picky", "pool"))
         await home.until(shows("unclear", "types gpu and nic"))  # no node helps such a claim

@@ -67,7 +67,7 @@ async def waits_for(home: live.Cluster, pod: str) -> None:
 
     async def ask() -> bool:
         notes = [event["note"] for event in (await home.api.list("/apis/events.k8s.io/v1/events"))[0]]
-        return any("when these have terminated" in note and pod in note for note in notes)
+        return any("when the following have terminated" in note and pod in note for note in notes)
 
     await home.until(ask)
 

@@ -260,7 +260,11 @@ async def test_pods_that_keep_off_each_other_can_not_share_a_claim(home: live.Cl
         term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": "web"}}}
         pod["spec"]["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     await home.create(*pair)
-    await refused(home, "a", "GangInvalid: ResourceClaim default/common is used by pods a, b: it ties them to one node")
+    await refused(
+        home,
+        "a",
+        "GangInvalid: ResourceClaim default/common is used by pods a, b: the claim requires them to be on one node",
+    )
 
 
 async def test_pods_that_name_a_claim_which_has_devices_go_to_its_node_without_a_plan(home: live.Cluster) -> None:

@@ -536,7 +536,7 @@ async def test_levels_on_pods_without_devices_are_refused_in_words(home: live.Cl
     del pod["spec"]["resourceClaims"]
     await home.create(pod)
     [text] = await home.until(lambda: notes(home, "cpu"))
-    assert "muster.dev/required-level]: has no effect, since no pod asks for a device" in text
+    assert "muster.dev/required-level]: has no effect, since no pod requests a device" in text
 
 
 async def test_the_first_pod_of_a_gang_may_need_no_devices(home: live.Cluster) -> None:

@@ -208,9 +208,9 @@ async def test_the_statuses_of_both_sides_follow_a_preemption_at_once(tmp_path, 
         await asyncio.sleep(2)
         assert status(cluster, "gang-vip")[:2] == ("Allocating", "DevicesInUse")
         assert status(cluster, "gang-low")[2].startswith("evicted: its pods are terminating")
-        assert not any("are freed" in text for text in events(cluster, "GangWaiting"))
+        assert not any("become free" in text for text in events(cluster, "GangWaiting"))
         await asyncio.sleep(10)
-        assert any("are freed" in text for text in events(cluster, "GangWaiting"))
+        assert any("become free" in text for text in events(cluster, "GangWaiting"))
 
 
 @clocks.virtual

@@ -149,6 +149,6 @@ def test_a_gang_has_not_waited_too_long_while_its_victims_end_in_time(lived, mon
     async def play(cluster: MockCluster) -> None:
         await submit(cluster, Gang("a", "bare", 3, 8), Gang("w", "job", 2, 8, priority=9))
         await asyncio.sleep(5)
-        assert said(cluster).startswith("waiting: its devices are freed when these have terminated: pod a-")
+        assert said(cluster).startswith("waiting: its devices become free when the following have terminated: pod a-")
 
     lived(play, preempt="execute")

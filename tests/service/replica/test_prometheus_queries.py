@@ -64,7 +64,7 @@ async def test_a_password_comes_from_the_url_or_the_secret(tmp_path):
     ("url", "status", "secret", "problem"),
     [
         ("http://me:hunter2@{}", 401, None, "status 401"),
-        ("http://me:hunter2@{}x", 200, None, "no valid URL"),
+        ("http://me:hunter2@{}x", 200, None, "not a valid URL"),
         ("http://{}/?key=hunter2", 500, None, "status 500"),
         ("http://{}", 302, {"token": b"hunter2"}, "status 302"),
         ("http://{}", 200, {"token": b"hunter2\nx"}, "token of"),

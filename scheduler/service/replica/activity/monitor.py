@@ -75,7 +75,7 @@ class ActivityMonitor(observers.Listener):
         scraped_by = self.loop.clock() - readings.WINDOW_S
         if found or all(each.started_at > scraped_by for each in self._trends.values()):
             return found, ""
-        return {}, "no GPU metric names a pod; check that Prometheus scrapes the GPU exporter"
+        return {}, "no GPU metric has a pod label; check that Prometheus scrapes the GPU exporter"
 
     def _update(self, found: Mapping[str, readings.Reading], problem: str) -> None:
         loop, workloads = self.loop, defaultdict(list)
