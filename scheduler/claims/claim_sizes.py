@@ -37,8 +37,8 @@ def _narrowed(
     if refusing and refusing == suiting:
         numbers = " or ".join(map(str, sorted({sizes[row] for row in refusing})))
         problem = (
-            f"the claim has {reasons.counted(count, 'device')}, and {catalog.shapes[refusing[0]].driver} prepares only a "
-            f"claim for all {numbers} of a node; ask for that count, or write allocationMode: All"
+            f"the claim has {reasons.counted(count, 'device')}, and {catalog.shapes[refusing[0]].driver} prepares "
+            f"only a claim for all {numbers} of a node; request that count, or set allocationMode: All"
         )
         raise needs.RequestError(need.where, problem, passing=True)
     nodes = (machine.topology.name for row in refusing for machine in catalog.machines[row])

@@ -69,7 +69,7 @@ def of(
         if distinct and count > 1:
             raise needs.RequestError(
                 f"claims {', '.join(specs)}: constraints on {attribute}",
-                "each claim wants distinct values by itself: put the devices into one claim",
+                "each claim requires distinct values separately: put the devices into one claim",
             )
     return tuple(
         sorted(
@@ -251,7 +251,7 @@ def _devices(
         what = "accelerators" if planned else "it"
         problem = f"{what} can't be planned by Muster, which chooses GPUs and NICs by {known}"
         raise needs.RequestError(
-            f"claim {name}: constraint on {attribute or 'no attribute'}", f"{problem}; leave it out"
+            f"claim {name}: constraint on {attribute or 'no attribute'}", f"{problem}; remove the constraint"
         )
     return planned, bool(constraint.get("distinctAttribute")), kinds["gpu"] + kinds["mig"], kinds["nic"]
 

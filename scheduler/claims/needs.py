@@ -312,7 +312,7 @@ def _check_capacity(
         return
     if any(catalog.match(replace(wanted, capacity=())).devices):
         amounts = ", ".join(f"{name}: {text}" for name, text in request.capacity if name in dict(wanted.capacity))
-        problem = f"{UNSUITED} and can also give capacity.requests {{{amounts}}}; ask for less, or leave that out"
+        problem = f"{UNSUITED} and can also give capacity.requests {{{amounts}}}; request less, or remove that field"
         raise RequestError(where, problem, passing=True, unsuited=True)
 
 
@@ -400,7 +400,7 @@ def _meaning(
     suit = [shape.devices[n] for shape, names in zip(catalog.shapes, match.devices, strict=True) for n in sorted(names)]
     if not suit:
         none = not any(shape.devices for shape in catalog.shapes)
-        why = ": no node publishes any; check that the driver is running on the GPU nodes" if none else ""
+        why = ": no node publishes such devices; check that the driver is running on the GPU nodes" if none else ""
         raise RequestError(where, f"{UNSUITED}{why}", passing=True, unsuited=True)
     kinds = sorted({device.kind for device in suit})
     if len(kinds) > 1:
@@ -453,7 +453,7 @@ def _closed(where: str, kind: Kind, match: device_catalog.Match, catalog: device
                 if several & suiting and several - suiting:
                     first = f"{min(several & suiting)} of node {node} matches and {min(several - suiting)} does not"
                     problem = f"its selectors tell apart partitions of one GPU ({first}): can't be planned by Muster"
-                    raise RequestError(where, f"{problem}; select them by profile, or by what their GPU is")
+                    raise RequestError(where, f"{problem}; select them by profile, or by attributes of their GPU")
             others = {name for name, several in alike.items() if not several & suiting}
             if others:
                 yield node if others == alike.keys() else node_constraints.gpus_of(node, others)
@@ -480,7 +480,7 @@ def _sorted(
     if both and kind not in CLOSED:
         what, first = both[0] or "this kind", f"{yes[both[0]]} matches and {no[both[0]]} does not"
         problem = f"its selectors tell apart devices of {what} ({first}): can't be planned by Muster"
-        raise RequestError(where, f"{problem}; select by what all of them are")
+        raise RequestError(where, f"{problem}; select by an attribute that all of them share")
     return tuple(sorted(yes)), tuple(sorted(no))
 
 
@@ -505,6 +505,7 @@ def narrowed(needs: Sequence[Need]) -> tuple[str, ...] | None:
             if not common:
                 models = ", ".join(need.models)
                 raise RequestError(
-                    need.where, f"wants {models}, and another request of the pod another model: use two pods"
+                    need.where,
+                    f"requires {models}, but another request of the pod requires a different model: use two pods",
                 )
     return None if common is None else tuple(sorted(common))

@@ -182,7 +182,7 @@ def _with_plugin_devices(
     if claimed.gpus:
         raise RequestError(
             f"{where}: resources.requests {amounts[0][0]}",
-            "GPUs of a device plugin beside claims can't be planned by Muster: ask for all of them by claims",
+            "GPUs of a device plugin beside claims can't be planned by Muster: request all of them with claims",
         )
     return list(plugin_requests.added(claimed, amounts, catalog)) or [plugin_requests.unserved(claimed, amounts)]
 
@@ -318,7 +318,7 @@ def _laid_out(
     if len(parts) > requests.MAX_PARTS:
         problem = f"are for more than {requests.MAX_PARTS} different sets of GPUs: name several in one request"
     elif any(rule.gpus and (rule.distinct or rule.sets > 1) for rule in rules):
-        problem = "can be planned by Muster only with a matchAttribute for all of them: leave other constraints out"
+        problem = "can be planned by Muster only with a matchAttribute for all of them: remove the other constraints"
     if problem:
         raise RequestError(where, f"the GPUs of {needs.listed(gpus)} {problem}, or use two pods")
     rest = _merged(where, [need for need in wanted if need.kind != "gpu"], ())

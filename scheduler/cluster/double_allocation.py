@@ -65,10 +65,10 @@ def _of_device(place: Place, uses: Sequence[_Use], live: fleet.Fleet) -> Iterato
     """Yield the conflicts on one device: a violated exclusive allocation, duplicate share IDs or exceeded capacity."""
     alone = [use for use in uses if not use.row.share_id]
     if alone and len(uses) > 1:
-        yield _conflict(place, uses, f"{len(uses)} allocations of a device that {alone[0].claim} holds alone")
+        yield _conflict(place, uses, f"{len(uses)} allocations of a device that {alone[0].claim} holds exclusively")
     ids = [use.row.share_id for use in uses if use.row.share_id]
     if len(set(ids)) < len(ids):
-        yield _conflict(place, uses, "two allocations have one share id")
+        yield _conflict(place, uses, "two allocations have the same share ID")
     for name, has in _capacities(place, live).items() if ids else ():
         taken = sum(dict(use.row.consumed).get(name, 0) for use in uses if use.row.share_id)
         if taken > has:

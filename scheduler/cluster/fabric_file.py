@@ -46,7 +46,9 @@ def checked(file: document.Document) -> node_domains.Paths:
     content = file.check(_Document)
     for i, level in enumerate(content.levels):
         if not level or level in TAKEN or level in content.levels[:i]:
-            raise file.fault(("levels", i), f"levels need names that differ, and not {', '.join(TAKEN)}", level)
+            raise file.fault(
+                ("levels", i), f"levels must have different names, which must not be {', '.join(TAKEN)}", level
+            )
     for name, path_of in content.nodes.items():
         if len(path_of) != len(content.levels):
             problem = f"{len(path_of)} domains for {len(content.levels)} levels"

@@ -60,7 +60,7 @@ class Options:
 UNALLOCATABLE = "not allocatable by the device plugin"
 """The reason shown for GPUs in a node's capacity but not its allocatable: they are unhealthy, or the plugin is down."""
 
-FLAWED = "its devices are not published whole"
+FLAWED = "its devices are not published completely"
 """Prefix of the reason why a node with unreadable ResourceSlices is unschedulable. It keeps its previous devices."""
 
 WITHDRAWN = "its devices are not published any more"

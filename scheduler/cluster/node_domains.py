@@ -235,9 +235,12 @@ def _misfits(
         clash = next((step for step, level in steps.items() if level_of.get(step, level) != level), "")
         named_like_domain = name if name in level_of else ""
         if other:
-            yield name, f"has a GPU with the uuid of one in node {other}"
+            yield name, f"has a GPU with the same UUID as a GPU of node {other}"
         elif clash:
-            yield name, f"domain {clash} is of another level on other nodes: label all nodes with the same levels"
+            yield (
+                name,
+                f"domain {clash} belongs to a different level on other nodes: label all nodes with the same levels",
+            )
         elif taken := next(before, named_like_domain):
             yield name, f"domain {taken} has the name of a node"
         else:

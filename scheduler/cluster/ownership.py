@@ -245,10 +245,11 @@ def barred(pod: pods.Pod, cache: caches.ClusterCache) -> str:
             continue
         if elsewhere:
             return (
-                f"spec.schedulerName: {pod.scheduler} places pods itself and may ignore the taint {TAINT} on Muster's "
-                f"devices: the ValidatingAdmissionPolicy {names.OWNED_POLICY} refuses its allocations, and without that policy "
-                "it can take devices that Muster is allocating, or faulty ones; write schedulerName: default-scheduler, since "
-                "an operator may fill in an empty one, or ask for devices of another class"
+                f"spec.schedulerName: {pod.scheduler} places pods itself and may ignore the taint {TAINT} on "
+                f"Muster's devices: the ValidatingAdmissionPolicy {names.OWNED_POLICY} refuses its allocations, and "
+                "without that policy it can take devices that Muster is allocating, or faulty ones; write "
+                "schedulerName: default-scheduler, since an operator may fill in an empty one, or request devices "
+                "of another class"
             )
         return (
             f"claim {claim}, request {request.name}: adminAccess has no effect without a toleration of the taint "
@@ -305,8 +306,8 @@ def check_claims(pod: pods.Pod, cache: caches.ClusterCache) -> None:
         )
         raise needs.RequestError(
             f"pod {pod.key}: resources.requests {resource}",
-            f"stands for DeviceClass {own.name}, and Muster plans claims: name a ResourceClaimTemplate with a request of "
-            f"class {own.name} in spec.resourceClaims instead, or {remedy}",
+            f"is provided by DeviceClass {own.name}, whose devices Muster allocates only through claims: name a "
+            f"ResourceClaimTemplate with a request of class {own.name} in spec.resourceClaims instead, or {remedy}",
         )
 
 

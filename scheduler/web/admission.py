@@ -277,10 +277,7 @@ def verdict_for(
         return replace(verdict, patch=tuple(_gate(pod.spec)), accompanies=True) if waits else verdict
     if pod.spec.node_name:  # the API server rejects a gate together with nodeName
         return AdmissionVerdict(
-            warnings=(
-                f"this pod sets spec.nodeName ({pod.spec.node_name[:40]}), so Muster chooses only its devices and "
-                "not its node",
-            )
+            warnings=(f"this pod sets spec.nodeName ({pod.spec.node_name[:40]}), so Muster chooses only its devices",)
         )
     where = _where(namespace, pod.metadata)
     annotations = pod.metadata.annotations or {}

@@ -109,7 +109,7 @@ def _advice(item: JsonObject, operator: interfaces.WorkloadOperator, may_suspend
     if isinstance(template, dict) and "containers" in (template.get("spec") or {}):
         if any(pod.may_have_devices for pod in _templates(item, "", {})):
             yield from (
-                f"this Job may fail if it is preempted: add {field}"
+                f"evictions can fail this Job: add {field}"
                 for field in operator.missing_fields(item["spec"], may_suspend)
             )
         return

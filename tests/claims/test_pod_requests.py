@@ -205,7 +205,7 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
     (spec(exactly("g", GPU, 1, f"{MODEL} == 'B200'")), "request g: no device in the cluster matches", True),
     (
         spec(exactly("g", GPU, capacity={"requests": {"milli": "1", "memory": "100E"}})),
-        "and can also give capacity.requests {memory: 100E}; ask for less",
+        "and can also give capacity.requests {memory: 100E}; request less",
         True,
     ),
     (
@@ -231,7 +231,7 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
     ),
     (
         spec(exactly("g", MIG, 1, f"{OURS}.profile == '1g.10gb' && {OURS}.start == 0")),
-        "tell apart partitions of one GPU .*; select them by profile, or by what their GPU is",
+        "tell apart partitions of one GPU .*; select them by profile, or by attributes of their GPU",
         False,
     ),
     (spec(exactly("f", FPGA, 1, f"{OURS}.index == 0")), "tell apart devices of fpga", False),
@@ -254,7 +254,7 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
     ),
     (
         spec(exactly("a", GPU, 1, f"{MODEL} == '{H100}'"), exactly("b", GPU, 1, f"{MODEL} == '{A100}'")),
-        "another request of the pod another model",
+        "another request of the pod requires a different model",
         False,
     ),
     (spec(exactly("a", GPU, 33)), "claim c0: 33 devices, a claim can have 32", False),

@@ -32,8 +32,8 @@ def test_a_fabric_file_gives_levels_and_domains(tmp_path: Path) -> None:
     ("text", "problem"),
     [
         ("levels: [a]\nnodes:\n  n: [x, y]\n", r"line 3, field nodes.n: 2 domains for 1 levels"),
-        ("levels: [a, a]\nnodes: {}\n", r"line 1, field levels\[1\]: levels need names that differ"),
-        ("levels: [node]\nnodes: {}\n", "levels need names"),
+        ("levels: [a, a]\nnodes: {}\n", r"line 1, field levels\[1\]: levels must have different names"),
+        ("levels: [node]\nnodes: {}\n", "levels must have different names"),
         ("levels: []\nnodes: {}\n", "levels"),
         ("levels: [a]\n", "nodes"),
         ("levels: [a]\nnodes: {n: x}\n", "nodes.n"),

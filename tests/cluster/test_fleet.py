@@ -158,7 +158,7 @@ def test_nodes_that_fit_into_no_tree_are_left_out() -> None:
     assert [m.name for m in compiled.topology.nodes] == ["a", "c"]
     assert compiled.rejected == {
         "cluster": "domain cluster has the name of a node",
-        "d": "has a GPU with the uuid of one in node c",
+        "d": "has a GPU with the same UUID as a GPU of node c",
     }
 
 
@@ -186,7 +186,7 @@ def test_a_newcomer_that_contradicts_the_fleet_is_left_out_and_nobody_else(publi
     twin = replace(catalog.build("hgx-h100", "a"), gpus=good[0].gpus)
     for bad, why in (
         (replace(catalog.build("hgx-h100", "cluster"), labels=()), "domain cluster has the name of a node"),
-        (twin, "has a GPU with the uuid of one in node m"),
+        (twin, "has a GPU with the same UUID as a GPU of node m"),
     ):
         live.update(nodes.read(node_object(bad.name, dict(bad.labels))))
         if published_later:

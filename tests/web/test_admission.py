@@ -356,7 +356,7 @@ def test_a_pod_without_devices_that_asks_for_a_place_is_refused_in_words() -> No
     level = {names.REQUIRED_LEVEL: "rack"}
     refused = asked(Cluster({"nic": False}), pod("nic", annotations=level))
     assert (
-        "pod ml/w-0, field metadata.annotations[muster.dev/required-level]: does nothing"
+        "pod ml/w-0, field metadata.annotations[muster.dev/required-level]: has no effect"
         in refused["status"]["message"]
     )
     launcher = pod("", annotations=level | {names.GANG_NAME: "ring", names.GANG_SIZE: "3"})

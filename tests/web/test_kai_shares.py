@@ -6,7 +6,7 @@ import pytest
 
 from tests.web import reviews
 
-REMEDY = "request the fraction in capacity.requests of a claim"
+REMEDY = "request a GPU fraction in capacity.requests of a claim"
 
 
 @pytest.mark.parametrize("key", ["gpu-fraction", "gpu-memory"])
@@ -25,5 +25,5 @@ def test_a_share_that_only_kai_would_give_is_warned_of(kind: str, claim: str, ke
         return list(answer.get("warnings", ()))
 
     [text] = warnings("default-scheduler")
-    assert text.startswith(f"annotation {key} does not allocate a GPU fraction") and text.endswith(REMEDY)
+    assert text.startswith(f"annotation {key} has no effect without KAI") and text.endswith(REMEDY)
     assert not warnings("kai-scheduler")

@@ -665,7 +665,9 @@ def test_ranks_that_the_user_wrote_count() -> None:
     assert bodies.names_by_rank(bodies.Cluster().gang(*some)) == ["b", "c", "a"]
 
 
-@pytest.mark.parametrize(("ranks", "says"), [("011", "too"), ("013", "not one of the role's"), ("01x", "whole number")])
+@pytest.mark.parametrize(
+    ("ranks", "says"), [("011", "is also the rank of"), ("013", "not one of the role's"), ("01x", "whole number")]
+)
 def test_ranks_that_can_not_be_are_refused(ranks: str, says: str) -> None:
     pods = [_annotated(name, 3, **{names.RANK: rank}) for name, rank in zip("abc", ranks, strict=True)]
     gang = bodies.Cluster().gang(*pods)
@@ -728,7 +730,7 @@ def test_an_update_of_a_deployment_that_has_not_started_reports_what_to_do(chang
     pods = [replace(_annotated(name, 2), owner=old, labels={well_known.TEMPLATE_HASH: "1"}) for name in "ab"]
     changed = replace(_annotated("c", 2, **change), labels={well_known.TEMPLATE_HASH: "2"})
     assert "delete the older ReplicaSet" in bodies.Cluster().gang(*pods, replace(changed, owner=new)).problem
-    assert "; write " in bodies.Cluster().gang(*pods, replace(changed, owner=other)).problem
+    assert "; set the same " in bodies.Cluster().gang(*pods, replace(changed, owner=other)).problem
     assert "ReplicaSet" not in bodies.Cluster().gang(*pods, _annotated("c", 2, **change)).problem
 
 

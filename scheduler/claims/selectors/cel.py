@@ -67,7 +67,7 @@ class Program:
         except (ArithmeticError, RecursionError) as error:
             raise CelError(f"{type(error).__name__}: {error}") from error
         if not isinstance(value, bool):
-            raise CelError("the value is no truth value")
+            raise CelError("the result is not a boolean")
         return value
 
 
@@ -160,7 +160,7 @@ class _Parser:
     def choice(self) -> Run:
         self.depth += 1
         if self.depth > MAX_DEPTH:
-            raise CelError(f"Muster reads nothing that is nested deeper than {MAX_DEPTH}")
+            raise CelError(f"Muster does not support expressions that are nested deeper than {MAX_DEPTH}")
         run = self.either()
         if self.accept("?"):
             yes = self.choice()

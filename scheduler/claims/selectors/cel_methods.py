@@ -70,7 +70,7 @@ def _includes(of: Any, item: Any) -> bool:
 
 def _integer(quantity: Quantity) -> int:
     if isinstance(quantity, DecimalQuantity) or not -(1 << 63) <= quantity < 1 << 63:
-        raise CelError("the quantity has decimal places, or is no whole number of 64 bits")
+        raise CelError("the quantity has decimal places, or does not fit into a 64-bit integer")
     return int(quantity)
 
 

@@ -198,7 +198,7 @@ def truth(run: Run) -> Run:
 
 def _bool(value: Any) -> bool:
     if not isinstance(value, bool):
-        raise CelError("a truth value is expected")
+        raise CelError("a boolean is expected")
     return value
 
 
@@ -245,7 +245,7 @@ def _shown(key: Any) -> str:
 
 def _is_index(key: Any, values: list[Any]) -> bool:
     if type(key) not in cel_device.NUMBERS or key % 1:
-        raise CelError(f"{_shown(key)} is no index of a list")
+        raise CelError(f"{_shown(key)} is not a valid list index")
     return bool(0 <= key < len(values))
 
 
@@ -291,7 +291,7 @@ def _values(is_optional: bool, value: Any) -> tuple[Any, ...]:
 def map_key(value: Any) -> Any:
     """Return `value`, or raise `CelError` if it cannot be a map key."""
     if not isinstance(value, (str, int, float)):
-        raise CelError(f"{cel_device.kind_of(value)} is no key of a map")
+        raise CelError(f"{cel_device.kind_of(value)} is not a valid map key")
     return value
 
 

@@ -347,10 +347,7 @@ class Kai(interfaces.BatchScheduler):
     def unread_on_template(self, notes: Mapping[str, str], scheduler: str | None) -> Iterator[str]:
         for key in SHARES if scheduler not in SCHEDULERS else ():
             if key in notes:
-                yield (
-                    f"annotation {key} does not allocate a GPU fraction without KAI; request the fraction in "
-                    "capacity.requests of a claim"
-                )
+                yield f"annotation {key} has no effect without KAI; request a GPU fraction in capacity.requests of a claim"
 
 
 def of_subgroups(

@@ -612,7 +612,7 @@ async def test_a_gang_that_waits_for_pods_to_end_names_them(home: live.Cluster, 
             await home.api.delete(f"/api/v1/namespaces/default/pods/w-{i}", grace_s=0)
         await home.create(*[await owned(home, f"w-{i + 4}", gang="train", size=4) for i in gone])
         said = await home.until(
-            status(home, "gang-train", f"freed when the following have terminated: pod w-{4 - lost}")
+            status(home, "gang-train", f"become free when the following have terminated: pod w-{4 - lost}")
         )
         assert said["phase"] == ("Running" if lost < 4 else "Allocating")
     else:
@@ -620,7 +620,7 @@ async def test_a_gang_that_waits_for_pods_to_end_names_them(home: live.Cluster, 
         for pod in high:
             pod["spec"]["priority"] = 1000
         await home.create(*high)
-        said = await home.until(status(home, "gang-high", "freed when the following have terminated: pod w-"))
+        said = await home.until(status(home, "gang-high", "become free when the following have terminated: pod w-"))
         assert said["phase"] == "Allocating"
 
 

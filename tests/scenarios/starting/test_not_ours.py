@@ -31,7 +31,7 @@ async def test_a_pod_that_asks_by_the_resource_of_a_class_is_refused_once_with_t
         await home.create(bare(name, gated=False, **{resource: "2"}))
         [text] = await home.until(lambda name=name: event_counts(home, name))
         assert text.startswith(
-            f"GangInvalid: pod default/{name}: resources.requests {resource}: stands for DeviceClass"
+            f"GangInvalid: pod default/{name}: resources.requests {resource}: is provided by DeviceClass"
         )
         assert "name a ResourceClaimTemplate with a request of class gpu.muster.dev in spec.resourceClaims" in text
         assert "recreate the pod in a namespace with the label muster.dev/managed=true" in text
@@ -123,7 +123,7 @@ async def test_gpus_of_a_device_plugin_beside_claims_are_refused(home: live.Clus
     both["spec"]["containers"][0]["resources"]["limits"] = {"nvidia.com/gpu": "1"}
     await home.create(both)
     [text] = await home.until(lambda: event_counts(home, "both"))
-    assert "GPUs of a device plugin beside claims can't be planned by Muster: ask for all of them by claims" in text
+    assert "GPUs of a device plugin beside claims can't be planned by Muster: request all of them with claims" in text
 
 
 @pytest.mark.parametrize("together", [True, False])

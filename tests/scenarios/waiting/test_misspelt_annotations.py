@@ -62,4 +62,4 @@ async def test_a_pod_that_asks_for_a_share_in_the_words_of_kai_is_told_that_its_
             return [event["note"] for event in events if event["reason"] == "AnnotationNotRead"]
 
         [note] = await home.until(notes)
-        assert note.startswith("annotation gpu-fraction does not allocate a GPU fraction without KAI")
+        assert note.startswith("annotation gpu-fraction has no effect without KAI")

@@ -47,7 +47,7 @@ def cidr(text: Any) -> Cidr:
     """Implement CEL's ``cidr(text)``, which parses a CIDR range."""
     before, _, bits = cel_device.string(text).rpartition("/")
     if not re.fullmatch("0|[1-9][0-9]{0,2}", bits) or int(bits) > ip(before).max_prefixlen:
-        raise CelError(f"{text!r} is no range of addresses")
+        raise CelError(f"{text!r} is not a CIDR range")
     return Cidr(ip(before), int(bits))
 
 

@@ -96,7 +96,7 @@ def to_bool(value: Any) -> bool:
         return True
     if value is False or value in ("false", "FALSE", "False", "f", "F", "0"):
         return False
-    raise CelError(f"{value!r} is no truth value")
+    raise CelError(f"{value!r} is not a boolean")
 
 
 def to_bytes(value: Any) -> bytes:

@@ -35,7 +35,7 @@ def duration(value: Any) -> Duration:
         return value
     total = durations.nanoseconds(value)
     if total is None:
-        raise CelError(f"{value!r} is no duration")
+        raise CelError(f"{value!r} is not a duration")
     return _duration(total)
 
 
@@ -51,7 +51,7 @@ def timestamp(value: Any) -> Timestamp:
         return _timestamp(value * SECOND, 0)
     match = _MOMENT.fullmatch(value)
     if match is None:
-        raise CelError(f"{value!r} is no timestamp")
+        raise CelError(f"{value!r} is not a timestamp")
     moment = datetime.datetime.fromisoformat(match[1] + match[3])
     seconds = (moment - EPOCH) // datetime.timedelta(seconds=1)
     offset_s = int((moment.utcoffset() or datetime.timedelta()).total_seconds())

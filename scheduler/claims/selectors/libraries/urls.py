@@ -60,7 +60,7 @@ def _parsed(text: str, fragment: str, is_request: bool) -> Url:
     scheme = match[1].lower() if match else ""
     rest, _, query = text[match.end() if match else 0 :].partition("?")
     if re.search(r"[\0-\x1f\x7f]", text) or not (scheme or rest.startswith("/")):
-        raise CelError(f"{text!r} is no absolute URL or path")
+        raise CelError(f"{text!r} is not an absolute URL or path")
     if not rest.startswith("/"):
         return Url(scheme, opaque=rest, query=query, fragment=fragment)
     user = host = ""
@@ -85,7 +85,7 @@ def _host(host: str, scheme: str) -> str:
     if brackets := _BRACKETS.fullmatch(host):
         ipaddress.IPv6Address(brackets[1])
     elif not _HOST.fullmatch(host) or (":" in host and not _PORT.search(host)):
-        raise CelError(f"{host!r} is no host")
+        raise CelError(f"{host!r} is not a valid host")
     elif host.count(":") > 1 and scheme in ("http", "https"):
         raise CelError(f"{host!r} has several ports")
     return urllib.parse.unquote(host)
