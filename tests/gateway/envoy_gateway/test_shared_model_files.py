@@ -44,6 +44,7 @@ def test_keda_scales_the_deployment_of_the_guide_by_the_load_of_its_model() -> N
     assert (scaled["spec"]["scaleTargetRef"]["name"], capacity["workload"]) == (name, f"Deployment/{name}")
     [model] = re.findall(r'model_name="(.*?)"', load["query"])
     assert f"--served-model-name={model}" in server["args"]
+    assert load["ignoreNullValues"] == "false"  # else KEDA scales to zero while Prometheus has no samples
 
 
 def test_the_reference_shows_the_scaled_object_of_the_guide() -> None:

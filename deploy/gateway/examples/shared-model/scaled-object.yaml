@@ -18,6 +18,7 @@ spec:
         serverAddress: "http://prometheus-operated.monitoring:9090"
         query: sum({__name__=~"llm_d_epp_(flow_control_queue_size|request_running)", model_name="llama"})
         threshold: "64"
+        ignoreNullValues: "false" # missing metrics must not count as an idle model
     - type: external
       name: capacity
       metadata: {scalerAddress: "muster-scaler.muster-system:9455", workload: Deployment/chat}
