@@ -33,7 +33,7 @@ class _Deal:
     ----------
     gpus, partitions, nics : list of str
         Device names, in the order in which they are assigned.
-    accelerators : dict of kind to list of str
+    accelerators : dict of product to list of str
     share_ids : list of str
     matched : dict of (claim, request) to list of str
         Each request's GPUs, if the pod has a `gpu_layouts.Layout`. `gpus` is empty in that case.
@@ -50,7 +50,9 @@ class _Deal:
         """Return the mutable list of unassigned devices for a request, or raise `RequestError` if too few remain."""
         gpus = self.matched.get((need.claim, need.request), self.gpus)
         pile = {"gpu": gpus, "mig": self.partitions, "nic": self.nics}.get(need.kind)
-        pile = self.accelerators.get(need.sort, []) if pile is None else pile
+        if pile is None:
+            products = (product for product, count in need.cards for _ in range(count))
+            pile = [self.accelerators[product].pop(0) for product in products if self.accelerators.get(product)]
         if len(pile) < need.rows:
             problem = f"it needs {reasons.counted(need.rows, 'device')} of type {need.kind}, and the plan has {len(pile)} left"
             raise needs.RequestError(need.where, problem, passing=True)
@@ -62,8 +64,8 @@ class _Deal:
         return pile.pop(next((place for place, name in enumerate(pile) if suits(name)), 0))
 
     def rest(self) -> list[str]:
-        """Return the unassigned GPUs, partitions and NICs. Grants only count accelerators, so none can be left over."""
-        return [*self.gpus, *self.partitions, *self.nics]
+        """Return the unassigned devices."""
+        return [*self.gpus, *self.partitions, *self.nics, *itertools.chain(*self.accelerators.values())]
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,12 +77,15 @@ class Granted:
     share_ids : sequence of str
         At least `most_shares` UUIDs, for GPUs that allow multiple allocations.
     taken : collection of str
-        The node's accelerators that are already allocated. Grants only count accelerators and do not name them.
+        The node's counted cards that other pods keep. A grant has only the number of such cards, not their names.
+    leaving : sequence of str
+        The counted cards that are still allocated but will be freed, most certain first. They are chosen last.
     """
 
     grant: claims.Holding
     share_ids: Sequence[str]
     taken: Collection[str] = ()
+    leaving: Sequence[str] = ()
 
 
 def most_shares(specs: pod_requests.Specs, grant: claims.Holding) -> int:
@@ -210,10 +215,6 @@ def _dealt(
             raise needs.RequestError(need.where, problem, passing=True)
         if need.kind == "gpu" and isinstance(grant, snapshots.Grant) and need.sharing != grant.sharing:
             raise needs.RequestError(need.where, "the plan has another sharing mode", passing=True)
-    free: dict[str, list[str]] = {}
-    for accelerator in machine.accelerators:
-        if accelerator.device_name not in granted.taken:
-            free.setdefault(accelerator.kind, []).append(accelerator.device_name)
     try:
         parts = _partitions(machine, grant, wanted)
     except claims.ClaimError as error:
@@ -222,10 +223,23 @@ def _dealt(
         gpus=[] if layouts else gpus,
         partitions=[next((name for name in part.names if name in node.shape.devices), part.name) for part in parts],
         nics=[nic.device_name for nic in machine.nics if grant.nic_mask >> nic.index & 1],
-        accelerators=free,
+        accelerators=_cards(machine, granted),
         share_ids=list(granted.share_ids),
         matched=_matched(node, gpus, grant.milli, layouts) if layouts else {},
     )
+
+
+def _cards(machine: nodes.NodeTopology, granted: Granted) -> dict[str, list[str]]:
+    """Choose the names of a grant's counted cards, by product."""
+    if not isinstance(granted.grant, snapshots.Grant):
+        return {}
+    turn = {name: place for place, name in enumerate(granted.leaving)}
+    able = (card for card in machine.accelerators if card.device_name not in granted.taken)
+    ordered = sorted(able, key=lambda card: turn.get(card.device_name, -1))
+    return {
+        product: [card.device_name for card in ordered if card.kind == product][:count]
+        for product, count in granted.grant.accelerators
+    }
 
 
 def _matched(

@@ -40,12 +40,17 @@ class PublishedDevice:
 
     @property
     def kind(self) -> str:
-        """Return ``gpu``, ``mig``, ``nic`` or ``accelerator``."""
+        """Return ``gpu``, ``mig``, ``nic``, or ``accelerator`` for a card that is only counted."""
         return KINDS[type(self.real)]
 
     @property
+    def is_card(self) -> bool:
+        """Return whether the device is a card of ``accelerator.muster.dev``, either whole or counted."""
+        return self.real.is_card if isinstance(self.real, devices.Gpu) else isinstance(self.real, devices.Accelerator)
+
+    @property
     def sort(self) -> str:
-        """Return the GPU model of a GPU or partition, the kind of an accelerator, or "" for a NIC."""
+        """Return the GPU model of a GPU or partition, the product of a card, or "" for a NIC."""
         match self.real:
             case devices.Gpu(model=model):
                 return model.name
@@ -61,7 +66,9 @@ class PublishedDevice:
         return amount / offered if offered else Fraction(0)
 
     def serves(self, wanted: "DeviceFilter") -> bool:
-        """Return whether the device has the wanted MIG profile and its request policies allow the wanted capacities."""
+        """Return whether the device has the wanted kind and MIG profile, and allows the wanted capacities."""
+        if wanted.kind not in ("", self.kind):
+            return False
         if wanted.profile and not (
             isinstance(self.real, claims.Partition) and self.real.profile.name == wanted.profile
         ):
@@ -129,11 +136,12 @@ class ForeignDevices:
 
 @dataclass(frozen=True, slots=True)
 class DeviceFilter:
-    """The criteria that a device must meet: CEL selectors, minimum capacities and, optionally, a MIG profile."""
+    """The criteria that a device must meet: CEL selectors, minimum capacities and, optionally, a MIG profile or a kind."""
 
     selectors: tuple[str, ...]
     capacity: tuple[tuple[str, Fraction], ...] = ()
     profile: str = ""
+    kind: str = ""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -153,6 +161,10 @@ class Match:
         match. kube-scheduler would fail on it, but evaluates only the nodes that the pod may use.
     profiles : tuple of str
         The MIG profiles of the devices, smallest first, if all are partitions.
+    kinds : frozenset of str
+        The `PublishedDevice.kind` of each device.
+    are_cards : bool
+        Whether all devices are cards of ``accelerator.muster.dev``.
     """
 
     devices: tuple[frozenset[str], ...]
@@ -160,6 +172,8 @@ class Match:
     own: Mapping[str, frozenset[str]] = field(default_factory=dict)
     problem: SelectorError | None = None
     profiles: tuple[str, ...] = ()
+    kinds: frozenset[str] = frozenset()
+    are_cards: bool = False
 
     @property
     def most(self) -> int:
@@ -241,7 +255,7 @@ class Catalog:
                 if not isinstance(error.__cause__, cel_device.IdentityRead):
                     raise
                 match = self._by_node(wanted)
-            match = self._matches[wanted] = replace(match, profiles=self._profiles(match))
+            match = self._matches[wanted] = self._summarised(match)
         if match.problem and not match.most:
             raise match.problem
         return match
@@ -250,12 +264,14 @@ class Catalog:
         """Return the matching devices of each group of identical nodes, without the NICs of network drivers."""
         return [names - shape.attached for shape, names in zip(self.shapes, match.devices, strict=True)]
 
-    def _profiles(self, match: Match) -> tuple[str, ...]:
+    def _summarised(self, match: Match) -> Match:
         own = zip(self.shapes, match.devices, strict=True)
-        suit = [shape.devices[name].real for shape, names in own for name in names]
-        parts = [device.profile for device in suit if isinstance(device, claims.Partition)]
+        suit = [shape.devices[name] for shape, names in own for name in names]
+        parts = [device.real.profile for device in suit if isinstance(device.real, claims.Partition)]
         sizes = sorted({(part.memory_slices, part.compute, part.name) for part in parts})
-        return tuple(dict.fromkeys(name for *_, name in sizes)) if len(parts) == len(suit) else ()
+        profiles = tuple(dict.fromkeys(name for *_, name in sizes)) if len(parts) == len(suit) else ()
+        are_cards = bool(suit) and all(device.is_card for device in suit)
+        return replace(match, profiles=profiles, kinds=frozenset(device.kind for device in suit), are_cards=are_cards)
 
     def _by_shape(self, wanted: DeviceFilter) -> Match:
         seen = _Evaluation({name for name, _ in wanted.capacity})

@@ -199,6 +199,8 @@ def _narrowed(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> Layo
 
 def are_possible(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
     """Return whether the requests accept a common GPU model, or some node has an acceptable model for each."""
+    if len({need.is_for_cards for need in wanted if need.kind in ("gpu", "mig")}) > 1:
+        return False  # The cards beside GPUs are only counted.
     return _have_a_model(wanted) or _meet(wanted, catalog)
 
 
@@ -243,7 +245,7 @@ def _have_a_model(wanted: Sequence[needs.Need]) -> bool:
 
 def _meet(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
     """Return whether a single node has an acceptable GPU model for every request."""
-    models = ({device.sort for device in shape.devices.values()} for shape in catalog.shapes)
+    models = ({each.sort for each in shape.devices.values() if each.kind != "accelerator"} for shape in catalog.shapes)
     return any(all(need.models is None or own.intersection(need.models) for need in wanted) for own in models)
 
 

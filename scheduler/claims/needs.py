@@ -2,6 +2,7 @@
 
 import itertools
 import math
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from fractions import Fraction
@@ -18,7 +19,7 @@ UNSUITED = "no device in the cluster matches its class and selectors"
 CLOSED = ("gpu", "mig", "nic")
 """The device kinds for which individual devices can be excluded. Partitions are excluded per GPU."""
 
-PLAIN = {"gpu": {"type"}, "mig": {"type", "profile"}, "nic": {"type"}, "accelerator": {"type", "kind"}}
+PLAIN = {"gpu": {"type"}, "mig": {"type", "profile"}, "nic": {"type"}}
 """For each device kind, the attributes that a selector can read without restricting the model."""
 
 
@@ -47,11 +48,11 @@ class Need:
     claim, request : str
         The request is named as in allocation results: ``request`` or ``request/alternative``.
     kind : str
-        ``gpu``, ``mig``, ``nic`` or ``accelerator``.
+        ``gpu``, ``mig``, ``nic``, or ``accelerator`` for cards that are only counted; see `accelerator_cards`.
     models : tuple of str or None
         The sorted matching GPU models, or None for any.
     sort : str
-        The MIG profile or the accelerator kind. Profiles joined by `devices.BESIDE` count as one in `count`.
+        The MIG profile. Profiles joined by `devices.BESIDE` count as one in `count`.
     milli : int
         The thousandths requested of each GPU.
     consumed : tuple of (str, Fraction)
@@ -65,6 +66,10 @@ class Need:
         Whether the request itself specifies how much of each device it needs.
     config : Config or None
         The configuration that Muster's driver will apply to its devices.
+    is_for_cards : bool
+        Whether it matches only cards of ``accelerator.muster.dev``.
+    cards : tuple of (str, int)
+        For the kind ``accelerator``, how many of the `count` cards are of each product.
     """
 
     claim: str
@@ -79,6 +84,8 @@ class Need:
     closed: tuple[str, ...] = ()
     sized: bool = True
     config: sharing_configs.Config | None = field(default=None, hash=False)
+    is_for_cards: bool = False
+    cards: tuple[tuple[str, int], ...] = ()
 
     @property
     def sharing(self) -> str:
@@ -164,21 +171,13 @@ def _choices(name: str, request: claims.Request, classes: Classes, catalog: devi
     return tuple(possible)
 
 
-def of_exact(name: str, request: claims.Request, classes: Classes, catalog: device_catalog.Catalog) -> Need:
-    """Resolve a request without alternatives into its preferred device kind, models and count.
-
-    For `allocationMode: All`, that is the option with the largest count.
-    """
-    return exact_choices(name, request, classes, catalog)[0]
-
-
 def exact_choices(
     name: str, request: claims.Request, classes: Classes, catalog: device_catalog.Catalog
 ) -> tuple[Need, ...]:
     """Resolve a request without alternatives into options (device kind, models and count), or raise `RequestError`.
 
-    Usually there is one. There can be one per device count for `allocationMode: All`, per share size, or per matching
-    MIG profile.
+    Usually there is one. There can be one per device count for `allocationMode: All`, per share size, per matching
+    MIG profile, or per product of cards that are only counted.
     """
     where = place(name, request.name)
     own = classes.get(request.device_class)
@@ -200,11 +199,25 @@ def exact_choices(
         ) from error
     if own.shares_by_memory and not milli and _is_memory_of_shares(wanted, catalog):
         milli = 1  # the size of a share is the largest fraction that it requests
+    if match.are_cards and len(match.kinds) > 1:
+        if request.mode == "All":
+            _check_one_kind_per_node(where, match, catalog)
+        kinds = (replace(wanted, kind=kind) for kind in ("gpu", "accelerator"))
+        return tuple(need for own in kinds for need in _of_filter(name, request, own, milli, catalog))
     if len(match.profiles) < 2:
         return _of_filter(name, request, wanted, milli, catalog)
     each = (_of_filter(name, request, replace(wanted, profile=profile), milli, catalog) for profile in match.profiles)
     alike = tuple(itertools.chain.from_iterable(each))
     return tuple(_all_partitions(alike, wanted, catalog)) if request.mode == "All" else alike
+
+
+def _check_one_kind_per_node(where: str, match: device_catalog.Match, catalog: device_catalog.Catalog) -> None:
+    """Raise `RequestError` if whole and counted cards of one node match, because a `Need` is for only one of the two."""
+    for shape, names in zip(catalog.shapes, match.devices, strict=True):
+        if len({shape.devices[name].kind for name in names}) > 1:
+            products = " and ".join(sorted({shape.devices[name].sort for name in names}))
+            problem = f"allocationMode All matches {products} on node {shape.example}, which are of different kinds"
+            raise RequestError(where, f"{problem}; write one request for each, and select it by kind")
 
 
 def _is_memory_of_shares(wanted: device_catalog.DeviceFilter, catalog: device_catalog.Catalog) -> bool:
@@ -276,9 +289,10 @@ def _of_filter(
         _check_capacity(where, request, wanted, catalog)
         catalog.meanings[wanted] = _meaning(where, match, catalog)
     kind, sorts, profile, closed = catalog.meanings[wanted]
-    if milli and kind != "gpu":
+    if milli and (kind != "gpu" or match.are_cards):
+        named = "accelerator" if match.are_cards else kind
         raise RequestError(
-            where, f"capacity.requests.{MILLI}: only whole GPUs can be shared, not devices of type {kind}"
+            where, f"capacity.requests.{MILLI}: only whole GPUs can be shared, not devices of type {named}"
         )
     need = Need(
         claim=name,
@@ -291,14 +305,33 @@ def _of_filter(
         consumed=wanted.capacity,
         wanted=wanted,
         closed=closed,
+        is_for_cards=match.are_cards,
     )
     is_all = request.mode == "All"
     # Without a capacity request, `All` means whole GPUs, even on a node that has only one.
     need = replace(need, sized=bool(milli) or (is_all and not wanted.capacity))
     counted = _all_of_a_node(need, match, catalog) if is_all else (need,)
+    if kind == "accelerator":
+        return tuple(way for each in counted for way in _by_product(each, match, catalog))
     if 0 < milli < devices.WHOLE_GPU_MILLI:
         return tuple(share for each in counted for share in _shares_by_model(each, milli, catalog))
     return tuple(counted)
+
+
+def _by_product(need: Need, match: device_catalog.Match, catalog: device_catalog.Catalog) -> list[Need]:
+    """Return a variant of a request for counted cards for each mix of products that a node has, single products first.
+
+    If no node has enough cards, the only variant lets the engine explain that.
+    """
+    by_shape = zip(catalog.shapes, match.devices, strict=True)
+    stocks = [Counter(shape.devices[name].sort for name in names) for shape, names in by_shape]
+    mixes = {
+        tuple((product, count) for product, count in zip(sorted(stock), counts, strict=True) if count)
+        for stock in stocks
+        for counts in itertools.product(*(range(min(stock[product], need.count) + 1) for product in sorted(stock)))
+        if sum(counts) == need.count
+    } or {((min(max(stocks, key=lambda stock: stock.total())), need.count),)}
+    return [replace(need, cards=mix) for mix in sorted(mixes, key=lambda mix: (len(mix), mix))]
 
 
 def _check_capacity(
@@ -396,7 +429,7 @@ def _all_of_a_node(need: Need, match: device_catalog.Match, catalog: device_cata
 def _meaning(
     where: str, match: device_catalog.Match, catalog: device_catalog.Catalog
 ) -> tuple[str, tuple[str, ...] | None, str, tuple[str, ...]]:
-    """Summarise matching devices as ``(kind, models or None for all, MIG profile or accelerator kind, exclusions)``."""
+    """Summarise matching devices as ``(kind, models or None for all, MIG profile, exclusions)``."""
     suit = [shape.devices[n] for shape, names in zip(catalog.shapes, match.devices, strict=True) for n in sorted(names)]
     if not suit:
         none = not any(shape.devices for shape in catalog.shapes)
@@ -411,12 +444,11 @@ def _meaning(
     profile = next(iter(match.profiles), "")
     taken, left = _sorted(where, kind, profile, match, catalog)
     if kind == "accelerator":
-        if len(taken) > 1:
-            raise RequestError(where, f"means accelerators of kinds {', '.join(taken)}: select one by kind")
-        return kind, None, taken[0], ()
-    everything = not left and not (kind == "gpu" and catalog.plugged) and match.read <= PLAIN[kind]
+        return kind, None, "", ()
+    # A request for cards always names its products. Messages then show them, and no GPU that joins later suits it.
+    everything = not (left or match.are_cards or (kind == "gpu" and catalog.plugged)) and match.read <= PLAIN[kind]
     closed: tuple[str, ...] = ()
-    if kind in CLOSED and not everything:
+    if not everything:
         closed = tuple(sorted(_closed(where, Kind(kind, taken, profile), match, catalog)))
     return kind, None if everything else taken, profile, closed
 
@@ -467,7 +499,7 @@ def _sorted(
     Raises
     ------
     RequestError
-        Only some accelerators of one kind match. The engine only counts accelerators, so it cannot exclude any.
+        Only some counted cards of one product match. The engine cannot exclude any of them.
     """
     yes: dict[str, str] = {}
     no: dict[str, str] = {}

@@ -142,9 +142,11 @@ def _device_requests(
     of_plugins = tuple(
         each for each in extended if each[1] and plugin_requests.is_left_to_plugin(each[0], classes, catalog)
     )
-    by_class, counted = _of_resources(tuple(each for each in extended if each not in of_plugins), classes, catalog)
+    of_classes, counted = _of_resources(tuple(each for each in extended if each not in of_plugins), classes, catalog)
     merged: list[requests.PodRequest] = []
-    for choice in choices(planned, classes, catalog):
+    every = list(itertools.product(choices(planned, classes, catalog), itertools.product(*of_classes)))
+    possible = [(choice, more) for choice, more in every if gpu_layouts.are_possible((*choice, *more), catalog)]
+    for choice, by_class in possible or every:
         try:
             wanted = named_nics.joined(claim_sizes.narrowed(choice, catalog), catalog)
             rules = constraints.of(planned, wanted, catalog)
@@ -227,7 +229,11 @@ def choices(
     able = {name: constraints.with_attributes(name, spec, classes, catalog) for name, spec in specs.items()}
     each = [request for name, spec in able.items() for request in needs.choices_of(name, spec, classes, catalog)]
     each = [tuple(request_configs.applied(need, specs[need.claim], classes, catalog) for need in ways) for ways in each]
-    of_gpus = [place for place, ways in enumerate(each) if any(need.kind in ("gpu", "mig") for need in ways)]
+    of_gpus = [
+        place
+        for place, ways in enumerate(each)
+        if any(need.kind in ("gpu", "mig") and not need.is_for_cards for need in ways)
+    ]
     for place in of_gpus:
         each[place] = needs.as_published(each[place], catalog, only=len(of_gpus) == 1)
     every = itertools.islice(_combinations(specs, each, catalog), MAX_CHOICES**2)
@@ -278,12 +284,12 @@ def _beside(parts: Sequence[needs.Need]) -> str:
 
 def _of_resources(
     extended: Amounts, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
-) -> tuple[list[needs.Need], list[tuple[str, int]]]:
-    """Split extended resources into device requests for those that a DeviceClass backs, and plain amounts for the others.
+) -> tuple[list[list[needs.Need]], list[tuple[str, int]]]:
+    """Split extended resources into device options for those that a DeviceClass backs, and plain amounts for the others.
 
     Raise `RequestError` if a class's devices cannot be planned.
     """
-    devices_of: list[needs.Need] = []
+    devices_of: list[list[needs.Need]] = []
     counted: list[tuple[str, int]] = []
     for resource, count in extended:
         own = device_classes.of_resource(classes.values(), resource)
@@ -291,8 +297,9 @@ def _of_resources(
             continue
         if own is not None:
             request = Request(resource, own.name, count=count)
-            need = needs.of_exact("", request, classes, catalog)
-            devices_of.append(request_configs.applied(need, Spec((request,)), classes, catalog))
+            ways = needs.exact_choices("", request, classes, catalog)
+            ways = ways if ways[0].is_for_cards else ways[:1]
+            devices_of.append([request_configs.applied(need, Spec((request,)), classes, catalog) for need in ways])
         else:
             counted.append((resource, count))
     return devices_of, counted
@@ -359,7 +366,7 @@ def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceCo
             raise RequestError(where, f"{problem}; write one request for all of them, or use two pods")
     kind, profile, milli = next(iter(kinds), ("", "", devices.WHOLE_GPU_MILLI))
     closed = {node for need in wanted for node in need.closed}
-    kinds_of = sorted({need.sort for need in wanted if need.kind == "accelerator"})
+    cards = sum((Counter(dict(need.cards)) for need in wanted), Counter[str]())
     return requests.PodRequest(
         gpus=count,
         gpu_milli=milli,
@@ -368,15 +375,15 @@ def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceCo
         mig=profile if kind == "mig" else "",
         nics=sum(need.count for need in wanted if need.kind == "nic"),
         gpu_models=models or (),
-        accelerators=tuple(
-            (sort, sum(n.count for n in wanted if (n.kind, n.sort) == ("accelerator", sort))) for sort in kinds_of
-        ),
+        accelerators=tuple(sorted(cards.items())),
         nodes=node_constraints.NodeConstraints(closed=tuple(sorted(closed))),
         device_constraints=rules,
     )
 
 
 def _described(need: needs.Need) -> str:
+    if need.is_for_cards:
+        return " or ".join(need.models or ())
     if need.kind == "mig":
         return f"partitions {need.sort}"
     return "whole GPUs" if need.milli == devices.WHOLE_GPU_MILLI else f"{need.milli} milli of a GPU"

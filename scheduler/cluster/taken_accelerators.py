@@ -1,8 +1,9 @@
-"""Finds the names of the non-GPU accelerators that are in use. The decision machine only tracks their number."""
+"""Finds the names of the counted cards that are in use; `accelerator_cards` explains which cards are only counted."""
 
 from collections.abc import Container, Iterable, Mapping
 
 from scheduler.cluster import caches
+from scheduler.model import node_constraints
 from scheduler.placement import placements
 from scheduler.snapshot import topologies
 from scheduler.workloads import plans
@@ -15,7 +16,7 @@ def accelerators(
     in_force: Iterable[plans.Plan],
     leaving: Container[str],
 ) -> Mapping[str, set[str]]:
-    """Return the names of allocated or planned devices on each node where `placement` uses non-GPU accelerators.
+    """Return the names of allocated or planned devices on each node where `placement` uses counted cards.
 
     Parameters
     ----------
@@ -31,7 +32,33 @@ def accelerators(
             if claim.uid not in leaving:
                 names[node].update(row.device for row in claim.rows or () if row.pool == node)
     for plan in in_force if nodes else ():
-        for row in (row for pod in plan.pods if pod.node in nodes for claim in pod.claims for row in claim.rows):
+        kept = (claim for pod in plan.pods if pod.node in nodes for claim in pod.claims if claim.uid not in leaving)
+        for row in (row for claim in kept for row in claim.rows):
             if row.pool in nodes:
                 names[row.pool].add(row.device)
     return names
+
+
+def untolerated(
+    cache: caches.ClusterCache, node: str, tolerations: tuple[node_constraints.Toleration, ...]
+) -> set[str]:
+    """Return the names of a node's counted cards that have a taint which a pod does not tolerate."""
+    machine, pod = cache.live.machine(node), node_constraints.NodeConstraints(tolerations=tolerations)
+    cards = (card.device_name for card in (machine.topology.accelerators if machine else ()))
+    return {name for name in cards if not pod.tolerates(cache.live.device_taints(node, name))}
+
+
+def leaving_claims(cache: caches.ClusterCache, node: str, victims: Container[str]) -> dict[str, list[str]]:
+    """Return the devices of each claim on a node that the decision machine may count as free already, by claim UID.
+
+    The claims of pods that are ending come first. Then come those that have neither a running pod nor a plan, which
+    may belong to a plan that is being rolled back. `victims` has the UIDs of evicted pods that the API does not show yet.
+    """
+    ending: dict[str, list[str]] = {}
+    unused: dict[str, list[str]] = {}
+    for claim in cache.claim_index.on_pool.get(node, {}).values():
+        users = [pod for pod in map(cache.pod, cache.gangs.users(claim)) if pod is not None]
+        staying = [pod for pod in users if not (pod.deleting or pod.finished or pod.evicted or pod.uid in victims)]
+        if not any(pod.node or pod.uid in cache.plans.holders for pod in staying):
+            (ending if users and not staying else unused)[claim.uid] = [row.device for row in claim.rows or ()]
+    return ending | unused

@@ -15,6 +15,11 @@ def check(name: str, spec: claims.Spec, wanted: Sequence[needs.Need], catalog: d
     constraints.of({name: spec}, wanted, catalog)
 
 
+def of_exact(name: str, request: claims.Request, classes: needs.Classes, catalog: device_catalog.Catalog) -> needs.Need:
+    """Resolve a request without alternatives into its preferred device kind, models and count."""
+    return needs.exact_choices(name, request, classes, catalog)[0]
+
+
 def of_spec(
     name: str, spec: claims.Spec, classes: needs.Classes, catalog: device_catalog.Catalog
 ) -> tuple[needs.Need, ...]:

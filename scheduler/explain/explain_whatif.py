@@ -347,14 +347,19 @@ class _Names:
     explainer: explain_gangs.Explain
     nodes: tuple[str, ...]
     _held: dict[str, set[str]] = field(default_factory=dict)
+    _leaving: dict[str, list[str]] = field(default_factory=dict)
 
     def members(self, asked: manifest.ManifestGang, place: placements.Placement) -> list[answer_types.Member]:
         """Return the pods by rank with node and devices."""
         loop = self.explainer.loop
         in_force = [each.plan for each in loop.tracked.values() if each.plan is not None]
-        for node, names in taken_accelerators.accelerators(
-            loop.cache, place, loop.compiled.topology, in_force, ()
-        ).items():
+        freed = set[str]()
+        for node in {self.nodes[grant.node] for grant in place.grants if grant.accelerators}:
+            leaving = taken_accelerators.leaving_claims(loop.cache, node, ())
+            freed.update(leaving)
+            self._leaving[node] = [name for names in leaving.values() for name in names]
+        taken = taken_accelerators.accelerators(loop.cache, place, loop.compiled.topology, in_force, freed)
+        for node, names in taken.items():
             self._held.setdefault(node, set()).update(names)
         pods = {member.rank: member.pod.name for member in asked.workload.members}
         members = []
@@ -387,7 +392,8 @@ class _Names:
             return []
         ids = (NEW,) * device_assignment.most_shares(specs, grant)
         try:
-            granted = device_assignment.Granted(grant, ids, held)
+            tainted = taken_accelerators.untolerated(cache, node, role.request.device_tolerations)
+            granted = device_assignment.Granted(grant, ids, held | tainted, self._leaving.get(node, ()))
             assignment = device_assignment.assign(specs, named, cache.live.catalog(), machine, granted)
         except needs.RequestError as problem:
             raise FleetChanged(f"node {node} changed during this request ({problem}); try again") from problem

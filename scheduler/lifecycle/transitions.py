@@ -99,7 +99,9 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Assign the gang's chosen devices to its claims, and start allocating those claims and ungating the pods."""
     assert gang.placement is not None
     try:
-        plan = plan_builder.build(ctx.view, gang, gang.placement, ctx.compiled, ctx.registry.plans_but(gang))
+        plan = plan_builder.build(
+            ctx.view, gang, gang.placement, ctx.compiled, ctx.registry.plans_but(gang), ctx.victims
+        )
     except plan_builder.Unplannable as problem:
         gang.write_failed(gang.plan, now)
         yield from after_failed_write(ctx, gang, str(problem), now)

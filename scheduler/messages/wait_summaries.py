@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.gang.diagnosis import closest_domains
 from scheduler.messages import (
+    card_units,
     deciding_causes,
     refusal_messages,
     unavailable_nodes,
@@ -53,6 +54,7 @@ def summarize(
 
     `outlook` words the rejection of a gang that needs no remedy, because nodes are on their way.
     """
+    wait = replace(wait, refusal=card_units.named(wait.refusal, wait.gang, wait.cache.live))
     details, separate = _split(wait)
     others = [workload_names.in_cause(each, lookup, wait.workload) for each in (*separate, *found, *wait.further)]
     named = tuple(workload_names.in_cause(each, lookup, wait.workload) for each in details)

@@ -21,6 +21,9 @@ BESIDE = ","
 PARTITION_MARK = "-mig-"
 """The separator after the GPU's name in a MIG partition's device name."""
 
+CARD_PREFIX = "accelerator-"
+"""The start of the device name of each card in the class ``accelerator.muster.dev``."""
+
 SIMULATED_BRAND = "Simulated"
 """The ``brand`` of simulated GPUs. They cannot get an attribute of their own, because the API's limit of 32 is reached."""
 
@@ -244,6 +247,11 @@ class Gpu:
         return self.device_name or f"gpu-{self.index}"
 
     @property
+    def is_card(self) -> bool:
+        """Whether it is a card of ``accelerator.muster.dev`` that is planned like a GPU; see `accelerator_cards`."""
+        return self.device_name.startswith(CARD_PREFIX)
+
+    @property
     def stays_in_mig_mode(self) -> bool:
         """Whether even a claim for the whole GPU gets a MIG device, which has no NVLink, peer access or time slices."""
         return self.mig_enabled and not self.mig_on_demand
@@ -323,4 +331,4 @@ class Accelerator:
     @property
     def device_name(self) -> str:
         """Device name in ResourceSlices."""
-        return self.kept_name or f"accelerator-{self.index}"
+        return self.kept_name or f"{CARD_PREFIX}{self.index}"

@@ -313,7 +313,7 @@ def amount(number: int, resource: str) -> str:
             return f"{counted(number, 'device')} of class {what.subject}{what.limit}"
         case ResourceKind.VOLUMES:
             return f"{counted(number, 'volume')} of {what.subject}"
-    own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions")
+    own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions", "cards")
     return counted(number, resource.removesuffix("s") if own else str(what), str(what))
 
 

@@ -220,7 +220,7 @@ def effective(request: str, device: str, given: Sequence[Entry], kinds: tuple[Ki
 
 def kinds_of(device: claims.Device) -> tuple[Kind, ...]:
     """Return the kinds of configuration that a device takes."""
-    if isinstance(device, devices.Gpu):
+    if isinstance(device, devices.Gpu) and not device.is_card:
         return (GpuConfig, MigDeviceConfig) if device.stays_in_mig_mode else (GpuConfig,)
     return (MigDeviceConfig,) if isinstance(device, claims.Partition) else ()
 

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from scheduler.model import claims, nodes, reasons
+from scheduler.model import accelerator_cards, claims, nodes, reasons
 from scheduler.model.machine_models import catalog
 from scheduler.model.resource_slices import fields, muster_reader, node_slices, nvidia_reader, vendors, whole_reader
 
@@ -77,7 +77,7 @@ def read(items: Iterable[Item]) -> Sources:
         node = str(group[0]["spec"].get("nodeName") or "")
         is_ours = driver == claims.DRIVER or muster_reader.ANNOTATION in _annotations(group[0])
         if node and (is_ours or driver == nvidia_reader.DRIVER):
-            sources.described.setdefault(node, {})[driver] = node_slices.decode(group)
+            sources.described.setdefault(node, {})[driver] = accelerator_cards.as_scheduled(node_slices.decode(group))
         elif node and (driver in vendors.ACCELERATORS or driver in vendors.NICS):
             published = fields.devices(fields.newest(group))
             whole = whole_reader.whole(published)

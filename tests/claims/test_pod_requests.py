@@ -95,10 +95,10 @@ ANSWERS: list[tuple[str, tuple[Spec, ...], dict[str, Any]]] = [
         {"gpus": 1, "gpu_milli": 250, "gpu_models": (A100, H100, V100)},
     ),
     ("partitions", (spec(exactly("g", MIG, 3, f"{OURS}.profile == '1g.10gb'")),), {"gpus": 3, "mig": "1g.10gb"}),
-    ("accelerators", (spec(exactly("f", FPGA, 2)),), {"accelerators": (("fpga", 2),)}),
+    ("accelerators", (spec(exactly("f", FPGA, 2)),), {"accelerators": (("U250", 2),)}),
     ("admin", (spec(exactly("g", GPU, 1, adminAccess=True)),), {}),
     ("type by selector", (spec(exactly("g", "any.muster.dev", 2, f"{OURS}.type == 'gpu'")),), {"gpus": 2}),
-    ("all", (spec(exactly("f", FPGA, allocationMode="All")),), {"accelerators": (("fpga", 2),)}),
+    ("all", (spec(exactly("f", FPGA, allocationMode="All")),), {"accelerators": (("U250", 2),)}),
     (
         "every alternative that exists, in its order",
         (
@@ -234,7 +234,7 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
         "tell apart partitions of one GPU .*; select them by profile, or by attributes of their GPU",
         False,
     ),
-    (spec(exactly("f", FPGA, 1, f"{OURS}.index == 0")), "tell apart devices of fpga", False),
+    (spec(exactly("f", FPGA, 1, f"{OURS}.index == 0")), "tell apart devices of U250", False),
     (
         spec(exactly("a", NIC, 1, f"{OURS}.index == 3"), exactly("b", NIC)),
         "claim c0: request a and request b are for different NICs of a node",
@@ -444,7 +444,7 @@ def test_rows_of_partitions_read_back(data: strategies.DataObject) -> None:
     )
     wanted = spec(exactly("m", MIG, len(chosen), f"{OURS}.profile == '{profile}'"), exactly("f", FPGA))
     held = tuple((p.gpu.index, p.slices) for p in chosen)
-    grant = snapshots.Grant(0, partitions=held, accelerators=(("fpga", 1),))
+    grant = snapshots.Grant(0, partitions=held, accelerators=(("U250", 1),))
     allocated = device_assignment.assign(
         {"c": wanted},
         fleets.device_classes(),

@@ -146,7 +146,20 @@ def test_the_row_of_a_job_with_many_completions_is_bounded(cluster):
 
 
 @pytest.mark.parametrize(
-    ("driver", "devices"), [("gpu.amd.com", vendor_slices.amd()), ("gpu.intel.com", vendor_slices.intel())]
+    ("driver", "devices"),
+    [
+        ("gpu.amd.com", vendor_slices.amd()),
+        ("gpu.intel.com", vendor_slices.intel()),
+        (
+            "gpu.muster.dev",
+            [
+                vendor_slices.device(
+                    f"accelerator-{i}", {"type": "accelerator", "kind": "npu", "productName": "Gaudi3"}
+                )
+                for i in range(8)
+            ],
+        ),
+    ],
 )
 def test_claims_of_other_vendors(tmp_path, driver, devices):
     cluster = clusters.Cluster(tmp_path, racks={})

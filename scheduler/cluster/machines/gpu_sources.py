@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 from scheduler.cluster import plugin_nodes
 from scheduler.cluster.machines import node_facts
-from scheduler.model import claims, nodes, other_owners
+from scheduler.model import accelerator_cards, claims, devices, nodes, other_owners
 from scheduler.model.resource_slices import fields, node_slices, nvidia_reader, vendors, whole_reader
 from scheduler.objects import resource_slices, vendor_slices
 
@@ -81,13 +81,13 @@ def claiming_drivers(facts: node_facts.NodeFacts, name: str) -> list[str]:
 
 
 def is_gpu(row: claims.Allocation) -> bool:
-    """Return whether an allocated device of a supported driver is a GPU or a GPU partition."""
-    return not has_reader(row.driver) or row.device.startswith("gpu-")
+    """Return whether an allocated device of a supported driver is a GPU, a GPU partition or an accelerator card."""
+    return not has_reader(row.driver) or row.device.startswith(("gpu-", devices.CARD_PREFIX))
 
 
 def decode(driver: str, parts: Sequence[resource_slices.ResourceSlice]) -> nodes.NodeTopology:
     """Decode the ResourceSlices of one pool into the node's hardware topology."""
     items = resource_slices.pool_slices(parts)
     if has_reader(driver):
-        return node_slices.decode(items)
+        return accelerator_cards.as_scheduled(node_slices.decode(items))
     return whole_reader.topology(parts[0].pool, fields.devices(items))

@@ -20,7 +20,10 @@ def with_lost(last: NodeDevices, current: NodeDevices, in_use: Iterable[str]) ->
     if last.driver != current.driver or not lost:
         return current
     used = lost.intersection(map(whole_name, in_use))
-    if last.stand_ins or not has < had or not (used or _kinds(current) <= _kinds(last)):
+    # Counted cards stay counted if the GPUs beside them are lost, because the grants of their pods do not name them.
+    counted = {card.device_name for card in last.topology.accelerators}
+    are_same = all(name in counted for name, *_ in _kinds(current) - _kinds(last))
+    if last.stand_ins or not has < had or not (used or are_same):
         return _with_stand_ins(last, current, used)
     renewed = {gpu.name: gpu for gpu in current.topology.gpus}
     gpus = tuple(

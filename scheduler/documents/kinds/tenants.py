@@ -106,7 +106,7 @@ def status(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> dic
         (*ledger.tree.problems.get(name, ()), *_without_effect(loop, tenant)),
         summaries.of(loop.machine, name, loop.clock()),
     )
-    named = sorted({*ledger.tree.models.gpus, *node.stated} - {tenant_specs.ANY})
+    named = sorted({*ledger.tree.models.every, *node.stated} - {tenant_specs.ANY})
     models = ((model, node.limit(model).nominal // WHOLE, ledger.use.of(name, model)) for model in named)
     return {
         "nominal": own.nominal,

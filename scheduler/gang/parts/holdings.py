@@ -2,6 +2,7 @@
 
 import bisect
 import math
+from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -475,6 +476,10 @@ def _renumbered(grant: snapshots.Grant, was: nodes.NodeTopology, now: nodes.Node
     if resource and any(each.kind == resource for each in now.accelerators):  # the plugin now advertises time slices
         slices = tuple(sorted((*grant.accelerators, (resource, grant.mask.bit_count()))))
         return replace(grant, mask=0, milli=0, order=(), nic_mask=0, accelerators=slices)
+    counted = {card.device_name: card.kind for card in now.accelerators}
+    if products := [counted[name] for gpu in grant.gpus if (name := was.gpus[gpu].name) in counted]:
+        cards = Counter(products) + Counter(dict(grant.accelerators))  # GPUs have appeared beside these cards
+        grant = replace(grant, mask=0, milli=0, order=(), accelerators=tuple(sorted(cards.items())))
     place = positions(was, now)
     nics = {nic.device_name: 1 << index for index, nic in enumerate(now.nics)}
     held = [nic.device_name for index, nic in enumerate(was.nics) if grant.nic_mask >> index & 1]

@@ -59,7 +59,7 @@ class CoveredGangs:
                 each.user_protected or each.gang.guaranteed
             ):
                 trial.charge(each.counted(), -1)
-        return trial.has_cover_for(gang, model, quotas.gpu_milli(gang))
+        return trial.has_cover_for(gang, model, self.ledger.cards(gang).get(model) or quotas.gpu_milli(gang))
 
     def _nominal(self, tenant: str) -> dict[str, int]:
         node = self.ledger.tree[tenant]
@@ -96,12 +96,16 @@ class CoveredGangs:
         """Yield a demand for each size at which a gang can run. `model` is for a gang that has no GPUs yet."""
         rank, can_borrow = quota_cover.rank(gang), quota_cover.can_borrow_instead(gang) and not protected
         pod_milli, service = quotas.largest_pod_milli(gang), quota_cover.service_of(gang)
+        cards = {
+            name: each for name, each in self.ledger.cards(gang).items() if self.ledger.tree.names(gang.tenant, name)
+        }
         for step, (pods, milli) in enumerate(_sizes(gang)):
             is_protected = protected and (not step or pods <= (gang.protected_pods or pods))
             tier = quota_cover.PROTECTED if is_protected else quota_cover.ORDINARY
             amounts = {ANY: milli}
             if self.ledger.tree.by_model:
                 amounts |= self.ledger.by_model(gang.name, milli) or {model: milli}
+                amounts |= {product: each * pods // gang.size for product, each in cards.items()}
             tier = quota_cover.FIXED if gang.guaranteed else tier
             yield Demand(
                 tier, rank, step > 0, start, gang.name, pods, amounts, can_borrow, pod_milli, service, gang.parents

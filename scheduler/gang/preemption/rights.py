@@ -277,7 +277,7 @@ class Rights:
         ledger = self.context.ledger
         return ledger.tree.by_model and any(
             model in self.standing.claims and model not in ledger.tree[other.tenant].stated
-            for model, _ in ledger.on_models.get(other.name, ())
+            for model in ledger.held_models(other.name)
         )
 
     def _limited(self, victim: holdings.Holding, right: Right) -> Right | None:

@@ -39,7 +39,9 @@ class Standing:
         gang, ledger, held = self._asked, self.context.ledger, self.context.held
         if gang.tenant not in ledger.quotas:
             return []
-        models = (sorted(ledger.models(gang, own=True)) if ledger.tree.by_model else []) or [ANY]
+        able = sorted(ledger.models(gang, own=True)) if ledger.tree.by_model else []
+        stated = ledger.tree[gang.tenant].stated
+        models = [model for model in able if model in stated or not ledger.tree.models.is_only_counted(model)] or [ANY]
         if gang.name in held:
             return models if self.cover.with_gang(gang, ANY).get(gang.name) == gang.size else []
         if ledger.entitled(gang) or self.is_nearly_covered:
@@ -53,7 +55,7 @@ class Standing:
     @cached_property
     def covered_after(self) -> Mapping[str, int]:
         """The covered pods of the tenant's gangs once the gang has its pods, if none of them is preempted."""
-        models = self._claimed_models
+        models = [each for each in self._claimed_models if not self.context.ledger.tree.models.is_only_counted(each)]
         return self.cover.with_gang(self._asked, models[0] if len(models) == 1 else ANY)
 
     @cached_property
@@ -95,7 +97,7 @@ class Standing:
         if not (gang.serves and self.is_covered and self.is_oversubscribed):
             return False
         staying = self.context.ledger.idle()
-        staying.on_models = self.context.ledger.on_models
+        staying.on_models, staying.on_cards = self.context.ledger.on_models, self.context.ledger.on_cards
         for each in self.context.held.of_tenant(gang.tenant):
             if each.gang.victim_priority >= gang.priority and not each.ending and each.gang.name != gang.name:
                 staying.charge(each.counted(), +1)

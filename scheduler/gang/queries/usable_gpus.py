@@ -20,6 +20,7 @@ def are_oversubscribed(state: state_views.StateView, gang: gangs.Gang, models: I
         return False
     usable, top = _usable_milli(state), [node for node in state.ledger.tree.nodes.values() if len(node.path) == 1]
     usable[ANY] = usable.total()
+    usable.update({product: count * quotas.WHOLE for product, count in state.ledger.tree.models.cards.items()})
     return any(sum(node.limit(model).nominal for node in top) > usable[model] for model in (ANY, *models))
 
 

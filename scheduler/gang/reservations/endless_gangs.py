@@ -109,7 +109,7 @@ class EndlessGangs:
     def _lasting(self) -> eviction_contexts.EvictionContext:
         """The cluster once all jobs have ended, and the other gangs are past their minimum runtimes and time limits."""
         state, held, ledger = self.state, holdings.Holdings(), self.state.ledger.idle()
-        ledger.on_models = state.ledger.on_models
+        ledger.on_models, ledger.on_cards = state.ledger.on_models, state.ledger.on_cards
         hidden = {name: state.records.hidden[name] for name in sorted(self._hidden)}
         for each in map(rights.without_timers, self._held):
             is_idle = each.idle_deadline < math.inf

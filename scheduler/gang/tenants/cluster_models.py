@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.model import gangs, node_constraints, plugin_resources, requests
+from scheduler.model import accelerator_cards, gangs, node_constraints, plugin_resources, requests
 from scheduler.model.machine_models import gpu_models, gpu_products
 from scheduler.snapshot import node_masks, snapshots, topologies
 
@@ -34,6 +34,9 @@ class ClusterModels:
 
     Weights are proportional to memory, which every GPU source publishes and which roughly follows the price. A model
     with unknown memory has weight 1.
+
+    `cards` has the number of counted cards by product, such as FPGAs beside GPUs. They are no part of the quota for all
+    models, and count only against a quota that names their product.
     """
 
     fleet: topologies.Topology | None = None
@@ -43,11 +46,21 @@ class ClusterModels:
     _usable: dict[tuple[tuple[str, ...], node_constraints.NodeConstraints], frozenset[str]] = field(
         default_factory=dict
     )
+    cards: dict[str, int] = field(default_factory=dict, kw_only=True)
+
+    @property
+    def every(self) -> dict[str, int]:
+        """The number of devices of each model or product that a quota can name."""
+        return dict(Counter(self.gpus) + Counter(self.cards)) if self.cards else self.gpus
+
+    def is_only_counted(self, model: str) -> bool:
+        """Return whether all devices of a product are counted cards."""
+        return model in self.cards and model not in self.gpus
 
     def named(self, name: str) -> str | None:
         """Return the model that a name or a product label stands for, None if the cluster has no such GPU."""
         for spelled in (folded, canonical):
-            if found := next((model for model in self.gpus if spelled(model) == spelled(name)), None):
+            if found := next((model for model in self.every if spelled(model) == spelled(name)), None):
                 return found
         return None
 
@@ -80,7 +93,14 @@ def of(fleet: topologies.Topology) -> ClusterModels:
             counts[product(gpu.model.name)] += nodes
             memory_mib[gpu.model.name] = gpu.model.memory_mib
     weights = {product(name): round(mib / REFERENCE_MIB, 2) or 1.0 for name, mib in sorted(memory_mib.items())}
-    return ClusterModels(fleet, dict(sorted(counts.items())), weights, frozenset(memory_mib))
+    with_cards = (
+        kind
+        for kind, on_node in fleet.accelerators.items()
+        for card in fleet.nodes[int(on_node.argmax())].accelerators
+        if card.kind == kind and accelerator_cards.is_counted_by_product(card)
+    )
+    cards = {kind: int(fleet.accelerators[kind].sum()) for kind in sorted(set(with_cards))}
+    return ClusterModels(fleet, dict(sorted(counts.items())), weights, frozenset(memory_mib), cards=cards)
 
 
 def product(name: str) -> str:
@@ -122,10 +142,11 @@ def held(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> Held:
     return tuple(sorted(milli.items()))
 
 
-def restricted(gang: gangs.Gang, models: Collection[str]) -> gangs.Gang:
+def restricted(gang: gangs.Gang, models: Collection[str], barred_cards: Collection[str] = ()) -> gangs.Gang:
     """Return `gang` with its requests restricted to the GPU `models`, given by their names in the topology.
 
-    Request alternatives keep their indexes, because placements refer to them.
+    A request for one of the products in `barred_cards` fits nowhere afterwards. Request alternatives keep their indexes,
+    because placements refer to them.
     """
 
     def among(accepted: tuple[str, ...]) -> tuple[str, ...]:
@@ -134,6 +155,8 @@ def restricted(gang: gangs.Gang, models: Collection[str]) -> gangs.Gang:
     def narrow(pod: requests.PodRequest) -> requests.PodRequest:
         parts = tuple(replace(part, models=among(part.models)) for part in pod.gpu_parts)
         own = among(pod.gpu_models) if pod.gpus else pod.gpu_models
+        if any(kind in barred_cards for kind, _ in pod.accelerators):
+            pod = replace(pod, accelerators=tuple(sorted({**dict(pod.accelerators), NO_MODEL: 1}.items())))
         return replace(pod, gpu_models=own, gpu_parts=parts, alternatives=tuple(map(narrow, pod.alternatives)))
 
     return replace(gang, roles=tuple(replace(role, request=narrow(role.request)) for role in gang.roles))

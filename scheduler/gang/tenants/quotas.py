@@ -11,16 +11,25 @@ a gang that exceeds only that limit lacks capacity.
 
 import bisect
 from collections import Counter
-from collections.abc import Mapping, MutableMapping, Sequence
+from collections.abc import Iterable, Mapping, MutableMapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.gang import queue_config
 from scheduler.gang.tenant_specs import ANY
-from scheduler.gang.tenants import accounts, cluster_models, fair_shares, quota_causes, quota_cover, tenant_trees
+from scheduler.gang.tenants import (
+    accounts,
+    card_quotas,
+    cluster_models,
+    fair_shares,
+    quota_causes,
+    quota_cover,
+    tenant_trees,
+)
 from scheduler.model import devices, fabrics, gangs, plugin_resources, reasons, requests
 from scheduler.model.causes import Cause
 from scheduler.model.machine_models import gpu_models
 from scheduler.placement.feasibility import refusals
+from scheduler.snapshot import snapshots
 
 WHOLE = devices.WHOLE_GPU_MILLI
 
@@ -101,6 +110,8 @@ class Ledger:
         The part of `used` that guaranteed gangs hold.
     on_models : dict of gang name to Held
         Each running gang's usage by GPU model. Maintained only with Tenant objects.
+    on_cards : dict of gang name to Held
+        The same for the counted cards of the running gangs that have any; see `card_quotas`.
     job_sizes : dict of (tenant, GPU model) to dict of (int, int) to int
         How many gangs of each priority and milli-GPUs `quota_cover.can_borrow_instead`. The values are never mutated.
     blocked : Counter of tenant
@@ -115,6 +126,7 @@ class Ledger:
     use: accounts.Accounts = field(default=NO_USE, kw_only=True)
     shares: fair_shares.Shares = field(default_factory=fair_shares.Shares, kw_only=True)
     on_models: dict[str, cluster_models.Held] = field(default_factory=dict, kw_only=True)
+    on_cards: dict[str, cluster_models.Held] = field(default_factory=dict, kw_only=True)
     job_sizes: MutableMapping[tuple[str, str], Mapping[tuple[int, int], int]] = field(
         default_factory=dict, kw_only=True
     )
@@ -143,6 +155,7 @@ class Ledger:
             use=use,
             shares=shares,
             on_models=on_models,
+            on_cards=dict(self.on_cards),
             job_sizes=dict(self.job_sizes),
             blocked=self.blocked.copy(),
             reclaims=self.reclaims,
@@ -159,6 +172,7 @@ class Ledger:
             use=use,
             shares=self.shares,
             on_models=self.on_models,
+            on_cards=self.on_cards,
             job_sizes=sizes,
             blocked=self.blocked,
             reclaims=self.reclaims,
@@ -187,7 +201,32 @@ class Ledger:
         return dict(_divided(milli, self.on_models.get(name, ())))
 
     def _held(self, gang: gangs.Gang) -> list[tuple[str, int]]:
-        return _divided(self.need(gang), self.on_models.get(gang.name, ()))
+        held = _divided(self.need(gang), self.on_models.get(gang.name, ()))
+        return [*held, *self.cards(gang).items()] if gang.name in self.on_cards else held
+
+    def held_models(self, name: str) -> list[str]:
+        """Return the GPU models of a running gang, and the products of its counted cards."""
+        return [model for model, _ in (*self.on_models.get(name, ()), *self.on_cards.get(name, ()))]
+
+    def cards(self, gang: gangs.Gang) -> Mapping[str, int]:
+        """Return what a gang, or a part of one, is charged for counted cards. A waiting gang may get any alternative."""
+        if gang.name not in self.on_models:
+            return card_quotas.most(self.tree.models, gang.roles)
+        held = self.on_cards.get(gang.name)
+        return dict(_divided(card_quotas.in_all(self.tree.models, gang), held)) if held else {}
+
+    def record_devices(self, name: str, gpus: cluster_models.Held, grants: Iterable[snapshots.Grant]) -> None:
+        """Record the GPU models and the counted cards of a gang, before `book` charges for them."""
+        self.on_models[name] = gpus
+        # If some pods have a product as whole devices, all pods are charged for it as GPUs already.
+        if cards := tuple(each for each in card_quotas.held(self.tree.models, grants) if each[0] not in dict(gpus)):
+            self.on_cards[name] = cards
+
+    def release(self, gang: gangs.Gang, now: float) -> None:
+        """Book the end of a running gang, and forget its devices."""
+        self.book(gang, -1, now, self.on_models.get(gang.name, ()))
+        self.on_models.pop(gang.name, None)
+        self.on_cards.pop(gang.name, None)
 
     def charge(self, gang: gangs.Gang, sign: int) -> None:
         """Add (+1) or subtract (-1) a gang's GPUs in its tenant's quota usage.
@@ -202,6 +241,8 @@ class Ledger:
     def dearest_model(self, gang: gangs.Gang) -> str:
         """Return the GPU model with the highest fair-share weight that a waiting gang can use, or else `ANY`."""
         models = self.models(gang) if self.tree.by_model else self.usable(gang)
+        if self.tree.models.cards:
+            models = self.usable(gang).intersection(models)
         return max(sorted(models), key=self.tree[gang.tenant].gpu_weights.__getitem__, default=ANY)
 
     def book(self, gang: gangs.Gang, sign: int, now: float, held: cluster_models.Held = ()) -> None:
@@ -224,6 +265,8 @@ class Ledger:
             self.guaranteed[gang.tenant] = self.guaranteed.get(gang.tenant, 0) + sign * need
         for model, milli in _divided(need, held) if held else ():
             self.use.add(gang.tenant, model, sign * milli)
+        for product, milli in self.cards(gang).items() if self.tree.models.cards else ():
+            self.use.add(gang.tenant, product, sign * milli)
         if self.reclaims and self.quotas and quota_cover.can_borrow_instead(gang):
             for model in (ANY, held[0][0]) if self.tree.by_model and len(held) == 1 else (ANY,):
                 sizes = dict(self.job_sizes.get((gang.tenant, model), {}))
@@ -238,9 +281,17 @@ class Ledger:
         return frozenset[str]().union(*(self.tree.models.usable(role.request) for role in gang.roles))
 
     def _by_role(self, gang: gangs.Gang) -> list[dict[str, int]]:
-        """For each role with GPUs, map its usable GPU models to the total milli-GPUs of all roles that can use that model."""
+        """For each role with GPUs, map its usable GPU models to the total milli-GPUs of all roles that can use that model.
+
+        A role with counted cards has further entries for their products.
+        """
         roles = [(self.tree.models.usable(role.request), role_milli(role)) for role in gang.roles]
         needs = {model: sum(milli for own, milli in roles if model in own) for usable, _ in roles for model in usable}
+        if cards := card_quotas.most(self.tree.models, gang.roles):
+            for product, milli in cards.items():
+                needs[product] = max(needs.get(product, 0), milli * self.tree.names(gang.tenant, product))
+            sets = (each for role in gang.roles for each in card_quotas.requirements(self.tree, role))
+            return [{model: needs[model] for model in sorted(each)} for each in sets]
         return [{model: needs[model] for model in sorted(usable)} for usable, _ in roles if usable]
 
     def _excess_on(self, gang: gangs.Gang, model: str, need: int) -> accounts.Excess:
@@ -270,7 +321,7 @@ class Ledger:
         """Return which quota limit a gang would exceed, and by how much, by starting or by growing from `had`."""
         need = self._more(gang, had)
         found = self.use.excess(gang.tenant, ANY, need)
-        if not self.tree.by_model or need <= 0:
+        if not self.tree.by_model or (need <= 0 and not card_quotas.most(self.tree.models, gang.roles)):
             return found
         has = dict(self._held(had)) if had is not None else {}
         for needs in self._by_role(minimum(gang) if had is None else gang):
@@ -308,7 +359,11 @@ class Ledger:
 
     def _only(self, gang: gangs.Gang, models: set[str]) -> gangs.Gang:
         every = all(self.tree.models.usable(role.request) <= models for role in gang.roles)
-        return gang if every else cluster_models.restricted(gang, self.tree.models.in_fleet(models))
+        cards = card_quotas.most(self.tree.models, gang.roles)
+        barred = [product for product in cards if product not in models and self.tree.names(gang.tenant, product)]
+        if every and not barred:
+            return gang
+        return cluster_models.restricted(gang, self.tree.models.in_fleet(models), barred)
 
     def beyond_guarantee(self, gang: gangs.Gang, need: int | None = None) -> int:
         """Return by how many milli-GPUs a gang would take its tenant's guaranteed gangs over the nominal quota, or 0.
@@ -390,6 +445,8 @@ class Ledger:
         idle = self.idle()
         never = idle.excess(gang) if had is None else accounts.NONE
         found = never if never.milli else self.excess(gang, had)
+        if found.model in (cards := self.cards(minimum(gang) if had is None else gang)):
+            need = cards[found.model] - (0 if had is None else self.on_model(had, found.model))
         if self._is_of_cluster(found):
             ever = never.milli > 0
             causes = quota_causes.of_unlent(idle.use if ever else self.use, gang.tenant, found, need, ever)
@@ -433,6 +490,8 @@ class Ledger:
         use, tenant, node = self.use, gang.tenant, self.tree[gang.tenant]
         if use.is_own(tenant, model, need):
             return True
+        if self.tree.models.is_only_counted(model):
+            return False
         limited = [each for each in (ANY, model) if each in node.stated] or [ANY]
         unused = min(node.limit(each).nominal - use.of(tenant, each) for each in limited)
         if node.has_children or not quota_cover.may_cover(need, unused):
@@ -555,7 +614,7 @@ class Ledger:
             if theirs and self.use.of(gang.tenant) + min(least_milli(gang), gpu_milli(gang)) + theirs > ceiling:
                 return True  # The usual case needs no trial.
         trial = self.trial()
-        for model in () if same else (ANY, *self.tree.models.gpus):
+        for model in () if same else (ANY, *self.tree.models.every):
             if held := self.use.of(other.tenant, model):
                 trial.use.add(other.tenant, model, -held)
         trial.charge(self.startable(gang), +1)
@@ -589,7 +648,7 @@ class Ledger:
             return self.borrows(tenant)
         side = (tenant,) if from_tenant is None else self.tree.sides(from_tenant, tenant)[1]
         side = side[1:] if self.tree[tenant].has_children else side
-        held = [model for model, _ in self.on_models.get(running.name, ())]
+        held = self.held_models(running.name)
         return any(
             all(model in held and use.is_over(name, model) if model else use.borrows(name, held) for name in side)
             for model in claims

@@ -122,6 +122,10 @@ class Tree:
             return Node((tenant, FILE), {ANY: SHUT}, gpu_weights=self.models.weights)
         return Node((tenant,), gpu_weights=self.models.weights)
 
+    def names(self, tenant: str, model: str) -> bool:
+        """Return whether a quota of a tenant or of one of its ancestors names a model."""
+        return any(model in self[name].stated and self[name].limit(model) is not SHUT for name in self[tenant].path)
+
     def has_ceiling(self, tenant: str) -> bool:
         """Return whether a tenant or one of its ancestors has a limit on its own use."""
         return any(self[name].bounded for name in self[tenant].path)
@@ -172,7 +176,7 @@ def resolve(
     builder.add_file(list(quotas))
     nodes = builder.nodes
     if tenants:
-        counts = {ANY: sum(builder.models.gpus.values()), **builder.models.gpus}
+        counts = {ANY: sum(builder.models.gpus.values()), **builder.models.every}
         fixed = (model for model in counts if bounded is None or model in bounded)
         nodes[ROOT] = Node((), {model: Limit(ceiling=counts[model] * WHOLE) for model in fixed})
     by_model = any(quota.model for tenant in tenants for quota in tenant.quotas)
@@ -243,7 +247,7 @@ class _Builder:
     def _model(self, tenant: str, name: str) -> str | None:
         model = self.models.named(name)
         if model is None and not (self.autoscaled and gpu_products.model(name)):
-            self._report(tenant, Cause.of("UnknownGpuModel", model=name, known=tuple(self.models.gpus)))
+            self._report(tenant, Cause.of("UnknownGpuModel", model=name, known=tuple(self.models.every)))
         return model
 
     def _quota_model(self, tenant: str, name: str) -> str | None:
@@ -277,7 +281,8 @@ class _Builder:
         if tenant.quotas and ANY not in limits:  # The tenant may use only the models that it lists.
             limits = dict.fromkeys(self.models.gpus, SHUT) | limits
             stated = frozenset(limits)
-            nominal, ceiling, withheld = (sum(each[part] for each in limits.values()) for part in range(3))
+            of_gpus = [limit for model, limit in limits.items() if not self.models.is_only_counted(model)]
+            nominal, ceiling, withheld = (sum(each[part] for each in of_gpus) for part in range(3))
             limits[ANY] = Limit(nominal, min(ceiling, UNLIMITED), withheld)
         else:
             stated = frozenset({ANY, *limits})
@@ -288,7 +293,7 @@ class _Builder:
             model = self._quota_model(tenant.name, quota.model) if quota.model else ANY
             if model is None:
                 continue
-            there = self.models.gpus.get(model, 0) if model else sum(self.models.gpus.values())
+            there = self.models.every.get(model, 0) if model else sum(self.models.gpus.values())
             nominal = self._promised(tenant.name, model) if quota.nominal is None else quota.nominal.gpus(there) * WHOLE
             borrow, lend = (
                 UNLIMITED if limit is None else limit.gpus(there) * WHOLE
@@ -304,14 +309,14 @@ class _Builder:
         if name not in self.children:
             return
         node = self.nodes[name]
-        sums = {model: Limit(self._promised(name, model)) for model in (ANY, *self.models.gpus)}
+        sums = {model: Limit(self._promised(name, model)) for model in (ANY, *self.models.every)}
         by_model = not self.tenants[name].quotas and all(ANY not in self.nodes[c].stated for c in self.children[name])
         stated = frozenset(self.models.gpus) if by_model else node.stated
         self.nodes[name] = replace(node, limits={**sums, **node.limits}, stated=stated)
 
     def _scale_children(self, name: str) -> None:
         """Scale down the children's nominal quotas, and record a problem, if they add up to more than the parent's."""
-        for model in (*self.models.gpus, ANY) if name in self.children else ():
+        for model in (*self.models.every, ANY) if name in self.children else ():
             has, promised = self.nodes[name].limit(model).nominal, self._promised(name, model)
             if promised <= has:
                 continue
@@ -319,7 +324,8 @@ class _Builder:
             self._report(name, problem)
             for child in self.children[name]:
                 if nominal := self.nodes[child].limit(model).nominal:
-                    self.nodes[child] = _lowered(self.nodes[child], model, nominal * has // promised // WHOLE * WHOLE)
+                    lower = nominal * has // promised // WHOLE * WHOLE
+                    self.nodes[child] = _lowered(self.nodes[child], model, lower, self.models.is_only_counted(model))
                     self._report(child, problem)
 
 
@@ -329,11 +335,11 @@ def _is_limited_by_percent(quota: tenant_specs.GpuQuota) -> bool:
     )
 
 
-def _lowered(node: Node, model: str, nominal: int) -> Node:
+def _lowered(node: Node, model: str, nominal: int, keeps_total: bool) -> Node:
     """Return a tenant with its nominal quota for `model` lowered, and its total too if that is derived from the models."""
     less = node.limit(model).nominal - nominal
     limits = dict(node.limits)
-    for each in {model} if ANY in node.stated else {model, ANY}:
+    for each in {model} if keeps_total or ANY in node.stated else {model, ANY}:
         before = node.limit(each)
         limits[each] = Limit(before.nominal - less, before.ceiling, min(before.withheld, before.nominal - less))
     return replace(node, limits=limits, stated=node.stated if model else node.stated | {ANY})

@@ -12,8 +12,8 @@ GPU = "nvidia.com/gpu"
 RACK = "muster.dev/rack"
 QUEUE = {"kueue.x-k8s.io/queue-name": "main"}
 
-SOURCES = (GPU, "amd.com/gpu", "gpu.nvidia.com", "gpu.amd.com")
-"""Extended resources of device plugins, and DRA drivers."""
+SOURCES = (GPU, "amd.com/gpu", "gpu.nvidia.com", "gpu.amd.com", "gpu.muster.dev")
+"""Extended resources of device plugins, and DRA drivers. Muster's driver publishes accelerator cards here."""
 
 
 def reference(item):
@@ -59,6 +59,9 @@ class Dump:
     def _devices(self, node, count):
         if self.source == "gpu.amd.com":
             return vendor_slices.amd(count)
+        if self.source == "gpu.muster.dev":
+            card = {"type": "accelerator", "kind": "npu", "productName": "Gaudi3"}
+            return [vendor_slices.device(f"accelerator-{index}", card) for index in range(count)]
         return [nvidia_devices.whole(gpu, uuid=f"GPU-{node}-{gpu}") for gpu in range(count)]
 
     def pod_spec(self, gpus, cpu=1, **more):

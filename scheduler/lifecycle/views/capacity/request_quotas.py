@@ -101,7 +101,7 @@ def _absent_model(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> str
     is_steered = is_free and ctx.cache.admission.autoscaler == well_known.KARPENTER
     if not (is_steered or (gang.lacks_nodes_since is not None and not ledger.idle().is_within_limits(asked))):
         return ""
-    need, absent = ledger.least(asked), sorted(tree[asked.tenant].stated - {ANY, *tree.models.gpus})
+    need, absent = ledger.least(asked), sorted(tree[asked.tenant].stated - {ANY, *tree.models.every})
     if ledger.beyond_guarantee(asked) or _selected_model(asked):
         return ""
     return next(

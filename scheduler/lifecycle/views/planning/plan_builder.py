@@ -1,7 +1,7 @@
 """Turns a placement into a plan: which claim of which pod gets which devices."""
 
 import uuid
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Container, Iterable, Sequence
 from dataclasses import replace
 
 from scheduler.claims import device_assignment, pod_requests
@@ -25,10 +25,11 @@ def build(
     placement: placements.Placement,
     compiled: fleet.Compiled,
     in_force: Iterable[plans.Plan] = (),
+    victims: Container[str] = (),
 ) -> plans.Plan:
     """Turn a placement into a plan that assigns devices to each claim. Already planned pods keep their devices.
 
-    `in_force` has the current plans of the other gangs.
+    `in_force` has the current plans of the other gangs, and `victims` the UIDs of evicted pods.
 
     Raises
     ------
@@ -39,7 +40,10 @@ def build(
     stays = {member.pod.uid for member in gang.workload.members}
     lost = {claim.uid for uid, pod in before.items() if uid not in stays for claim in pod.claims}
     kept_plan = [replace(gang.plan, pods=tuple(pod for pod in gang.plan.pods if pod.uid in stays))] if gang.plan else []
-    held = taken_accelerators.accelerators(view.cache, placement, compiled.topology, (*in_force, *kept_plan), lost)
+    with_cards = {nodes[grant.node].name for grant in placement.grants if grant.accelerators}
+    leaving = {node: taken_accelerators.leaving_claims(view.cache, node, victims) for node in with_cards}
+    freed = lost.union(*leaving.values())
+    held = taken_accelerators.accelerators(view.cache, placement, compiled.topology, (*in_force, *kept_plan), freed)
     terms = batch_pod_groups.terms([member.pod for member in gang.workload.members], view.objects)
     planned = []
     for member, grant in zip(gang.workload.members, placement.grants, strict=False):
@@ -48,7 +52,8 @@ def build(
             planned.append(replace(kept, rank=member.written_rank, role=member.role))
             continue
         node = nodes[grant.node].name
-        claims = _assigned(view, member.pod, node, grant, held.get(node, ()))
+        last = [name for names in leaving.get(node, {}).values() for name in names]
+        claims = _assigned(view, member.pod, node, grant, held.get(node, ()), last)
         if grant.accelerators:
             held[node].update(row.device for claim in claims for row in claim.rows)
         planned.append(
@@ -79,7 +84,12 @@ def build(
 
 
 def _assigned(
-    view: gang_views.GangView, pod: pods.Pod, node: str, grant: snapshots.Grant, held: Collection[str]
+    view: gang_views.GangView,
+    pod: pods.Pod,
+    node: str,
+    grant: snapshots.Grant,
+    held: Collection[str],
+    leaving: Sequence[str],
 ) -> tuple[plans.PlannedClaim, ...]:
     """Distribute the devices chosen for a pod over its claims."""
     machine = view.cache.live.machine(node)
@@ -93,7 +103,9 @@ def _assigned(
         for name in shared_claims.borrowed(pod, view.cache):
             del specs[name]
         ids = tuple(str(uuid.uuid4()) for _ in range(device_assignment.most_shares(specs, grant)))
-        granted = device_assignment.Granted(grant, ids, held)
+        if grant.accelerators:
+            held = {*held, *taken_accelerators.untolerated(view.cache, node, pod_requests.device_tolerations(specs))}
+        granted = device_assignment.Granted(grant, ids, held, leaving)
         rows = device_assignment.assign(specs, view.cache.device_classes(), view.cache.live.catalog(), machine, granted)
     except ValueError as error:
         raise Unplannable(f"pod {pod.key} on node {node}: {error}") from error
