@@ -141,7 +141,7 @@ def view_and_members(objects: ClusterObjects) -> tuple[dict[str, Any], dict[str,
     """Return `view`, and the members of all pools by UID. A pod that several pools select counts for the first."""
     cluster = _indexed(objects)
     pools = {_key(pool): pool for pool in sorted(objects.pools, key=_is_present)}
-    listed = {
+    listed: dict[str, dict[str, Any]] = {
         name: {
             "selector": dict(_selector(pool)),
             "endpoints": sorted(_endpoints(cluster, pool), key=lambda endpoint: endpoint.address),
