@@ -79,12 +79,15 @@ def command(
         console.refuse("--policy: name at least two policies to compare")
     read = replace(inputs.read(given), redrawn=True)
     if read.read is not None and count > 1 and not as_json and not demands.block_s(read.read):
-        click.echo("muster-sim: the trace is too short to be resampled: intervals cover only ties", err=True)
+        click.echo(
+            "muster-sim: the trace is too short to be resampled: the intervals reflect only random tie-breaking",
+            err=True,
+        )
     chosen = inputs.policies_of(names)
     run_time = defaults.run_time(chosen)
     read = replace(read, run_time=run_time)
     if (stated := run_time.model_dump(by_alias=True, exclude_defaults=True)) and not as_json:
-        console.note([f"under every policy, jobs run as the first one with a figure states: {json.dumps(stated)}"])
+        console.note([f"all policies use the placement costs of the first one that states any: {json.dumps(stated)}"])
     tree = trees.compile_tree(read.fleet)
     unknown = [level for level in run_time.crossing_percent if not slowdowns.domains(tree, level).any()]
     console.note(
@@ -93,7 +96,11 @@ def command(
     modes = {each.metadata.name: read.queue_of(each).mode for each in chosen}
     if len(set(modes.values())) > 1 and not as_json:
         listed = ", ".join(f"{name}: {mode}" for name, mode in modes.items())
-        console.note([f"each policy has the queue of its scheduler ({listed}); --queue gives all the same one"])
+        console.note(
+            [
+                f"each policy uses the queue mode of the scheduler that it models ({listed}); use --queue to set one mode for all"
+            ]
+        )
     if out:
         results.check(out)
     seeds = list(range(count))

@@ -629,7 +629,7 @@ def _when(lasting: searches.Lasting, answer: searches.Answer) -> str:
         when = f"is missed in month {answer.recorded} after the trace" + (f" ({date:%B %Y})" if date else "")
     if not answer.drawn:
         return when
-    drawn = f"for {len(answer.drawn)} redrawn demands it"
+    drawn = f"for {len(answer.drawn)} resampled demands it"
     if np.isinf(answer.drawn[0]):
         return f"{when} for the demand as recorded; {drawn} holds for {units.counted(last, 'month')}"
     return f"{when} for the demand as recorded; {drawn} is missed in month {answer.span(f'after {last}')}"

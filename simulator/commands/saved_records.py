@@ -62,7 +62,9 @@ def _flags(folder: Path) -> dict[str, str]:
     elif (name := settings.get("policy", "")) and not policies.is_path(name):
         flags["--policy"] = name
     notes = [
-        f"the ScoringPolicy {each.name} is not replayed: it is not the cluster's" for each in scoped if not each.cluster
+        f"the ScoringPolicy {each.name} is not replayed: it does not apply to the whole cluster"
+        for each in scoped
+        if not each.cluster
     ]
     notes += (
         f"the record lacks the scheduler's file of {name}; give it with --{name}"

@@ -9,10 +9,10 @@ from simulator.report import units
 
 NOT_COMPARED = {
     Treatment.RUNNING_AT_START: "running when the record began",
-    Treatment.NEVER_QUEUED: "never reached the scheduler whole (suspended, gated or short of pods)",
+    Treatment.NEVER_QUEUED: "never reached the scheduler with all pods (suspended, gated or short of pods)",
     Treatment.NOT_WHOLE_GPUS: "on partitions, time slices or other accelerators",
     Treatment.NO_GANG: "grew, or had pods succeed before the others started",
-    Treatment.REFUSED: "can't fit on the recorded nodes as they ask, so Muster would refuse them",
+    Treatment.REFUSED: "with requests that do not fit on the recorded nodes, so Muster would refuse them",
 }
 
 BEHIND_KUEUE = (
@@ -70,7 +70,10 @@ def _run_times(policy: scoring_policies.ScoringPolicy | None) -> str:
             f"{recorded}: a better placement makes no job faster, unless --policy states what crossing a level costs."
         )
     costs = ", ".join(f"{level} {percent:g} %" for level, percent in policy.spec.run_time.crossing_percent.items())
-    return f"{recorded}, but for the crossings that a gang is spared or gets. The policy {policy.metadata.name} states {costs}."
+    return (
+        f"{recorded}, except where the replay splits a gang across more or fewer domains. "
+        f"The policy {policy.metadata.name} states {costs}."
+    )
 
 
 def _waits(arrived: Sequence[arrivals.Arrival]) -> Iterator[str]:
@@ -104,14 +107,15 @@ def _record(history: histories.History) -> Iterator[str]:
     whole = [(history.began_s, history.ended_s)]
     if changing := sum(intervals != whole for intervals in history.in_service.values()):
         yield (
-            f"Out of service for a time: {units.counted(changing, 'node')}. The replay starts no job there then, and adds "
-            "no node. Once such a node was empty, the replay's jobs move from it at no cost but the wait for other GPUs."
+            f"Out of service for a time: {units.counted(changing, 'node')}. During that time, the replay starts no job "
+            "on such a node, and it adds no node. From when the real node was empty, the replay's jobs move off it, "
+            "and lose only the time that they wait for other GPUs."
         )
     if history.gaps:
         lasted, estimated = sum(end - start for start, end in history.gaps), sum(job.estimated for job in history.jobs)
         yield (
             f"The record has {units.counted(len(history.gaps), 'gap')} of {units.duration(lasted)} in all. Jobs whose pods "
-            f"came and were deleted within one are missing; the end is estimated for {units.counted(estimated, 'job')}."
+            f"were created and deleted within a gap are missing; the end is estimated for {units.counted(estimated, 'job')}."
         )
     if history.trimmed:
         yield "The oldest jobs were dropped to keep the record within its size (record.size of the chart)."

@@ -25,8 +25,8 @@ WORDS = {
 NOTES = (
     "A job counts in the period of its submission, an unfinished one with its time so far. Services do not count, "
     "and a job that was deleted before it ran has no completion time.",
-    "Each period had other jobs, and the latest has had the least time. To compare on the same jobs, save the record "
-    "with --save FOLDER, and run: muster-sim compare FOLDER --policy FILE",
+    "Each period had different jobs, and those of the latest have had the least time to finish. To compare on the same "
+    "jobs, save the record with --save FOLDER, and run: muster-sim compare FOLDER --policy FILE",
 )
 
 Runs = Sequence[histories.Job]

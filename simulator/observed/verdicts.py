@@ -86,7 +86,7 @@ def verdict(table: list[Row], jobs: int) -> tuple[Verdict, str]:
         f" Worse, without deciding the verdict: {others}." if not worse and (others := _listed(table, "worse")) else ""
     )
     if jobs < ENOUGH_JOBS:
-        caveats += f" This rests on only {units.counted(jobs, 'job')}: too few for a conclusion."
+        caveats += f" This is based on only {units.counted(jobs, 'job')}: too few for a conclusion."
     if worse and better:
         return "mixed", f"Muster would lose in part: {worse}. It would gain: {better}.{caveats}"
     if worse:

@@ -16,8 +16,8 @@ from simulator.trace import jobs, summary
 RULES: dict[queue_config.Mode, str] = {
     "skip": "any job that fits may overtake, as with Kueue and kube-scheduler",
     "fifo": "no job overtakes",
-    "backfill": "Slurm's kind of back-fill",
-    "easy": "back-fill that protects only the first job",
+    "backfill": "backfill as in Slurm",
+    "easy": "backfill that protects only the first job",
     "quick": "Muster's rule, short jobs first",
 }
 """Of rules that fit equally well the first is taken."""
@@ -126,7 +126,9 @@ class Calibration:
         rows = [("recorded", self.recorded, "")]
         rows += [(f"replayed, {fit.rule}", fit.waits, units.percent(fit.error, 0)) for fit in self.fits]
         cells = [(name, *map(units.duration, _figures(waits).values()), error) for name, waits, error in rows]
-        note = f"{self.jobs} of {self.of_jobs} jobs. Error: the differences job by job, over the sum of the waits."
+        note = (
+            f"{self.jobs} of {self.of_jobs} jobs. Error: each job's difference, summed and divided by the total wait."
+        )
         return sheet.sheet("Calibration", "<waits|mean|p50|p90|p99|error", cells, note)
 
     def as_json(self) -> dict[str, Any]:
@@ -241,6 +243,7 @@ def _never_started(result: cases.Result) -> str:
     if never.mean() <= MOST_NEVER and work[never].sum() <= MOST_NEVER * work.sum():
         return ""
     return (
-        f"Likely cause: the fleet or the quotas are not those of the cluster. {units.counted(int(never.sum()), 'job')} ran"
-        f" there and can't start here, such as {trace.names[never][0]}. muster-sim replay --keep-impossible says why."
+        f"Likely cause: the simulated nodes or quotas differ from those of the real cluster."
+        f" {units.counted(int(never.sum()), 'job')} ran there and can't start here, such as {trace.names[never][0]}."
+        " muster-sim replay --keep-impossible shows the reasons."
     )

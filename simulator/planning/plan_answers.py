@@ -24,7 +24,7 @@ def of_cases(made: Sequence[cases.Case], rows: Sequence[tables.Row], values: Seq
     for case, (after, *_), sentence in zip(made[1:], values[1:], others, strict=True):
         tenants = list(_tenants(today, case, before, after))
         if tenants and sentence == f"{case.name}: {tables.UNCHANGED}." and _moved(today, before, after):
-            sentence = f"{case.name}: the waits of all jobs together stay the same."
+            sentence = f"{case.name}: the total wait stays the same."
         more = (*tenants, *_lost(case, after), *_cost(before, after), *_taken_as_equal([today], case))
         said.append(" ".join([sentence, *more]))
     return said
@@ -96,11 +96,11 @@ def equal_terms(terms: machine_terms.Terms, models: Sequence[str], reference: st
             lacking.setdefault(facts, []).append(model)
     for facts, some in lacking.items():
         remedy = " and ".join(f"--{fact} {some[0]}=N" for fact in facts)
-        yield f"The GPUs of {units.listing(some)} were taken as equal in {' and '.join(facts)} to the others; give {remedy}."
+        yield f"The GPUs of {units.listing(some)} are assumed to be equal in {' and '.join(facts)} to the others; give {remedy}."
 
 
 def of_mix(shop: mixes.Shop, goal: goals.Goal, found: mixes.Cheapest, drawn: Drawn) -> str:
-    """Name the cheapest purchase, for how many redrawn demands it is enough, and what each model alone would take."""
+    """Name the cheapest purchase, for how many resampled demands it is enough, and what each model alone would take."""
     if found.best is None:
         return f"{goal.words}: no purchase of {', '.join(found.alone)} that was tried is enough."
     if not found.best:
@@ -128,7 +128,7 @@ def _price(shop: mixes.Shop, bought: mixes.Purchase) -> str:
 
 def _enough(goal: goals.Goal, drawn: Drawn) -> str:
     met = [goal.met(values[tables.goal_row(goal)]) for values in drawn[1:]]
-    return f"; enough for {sum(met)} of {len(met)} redrawn demands" if met else ""
+    return f"; enough for {sum(met)} of {len(met)} resampled demands" if met else ""
 
 
 def of_goal(goal: goals.Goal, values: Mapping[str, Drawn]) -> str:
@@ -158,7 +158,7 @@ def of_replays(case: cases.Case) -> list[str]:
     """Return what every replay of a case assumes."""
     said = [f"{summary.declarations(case.trace)}."]
     if not case.trace.has_eligible_times:
-        said.append("Every job could start when it was submitted: the trace names no dependencies or holds.")
+        said.append("Every job could start when it was submitted, because the trace has no dependencies or holds.")
     said += [
         *_standing(case.trace),
         *_lead_in(case.trace),
@@ -166,33 +166,33 @@ def of_replays(case: cases.Case) -> list[str]:
         *_pod_sizes(case),
         _run_times(case),
     ]
-    said.append("The cluster is empty at first, and demand does not react to waits.")
+    said.append("The cluster is empty at first, and users submit the same jobs however long they wait.")
     return [*said, *_pod_mix(case)]
 
 
 def _pod_mix(case: cases.Case) -> Iterator[str]:
     if case.knows_mix and not case.policy.spec.expected:
-        yield "The policy knows the mix of pod sizes; muster-sim policy expect gives it to a live scheduler."
+        yield "The policy knows the mix of pod sizes. To give it to a live scheduler, use muster-sim policy expect."
 
 
 def _standing(trace: jobs.Trace) -> Iterator[str]:
     if (stays := demands.standing(trace)).any():
         hours = float((trace.gpus() * trace.duration_s)[stays].sum()) / cases.HOUR_S
         yield (
-            f"The standing load, taken to be running when the record began, is {units.counted(int(stays.sum()), 'job')}"
+            f"The standing load, assumed to be running when the record began, is {units.counted(int(stays.sum()), 'job')}"
             f" with {tables.amount(hours)} GPU-hours ({units.listing(trace.names[stays].tolist(), 3)})."
-            " It is the same in every redrawn demand, and grows in proportion to the demand."
+            " It is the same in every resampled demand, and grows in proportion to the demand."
         )
 
 
 def _held_fixed(today: cases.Case, spec: plan_documents.PlanSpec) -> Iterator[str]:
     changes = spec.kinds or spec.growth_percent or any(case.add or case.load or case.fleet for case in spec.cases)
     if changes and purchase_limits.has_quotas(today):
-        yield "Quotas stay as they are when machines or jobs are added; only percentages follow the fleet."
+        yield "Quotas stay as they are when machines or jobs are added; only quotas in percent grow with the cluster."
     if limited := [each.name for each in today.queue.tenants if each.times.limit_s or each.times.soft_limit_s]:
         yield f"The time limits of {units.listing(limited)} apply, and may cut jobs short."
     if spec.growth_percent and (spec.kinds or spec.cases):
-        yield "The month in which the goal is missed is that of today's case, without any purchase."
+        yield "The month in which the goal is missed is calculated for today's cluster, without any purchase."
 
 
 def _lead_in(trace: jobs.Trace) -> Iterator[str]:
@@ -208,7 +208,7 @@ def _insisting(trace: jobs.Trace) -> Iterator[str]:
     counts = zip(trace.shapes, trace.shape_counts().tolist(), strict=True)
     if count := sum(count for shape, count in counts if any(role.request.gpu_models for role in shape.gang.roles)):
         yield (
-            f"{count} of {len(trace)} jobs run only on the GPU models that they asked for, so other machines do not help them."
+            f"{count} of {len(trace)} jobs run only on the GPU models that they requested, so other machines do not help them."
             " With --any-gpu-model they run on any."
         )
 
@@ -238,7 +238,7 @@ def assumptions(made: Sequence[cases.Case], spec: plan_documents.PlanSpec) -> li
         said.append(f"More demand means more jobs like the recorded ones, at the same hours.{months}")
     said += _held_fixed(today, spec)
     if not today.broken.any:
-        said.append("Today no node fails or is under maintenance.")
+        said.append("In the case today, no node fails or is under maintenance.")
     models = list(dict.fromkeys(model for case in made for model in machine_terms.models(case.fleet)))
     if terms.usual_price:
         said.append(_prices(terms, models))
@@ -257,18 +257,20 @@ def _run_times(case: cases.Case) -> str:
     speeds = case.terms.speeds
     links = "" if isinstance(case.runtime, runtimes.RecordedRuntimes) else ", except for the time of their collectives"
     if crossed := ", ".join(f"{level} {cost / 10:g} %" for level, cost in case.terms.crossing_costs):
-        links += f", and longer across domains where one could hold them ({crossed})"
+        links += f", and longer if they are split across domains although they would fit in one ({crossed})"
     if not (speeds.by_machine or speeds.by_gpu):
         return f"Jobs run as long as recorded on any GPU model{links}."
     by_gpu = {node.gpus[0].model.name: speeds.of_node(node) for node in case.fleet.nodes() if node.gpus}
     given = ", ".join(f"{model} {speed:g}" for model, speed in (speeds.by_machine or by_gpu).items())
     return (
-        f"Speeds of a GPU: {given}, others {speeds.usual:g}. Jobs run as long as recorded at speed {speeds.usual:g}, or at that"
-        f" of the GPUs which the trace names{links}. A job has the speed of its slowest node."
+        f"Speeds of a GPU: {given}, others {speeds.usual:g}. Jobs run as long as recorded at speed {speeds.usual:g},"
+        f" or at the speed of the GPU model in the trace{links}. A job has the speed of its slowest node."
     )
 
 
 def _prices(terms: machine_terms.Terms, models: Sequence[str]) -> str:
     prices = ", ".join(f"{model} {terms.prices.get(model, terms.usual_price):g}" for model in models[:10])
     energy = f", plus {terms.energy_price:g} for a kWh at full power" if terms.energy_price else ""
-    return f"A GPU costs by the hour, used or not: {prices}{energy}. Jobs and tenants pay the fleet's mean price."
+    return (
+        f"GPUs are paid for by the hour, even when idle: {prices}{energy}. Jobs and tenants pay the fleet's mean price."
+    )

@@ -87,7 +87,7 @@ def write(made: Plan) -> str:
 
 
 def waits(sweep: Sweep, goal: goals.Goal | None, command: str) -> page.Drawing:
-    """Draw a time against the size of the fleet, with four fifths of the redrawn demands around it."""
+    """Draw a time against the size of the fleet, with four fifths of the resampled demands around it."""
     axis = f"GPUs of the fleet (more {sweep.kind})", sweep.gpus
     return replace(_curve("the size of the fleet", axis, sweep.values, goal), command=command)
 
@@ -99,7 +99,7 @@ def by_month(grown: Months, goal: goals.Goal | None, command: str) -> page.Drawi
 
 
 def _curve(by: str, axis: tuple[str, list[int]], values: list[list[float]], goal: goals.Goal | None) -> page.Drawing:
-    """Draw a measure for the demand as recorded, with four fifths of the redrawn demands around it."""
+    """Draw a measure for the demand as recorded, with four fifths of the resampled demands around it."""
     finite = [value for own in values for value in own if math.isfinite(value)]
     limit = goal.limit if goal is not None else None
     unit = units.time_unit(max([*finite, limit or 0.0]))
@@ -118,8 +118,8 @@ def _curve(by: str, axis: tuple[str, list[int]], values: list[list[float]], goal
     measure = str(goal.measure) if goal is not None else "wait p90"
     labels = axis[0], f"{measure} ({name})"
     svg = plots.band(f"waits-by-{by.replace(' ', '-')}", drawn, labels, None if limit is None else scaled(limit))
-    caption = "The line is the demand as recorded"
-    caption += f", the band four fifths of {len(values[0]) - 1} redrawn demands." if ends else "."
+    caption = "The line shows the recorded demand"
+    caption += f", and the band covers 80 % of {len(values[0]) - 1} resampled demands." if ends else "."
     caption += " The dashed line is the goal." if goal is not None else ""
     return page.Drawing(
         f"{measure[0].upper()}{measure[1:]}{',' if goal and goal.measure.by else ''} by {by}", svg, caption
@@ -155,7 +155,7 @@ def gpu_hours(result: cases.Result) -> tuple[jobs.Floats, jobs.Floats]:
 
 
 def _map(run: scenario.Run, command: str) -> page.Drawing:
-    title = f"Who holds what at the busiest moment, after {units.duration(run.busiest_s)}"
+    title = f"GPU allocation at the busiest moment, after {units.duration(run.busiest_s)}"
     return page.Drawing(
         title,
         fleetmap.draw(

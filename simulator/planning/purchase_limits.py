@@ -42,7 +42,7 @@ def of_cases(search: mixes.Search, others: Sequence[mixes.Shop]) -> Iterator[str
         fixed = " under its quotas" if best is None and has_quotas(shop.today) else ""
         needs.append(f'"{shop.today.name}" needs {words(best)}{fixed}')
     if needs:
-        yield f"This purchase answers for today only. The case {'; '.join(needs)}."
+        yield f"This purchase applies only to the case today. The case {'; '.join(needs)}."
 
 
 def has_quotas(case: cases.Case) -> bool:

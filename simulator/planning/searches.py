@@ -41,7 +41,7 @@ class Answer:
     Examples
     --------
     >>> Answer((12, 11, 14, 12, 13)).machines("hgx-h100")
-    '12 more hgx-h100 for the demand as recorded; enough for 2 of 4 redrawn demands, which need 11 to 14'
+    '12 more hgx-h100 for the demand as recorded; enough for 2 of 4 resampled demands, which need 11 to 14'
     >>> Answer((8, 5, None)).span("ten years")
     '5 to ten years'
     """
@@ -55,25 +55,25 @@ class Answer:
 
     @property
     def drawn(self) -> list[float]:
-        """Return the numbers of the redrawn demands, the least first; infinite where no number is enough."""
+        """Return the numbers of the resampled demands, the least first; infinite where no number is enough."""
         return sorted(np.inf if number is None else number for number in self.numbers[1:])
 
     def span(self, endless: str) -> str:
-        """Write the least and the greatest number of the redrawn demands."""
+        """Write the least and the greatest number of the resampled demands."""
         ends = dict.fromkeys(endless if np.isinf(end) else f"{end:g}" for end in (self.drawn[0], self.drawn[-1]))
         return " to ".join(ends)
 
     def machines(self, kind: str) -> str:
-        """Say how many more machines are enough, and for how many of the redrawn demands they are."""
+        """Say how many more machines are enough, and for how many of the resampled demands they are."""
         needed = f"{self.recorded} more {kind}"
         if self.recorded is None:
             needed = f"no number of {kind} that was tried is enough"
         if not self.drawn:
             return needed
         enough = sum(number <= (self.recorded or 0) for number in self.drawn)
-        also = f"enough for {enough} of {len(self.drawn)} redrawn demands, which need"
+        also = f"enough for {enough} of {len(self.drawn)} resampled demands, which need"
         if self.recorded is None:
-            also = f"{len(self.drawn)} redrawn demands need"
+            also = f"{len(self.drawn)} resampled demands need"
         return f"{needed} for the demand as recorded; {also} {self.span('more than was tried')}"
 
 

@@ -121,9 +121,9 @@ def table(made: Sequence[Row], names: Sequence[str], values: Sequence[Sequence[V
     draws = len(values[0]) - 1 if values else 0
     note = ONE_HISTORY
     if draws:
-        note = f"All {draws} draws of the trace's weeks or days say the same."
+        note = f"All {draws} resamplings of the trace's weeks or days give the same figures."
     if any("[" in cell for line in lines for cell in line[1:]):
-        note = f"In brackets: four fifths of {draws} draws of the trace's weeks or days."
+        note = f"Brackets show the range of the middle 80 % of {draws} resamplings of the trace's weeks or days."
     return sheet.sheet("Plan", "|".join(["<figure", *names]), lines, note)
 
 
@@ -144,7 +144,7 @@ def answers(made: Sequence[Row], names: Sequence[str], values: Sequence[Sequence
     return said
 
 
-ONE_HISTORY = "One history of demand: another month may differ."
+ONE_HISTORY = "These figures are for one period. Another month may differ."
 
 
 def _cell(row: Row, drawn: list[float]) -> str:

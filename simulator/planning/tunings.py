@@ -313,7 +313,7 @@ class Verdict:
             return f"{changes}: {measure} {after} instead of {before} {later} ({span}), and {hours}."
         return (
             f"Nothing is worth changing: the best of {self.tries} settings ({changes}) has a {measure} of {after}"
-            f" instead of {before} {later}, which may be luck or too little to notice ({span})."
+            f" instead of {before} {later}, which may be chance or too little to notice ({span})."
         )
 
 

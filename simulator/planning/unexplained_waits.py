@@ -129,7 +129,7 @@ def _tenant_limit(records: _Records) -> str:
             limits.append(f"{trace.tenants[tenant]} at {peak:g} GPUs")
     if records.share(limited) < MOST:
         return ""
-    return f"limits per tenant. Jobs waited beside idle GPUs with {units.listing(limits, 3)}. Give the limits with --quota."
+    return f"limits per tenant. Jobs waited beside idle GPUs with {units.listing(limits, 3)}. Specify the limits with --quota."
 
 
 def _idle_gpus(records: _Records) -> str:
@@ -143,7 +143,7 @@ def _idle_gpus(records: _Records) -> str:
             " Plan each partition by itself, and give limits with --quota."
         )
     return (
-        f"dependencies, holds or begin times; else limits or reservations. {seen}"
+        f"dependencies, holds or begin times; otherwise limits or reservations. {seen}"
         " Export when each job became eligible (sacct's field Eligible)."
     )
 
@@ -151,12 +151,12 @@ def _idle_gpus(records: _Records) -> str:
 def _other_order(trace: jobs.Trace, is_longer: bool) -> str:
     if not is_longer:
         return (
-            "jobs started sooner than any rule lets them: the cluster preempts, orders by priority, or spreads jobs over"
+            "jobs started sooner than any queue rule allows: the cluster preempts, orders by priority, or spreads jobs over"
             " partly used nodes. Export priorities, and try --preempt or a smaller --gpus-per-pod."
         )
     if not trace.expected_s.any():
         return (
-            "the cluster orders jobs by something that the trace lacks: time limits for back-fill, priorities or fair share."
+            "the cluster orders jobs by something that the trace lacks: time limits for backfill, priorities or fair share."
             " Export time limits (sacct's field Timelimit) and priorities."
         )
     return (

@@ -192,6 +192,6 @@ def _legend(coarse: bool, held: Held) -> str:
         names = [*((html.escape(tenant), colour) for tenant, colour in tenants.items()), *more]
         names += [(word, colour) for word, colour in zip(STATES, CLASSES, strict=True) if colour != "g-busy"]
         words, classes = tuple(name for name, _ in names), tuple(colour for _, colour in names)
-    unit = "one cell is a node" if coarse else "one cell is a GPU, one row a node"
+    unit = "one cell is a node" if coarse else "each cell is a GPU, and each row is a node"
     keys = "".join(f'<span><i class="{c}"></i>{w}</span>' for w, c in zip(words, classes, strict=True))
     return f'<p class="legend">{keys}<span>{unit}</span></p>'

@@ -119,7 +119,9 @@ def _called(block: page.Block, call: calls.Call) -> page.Block:
 def _tiles(run: scenario.Run, several: bool) -> list[page.Tile]:
     """Return the key figures of the first run; among several they say so, since tables have means."""
     measures, made = figures.measures(run.outcome), figures.gangs(run.outcome)
-    success = f"{units.count(made.total - made.unexplained)} of {units.count(made.total)} placed whole or truly refused"
+    success = (
+        f"{units.count(made.total - made.unexplained)} of {units.count(made.total)} placed whole or correctly refused"
+    )
     best = measures["bandwidth (% of the best)"]
     tiles = [
         page.Tile(

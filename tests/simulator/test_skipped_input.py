@@ -20,7 +20,7 @@ SERIES = [
     [
         ("name,submit_s,duration_s,gpus\na,0,60,\n", "empty cell for gpus, counted without GPUs (line 2)"),
         (TABLE + "b,done,0,0,60,\n", "the cell for their GPUs is empty"),
-        (TABLE + "b,running,0,30,,8\n", "1 job still ran"),
+        (TABLE + "b,running,0,30,,8\n", "1 job still running"),
         (TABLE + "b,failed,0,30,,8\n", "GPU time is missing (line 3)"),
         (TABLE + "b,done,,30,60,8\n", "when they were submitted"),
         ("job,submit,duration,gres\na,0,60,gpu:1\nb,0,60,gpu:1g.5gb:1\n", "had partitions of GPUs"),

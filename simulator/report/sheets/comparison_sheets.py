@@ -117,7 +117,7 @@ def answer(made: compare.Comparison) -> list[str]:
         low, high = sorted((abs(gap.low), abs(gap.high)))
         mean, span = units.duration(abs(gap.mean)), f"{units.duration(low)} to {units.duration(high)}"
         sentences.append(f"Jobs wait {mean} less under {less} than under {more}, on average ({span}, 95 %).")
-    return sentences or ["One seed decides nothing: --seeds 10 separates luck from difference."]
+    return sentences or ["One seed is not conclusive: --seeds 10 shows whether a difference is due to chance."]
 
 
 def measures(made: compare.Comparison, only: Sequence[str] = ()) -> sheet.Sheet:
@@ -136,7 +136,11 @@ def measures(made: compare.Comparison, only: Sequence[str] = ()) -> sheet.Sheet:
         ):
             best.append((r, first + 1))
     title = f"Measures, mean of {len(made.seeds)} seeds" if len(made.seeds) > 1 else "Measures, seed 0"
-    note = "" if len(made.seeds) > 1 else "One seed, so no interval: --seeds 10 separates luck from difference."
+    note = (
+        ""
+        if len(made.seeds) > 1
+        else "One seed, so no interval: --seeds 10 shows whether a difference is due to chance."
+    )
     plain = sheet.sheet(title, "|".join(("<measure", *made.policies)), rows, note)
     return sheet.Sheet(plain.title, plain.columns, plain.rows, plain.note, tuple(best))
 

@@ -83,7 +83,7 @@ def waits_by_type(outcome: outcomes.Outcome) -> sheet.Sheet:
     there = figures.submitted(outcome)
     groups = [(name, there & rows) for name, rows in metrics.by_type(outcome.trace).items() if (there & rows).any()]
     note = f"The {2 * SHOWN} most frequent of {len(groups)} types." if len(groups) > 2 * SHOWN else ""
-    title = "Wait by GPU type asked for"
+    title = "Wait by requested GPU type"
     return _waits(title, "<type", outcome, groups[: 2 * SHOWN], note) if len(groups) > 1 else _none(title)
 
 
@@ -210,7 +210,7 @@ def longest_sheet(run: scenario.Run) -> sheet.Sheet:
         most = max(most, overtaken)
         wait = units.duration(float(outcome.jobs.wait_s[row]))
         rows.append((name, str(size[row]), wait, units.count(overtaken), why))
-    note = "Overtaken: by so many jobs that came later and started first; see --queue and --patience." if most else ""
+    note = "Overtaken is the number of later jobs that started first; see --queue and --patience." if most else ""
     return sheet.sheet("Longest waits", "<job|GPUs|wait|overtaken|<what it first waited for", rows, note)
 
 

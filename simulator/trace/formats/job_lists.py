@@ -20,7 +20,7 @@ HELD = "held or not yet eligible, so they did not wait for GPUs"
 WITHOUT_GPUS = "had no GPUs"
 UNKNOWN_GPUS = "the cell for their GPUs is empty"
 WITHOUT_SUBMISSION = "the file does not say when they were submitted"
-STILL_RAN = "still ran, counted with the time until then"
+STILL_RAN = "still running, counted with the run time so far"
 
 
 def still_ran(count: int, what: str = "job") -> str:

@@ -88,8 +88,8 @@ ADDED = ("--add", "hgx-h100=9", "--add", "dgx-1v=9", "--price", 2.5)
 
 def test_machines_without_speed_and_price_are_said_to_be_taken_as_equal() -> None:
     _, same, other = plan(FOUR, 1, *ADDED)["answers"]
-    assert "taken as equal" not in same
-    assert "The GPUs of dgx-1v were taken as equal in speed and price to the others" in other
+    assert "assumed to be equal" not in same
+    assert "The GPUs of dgx-1v are assumed to be equal in speed and price to the others" in other
 
 
 def test_speed_price_and_power_tell_machines_apart() -> None:
@@ -129,7 +129,7 @@ def test_the_cheapest_mix_is_found(options: tuple[object, ...], bought: dict[str
     assert got["purchase"] == bought
     if not options:
         assert "the cheapest purchase is 2 hgx-h200 and 1 hgx-h100-4 (32\u202f120 a month)" in got["answers"][0]
-        assert "taken as equal in speed to" in got["answers"][0]
+        assert "assumed to be equal in speed to" in got["answers"][0]
         assert set(got["cases"]) == {"today", "hgx-h200=2,hgx-h100-4=1", "hgx-h200=3", "hgx-h100-4=5"}
 
 
@@ -206,7 +206,7 @@ def test_the_days_before_an_export_began_are_named() -> None:
 def test_todays_machine_needs_no_speed() -> None:
     options = ("--goal", "wait max < 1min", "--grow", "hgx-h100", "--grow", "hgx-b200", "--speed", "hgx-b200=2")
     answers = plan(FOUR, 1, *options, "--price", "hgx-h100=2.5", "--price", "hgx-b200=4")["answers"]
-    assert "taken as equal" not in " ".join(answers)
+    assert "assumed to be equal" not in " ".join(answers)
 
 
 def test_a_document_gives_terms_and_several_machines() -> None:
@@ -250,7 +250,7 @@ def test_a_change_of_quotas_names_who_loses() -> None:
     Path("even.yaml").write_text(QUOTAS.format("{name: x, nominal: 8}, {name: y, nominal: 8}"))
     Path("to-x.yaml").write_text(QUOTAS.format("{name: x, nominal: 16}, {name: y, nominal: 0, borrow: 16}"))
     assert plan(FOUR, 2, "--quota", "even.yaml", "--quota", "to-x.yaml")["answers"][1] == (
-        "to-x: the waits of all jobs together stay the same. Who loses: y (mean wait 60 min instead of 30 min)."
+        "to-x: the total wait stays the same. Who loses: y (mean wait 60 min instead of 30 min)."
         " Who gains: x (mean wait 0 s instead of 30 min)."
     )
 
@@ -292,7 +292,7 @@ def test_the_standing_load_is_in_every_draw_and_named() -> None:
     rows = [f"serve-{n},0,2419200,8,x\n" for n in range(4)]
     rows += [f"day-{day},{day * 86_400 + 32_400},14400,8,x\n" for day in range(28)]
     got = plan(HEADER + "".join(rows), 5, *GROW, "wait max < 1h", "--draws", 2)
-    assert got["answers"][0].endswith("enough for 2 of 2 redrawn demands, which need 0")
+    assert got["answers"][0].endswith("enough for 2 of 2 resampled demands, which need 0")
     assert [draw["GPU-hours"] for draw in got["cases"]["today"]["draws"]] == [22_400] * 2
     assert "when the record began, is 4 jobs" in str(got["assumptions"])
 
@@ -321,5 +321,5 @@ def test_a_purchase_says_what_the_other_cases_need() -> None:
     got = plan(HEADER + "a,0,14400,8,x\nb,0,14400,8,x\n", 2, *others, *GROW, "completion max < 6h")
     assert got["answers"][:2] == [
         "completion max < 6h: 0 more hgx-h100",
-        'This purchase answers for today only. The case "load 2" needs 2 more hgx-h100; "without rack-0" needs 1 more hgx-h100.',
+        'This purchase applies only to the case today. The case "load 2" needs 2 more hgx-h100; "without rack-0" needs 1 more hgx-h100.',
     ]

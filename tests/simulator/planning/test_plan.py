@@ -148,13 +148,16 @@ def test_the_least_number_of_machines_is_found(files: Path) -> None:
     [
         (
             (13, 0, 7, 3, 0),
-            "13 more m for the demand as recorded; enough for 4 of 4 redrawn demands, which need 0 to 7",
+            "13 more m for the demand as recorded; enough for 4 of 4 resampled demands, which need 0 to 7",
         ),
         (
             (2, 2, None),
-            "2 more m for the demand as recorded; enough for 1 of 2 redrawn demands, which need 2 to more than was tried",
+            "2 more m for the demand as recorded; enough for 1 of 2 resampled demands, which need 2 to more than was tried",
         ),
-        ((None, 4, 4), "no number of m that was tried is enough for the demand as recorded; 2 redrawn demands need 4"),
+        (
+            (None, 4, 4),
+            "no number of m that was tried is enough for the demand as recorded; 2 resampled demands need 4",
+        ),
         ((0,), "0 more m"),
     ],
 )
@@ -168,7 +171,7 @@ def test_the_month_of_a_missed_goal_is_said_for_redrawn_demands_too(files: Path)
     (files / "jobs.csv").write_text(JOBS.splitlines()[0] + "\n" + rows)
     (answer,) = planned(files, "--goal", "wait max < 1min", "--growth", 100, "--draws", 2)["answers"]
     assert answer.endswith(
-        "month 2 after the trace for the demand as recorded; for 2 redrawn demands it is missed in month 2"
+        "month 2 after the trace for the demand as recorded; for 2 resampled demands it is missed in month 2"
     )
 
 

@@ -29,7 +29,7 @@ def test_sacct_tells_jobs_in_all_its_forms(tmp_path: Path, form: Any) -> None:
     assert {shape.recorded_on for shape in trace.shapes} == {"hgx-h100", ""}
     assert "1 job left out: never ran" in " ".join(trace.notes)
     assert "1 job left out: had no GPUs" in " ".join(trace.notes)
-    assert "1 job still ran" in " ".join(trace.notes)
+    assert "1 job still running" in " ".join(trace.notes)
 
 
 def test_a_summary_says_what_was_left_out(tmp_path: Path) -> None:
@@ -127,7 +127,7 @@ def test_what_still_runs_counts_with_its_time_so_far(tmp_path: Path) -> None:
     running = item("Job", "late", JOB["spec"], {"startTime": "2026-11-02T12:05:00Z"})
     trace = read(tmp_path, {"kind": "List", "items": [JOB, running]})
     assert dict(zip(trace.names.tolist(), trace.duration_s.tolist(), strict=True)) == {"train": 14_400, "late": 3600}
-    assert "still ran" in " ".join(trace.notes)
+    assert "still running" in " ".join(trace.notes)
 
 
 def test_a_node_selector_names_the_gpu_as_machines_do(tmp_path: Path) -> None:

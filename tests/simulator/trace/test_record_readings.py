@@ -181,7 +181,7 @@ def test_jobs_of_philly_still_ran_at_the_end_or_have_no_submission(tmp_path: Pat
     ]
     trace = read(tmp_path, log)
     assert facts(trace) == [("a", 0, 25_200, 8, "v"), ("b", 7200, 21_600, 8, "v")]
-    assert "1 job still ran" in " ".join(trace.notes)
+    assert "1 job still running" in " ".join(trace.notes)
 
 
 KALOS = """\
@@ -217,7 +217,7 @@ def test_tasks_of_alibaba_2020_still_ran_at_the_end(tmp_path: Path) -> None:
     tasks = "a,t,1,Terminated,1000.0,2000.0,600.0,29.3,100.0,MISC\nb,t,1,Running,1500.0,,600.0,29.3,100.0,V100\n"
     trace = read(tmp_path, tasks)
     assert [row[1:3] for row in facts(trace)] == [(0, 1000), (500, 500)]
-    assert "1 task still ran" in " ".join(trace.notes)
+    assert "1 task still running" in " ".join(trace.notes)
 
 
 def test_bursts_of_a_swapped_job_are_in_its_summary(tmp_path: Path) -> None:
