@@ -532,7 +532,8 @@ class _Planner:
         folder = saved_clusters.folder_of(Path(spec.trace))
         if folder and folder == Path(spec.fleet or "") and (history := saved_clusters.over_time(folder, today.trace)):
             fleet, absences = history
-            today = replace(today, fleet=fleet, broken=replace(faults.NO_LOST_WORK, maintenance=absences))
+            broken = today.broken if today.broken.any else faults.NO_LOST_WORK  # The real jobs were not interrupted.
+            today = replace(today, fleet=fleet, broken=replace(broken, maintenance=(*broken.maintenance, *absences)))
             self.notes.append(CHANGING_NODES)
             console.note([CHANGING_NODES])
         if spec.queue is None:  # of rules that fit equally well, Muster's is the least likely to have made the record

@@ -26,12 +26,14 @@ MISTAKEN = "left out: still present, but unable to start for a reason other than
 TOO_LARGE = (
     f"counted as demand, although too large for the cluster; to leave one out, delete its row in {records.TRACE}"
 )
-NODES_GONE = "left out: ran on nodes that are gone, and cannot run on any of the remaining nodes"
+NODES_GONE = (
+    f"left out: ran on nodes that are gone, and no remaining node suits them; {records.FLEET} has all nodes for --fleet"
+)
 
 NAMED = 20
 """How many jobs each of these last notes names."""
 
-NEEDS_MORE_NODES = (None, reasons.Reason.TOO_LARGE)
+NO_SUITABLE_NODE = (reasons.Reason.NO_SUCH_NODE, reasons.Reason.NO_SUCH_DEVICE, reasons.Reason.POD_TOO_LARGE)
 
 _decode = msgspec.json.Decoder(list[records.PodRun]).decode
 
@@ -94,7 +96,7 @@ def read(
             unfit.add(own, *filter(None, [verdict]))
             if verdict in (DELETED, MISTAKEN):
                 continue
-        if any(run.node in gone for run in runs) and refusals.replayed(trace.gang(job)) not in NEEDS_MORE_NODES:
+        if any(run.node in gone for run in runs) and refusals.replayed(trace.gang(job)) in NO_SUITABLE_NODE:
             unfit.add(own, NODES_GONE)
             continue
         if not runs and np.isnan(waited[row]):
