@@ -77,7 +77,7 @@ def _notes(state: records.State, trace: jobs.Trace, tenants: set[str]) -> Iterat
         )
     if gaps := [after[0] - before[1] for before, after in zip(state.observed, state.observed[1:], strict=False)]:
         yield (
-            f"the observer was down {units.counted(len(gaps), 'time')}, for {units.duration(sum(gaps))} in total; jobs"
+            f"the observer was down for {units.duration(sum(gaps))}, in {units.counted(len(gaps), 'gap')}; jobs"
             " that were both created and deleted while it was down are missing"
         )
 
