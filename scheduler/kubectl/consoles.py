@@ -17,7 +17,6 @@ from aiohttp import web
 from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import errors
 from scheduler.kubectl import finished_jobs, record_files
-from scheduler.model import reasons
 from scheduler.web.console import files
 
 UNANSWERED = (scheduler_client.Unreachable, *errors.FAILED)
@@ -33,8 +32,8 @@ class Relay:
     """Serves the console's files and proxies its queries to the scheduler, under a secret URL prefix."""
 
     scheduler: scheduler_client.Scheduler
-    fetch_record: Callable[[], Awaitable[record_files.Files]]
     secret: str = field(default_factory=lambda: secrets.token_urlsafe(16))
+    fetch_record: Callable[[], Awaitable[record_files.Files]] | None = None
     _history: "asyncio.Task[scheduler_client.Answer | str] | None" = None
     _stale_at: float = 0.0
 
@@ -70,15 +69,12 @@ class Relay:
         if isinstance(history, str):
             note = f"These are the gangs that the scheduler remembers. The record of jobs is not available: {history}"
             return {**of_scheduler, "note": note}
-        jobs, total = history["jobs"], history["total"]
-        rows = [
-            {"gang": f"{job['namespace']}/{job['name']}", "cells": finished_jobs.cells(job)} for job in reversed(jobs)
-        ]
-        note = f"These are the latest of {reasons.counted(total, 'job')}. kubectl muster history lists more."
-        return {"name": "finished", "rows": rows, "note": note if total > len(jobs) else ""}
+        return finished_jobs.console_table(history)
 
     async def _read_history(self) -> scheduler_client.Answer | str:
         """Return the latest finished jobs, or why the record cannot be read."""
+        if self.fetch_record is None:
+            return "no observer is configured"
         try:
             return await asyncio.to_thread(finished_jobs.listed, await self.fetch_record(), "", "", 0, MOST_JOBS)
         except (*UNANSWERED, bad_input.BadInput) as problem:
@@ -99,7 +95,8 @@ async def serve(where: scheduler_client.Location, port: int, ready: Callable[[st
     """
     async with scheduler_client.scheduler(where) as scheduler:
         relay = Relay(
-            scheduler, functools.partial(record_files.fetch, where, where.service.partition("/")[0], observer)
+            scheduler,
+            fetch_record=functools.partial(record_files.fetch, where, where.service.partition("/")[0], observer),
         )
         runner = web.AppRunner(relay.app(), access_log=None)
         await runner.setup()
