@@ -14,8 +14,9 @@ from scheduler.model import other_owners
 from scheduler.model.resource_slices import nvidia_reader
 
 ADOPT_MIG_INSTANCES = "muster.dev/adopt-mig-instances"
-"""Lets Muster's driver delete the node's MIG instances that it did not create and that no claim uses, now and later. It
-has no effect while the driver stands by.
+"""Allows Muster's driver to delete MIG instances on this node that the driver did not create and that no claim is
+using. This also applies to instances that appear later. The annotation has no effect while the driver is on standby
+because a device plugin or another driver serves the node.
 
 Kind: annotation
 Object: Node

@@ -20,7 +20,7 @@ FOLDER = "release"
 MAX_FILE = 1 << 12
 
 RELEASED = {"key": "gpu.muster.dev/released", "effect": "NoSchedule"}
-"""Marks a GPU that an administrator has taken with `muster-dra-driver health release`.
+"""Marks a GPU that an administrator has taken out of service with `muster-dra-driver health release`.
 
 Kind: device taint
 Object: devices in a ResourceSlice

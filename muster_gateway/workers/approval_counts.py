@@ -28,7 +28,8 @@ Values: a number
 """
 
 PAUSED = "muster.dev/paused-calls"
-"""How many approved MCP calls may send another round, because their server has requested input.
+"""The number of approved MCP calls that are paused because their server has requested input. Each of them may send a
+follow-up request.
 
 Kind: annotation
 Object: Approval

@@ -18,8 +18,8 @@ Values: none
 """
 
 MANAGED = "muster.dev/managed"
-"""Hands a namespace over to Muster. The webhook then gates the new pods that request accelerators, and Muster places
-them.
+"""Enables Muster for a namespace. The webhook then adds a scheduling gate to new pods that request accelerators, and
+Muster places those pods.
 
 Kind: label
 Object: Namespace
@@ -28,8 +28,8 @@ Values: `"true"`
 """
 
 DEVICE_PLUGIN = "muster.dev/device-plugin"
-"""Keeps a managed namespace on the device plugin. Its pods keep their extended resources, even those that the chart
-value `extendedResources` turns into claims elsewhere.
+"""Keeps a managed namespace on the device plugin. The webhook does not convert the extended resources of its pods into
+claims, even if the chart value `extendedResources` lists them.
 
 Kind: label
 Object: Namespace
@@ -38,7 +38,7 @@ Values: `"true"`
 """
 
 IGNORE_SIGNALS = "muster.dev/ignore-health-signals"
-"""Overrules health signals on this node, for as long as the annotation is there.
+"""Makes Muster ignore the listed health signals on this node, until you remove the annotation.
 
 Kind: annotation
 Object: Node
@@ -56,8 +56,9 @@ Values: any text, such as the time of the repair
 """
 
 SHARE_BY_MEMORY = "muster.dev/share-by-memory"
-"""Gives a request of this class that states `memory` but no `milli` a share of that size, instead of a whole GPU. It
-applies to the claims that Muster allocates on its own driver. The chart sets it with `driver.sharesByMemory`.
+"""If a request of this class specifies `memory` but not `milli`, it gets a GPU share with that much memory, instead of
+a whole GPU. This applies to the claims that Muster allocates on its own driver. The chart sets it with
+`driver.sharesByMemory`.
 
 Kind: annotation
 Object: DeviceClass
@@ -105,8 +106,9 @@ Values: the name of the rack
 """
 
 GANG_NAME = "muster.dev/gang-name"
-"""Makes one gang of all pods in the namespace that have this name, whatever owns them. It needs `muster.dev/gang-size`.
-Jobs, JobSets and the other supported workloads form gangs without it.
+"""Groups pods into a gang. All pods in a namespace that have the same value form one gang, even if they have different
+owners. You must also set `muster.dev/gang-size`. Jobs, JobSets and the other supported workloads form gangs
+automatically, and do not need this key.
 
 Kind: annotation or label
 Object: pod template or Pod
@@ -115,7 +117,7 @@ Values: up to 58 lower-case letters, digits, dashes and dots
 """
 
 GANG_SIZE = "muster.dev/gang-size"
-"""The number of pods in the gang that `muster.dev/gang-name` names. The gang is placed once that many exist.
+"""The number of pods in the gang that `muster.dev/gang-name` names. Muster places the gang once that many pods exist.
 
 Kind: annotation
 Object: pod template or Pod
@@ -124,8 +126,8 @@ Values: a number of pods, from 1 to 100000
 """
 
 MIN_MEMBER = "muster.dev/min-member"
-"""Makes the gang elastic. It starts with at least this many pods if capacity or quota is short, and gets the others
-later. By default, a gang needs all its pods.
+"""Makes the gang elastic. If there is not enough capacity or quota for all pods, the gang starts with at least this
+many, and Muster adds the others later. By default, a gang needs all its pods.
 
 Kind: annotation
 Object: workload, pod template or Pod
@@ -145,7 +147,7 @@ Values: a name of up to 63 characters, such as `worker`
 
 RANK = "muster.dev/rank"
 """The position of the pod in its gang. Consecutive ranks are placed close together. By default, the rank is the index
-that the pod's owner gave it, or follows from the pod's name.
+that the pod's owner gave it, or is derived from the pod's name.
 
 Kind: annotation
 Object: Pod
@@ -229,8 +231,9 @@ Values: `"true"` or `"false"` (the default)
 """
 
 COMMUNICATES = "muster.dev/communicates"
-"""With `"false"`, declares that the pods exchange little data with each other. Crossing a topology level then costs the
-gang nothing, and it waits neither for a faster placement nor for one GPU model.
+"""With `"false"`, declares that the pods exchange little data with each other. Muster then assumes that spanning
+several topology domains does not slow the gang down. The gang does not wait for a faster placement or for a single GPU
+model.
 
 Kind: annotation
 Object: workload, pod template or Pod
@@ -248,7 +251,7 @@ Values: `"true"` or `"false"` (the default)
 """
 
 WORKLOAD_TYPE = "muster.dev/workload-type"
-"""Overrides whether the pods count as a service, which has no end, or as a job.
+"""Overrides whether the pods count as a service, which runs indefinitely, or as a job.
 
 Kind: annotation
 Object: pod template or Pod
@@ -268,8 +271,8 @@ Values: the name of a ScoringPolicy
 """
 
 EXPECTED_S = "muster.dev/expected-seconds"
-"""How long you expect the gang to run. Muster uses it to order the queue, to backfill, to let long resumable jobs
-yield to short ones, and to estimate start times. It is not a limit. If earlier runs of the same template took
+"""How long you expect the gang to run. Muster uses this time to order the queue, to backfill, to preempt long resumable
+jobs for short ones, and to estimate start times. It is not a time limit. If earlier runs of the same template took
 longer, Muster uses their run times instead.
 
 Kind: annotation
@@ -289,7 +292,7 @@ Values: a duration such as `90m`, `1h30m` or `7d`
 """
 
 SOFT_TIME_LIMIT = "muster.dev/soft-time-limit"
-"""When the gang has run this long, it is the first to be preempted if another gang waits. The annotation can only
+"""Once the gang has run this long, it is the first to be preempted if another gang is waiting. The annotation can only
 shorten the limit of the tenant or the cluster.
 
 Kind: annotation
@@ -299,8 +302,8 @@ Values: a duration such as `90m`, `1h30m` or `7d`
 """
 
 PREEMPTIBLE = "muster.dev/preemptible"
-"""With `"false"`, the gang is not preempted or moved for another gang. This does not protect GPUs that its tenant
-borrows, and time limits and Reservations still apply.
+"""With `"false"`, the gang is not preempted or moved for another gang. Muster can still reclaim GPUs that the gang's
+tenant has borrowed, and time limits and Reservations still apply.
 
 Kind: annotation
 Object: workload, pod template or Pod
@@ -310,8 +313,8 @@ Values: `"true"` (the default) or `"false"`
 
 MAY_BORROW = "muster.dev/may-borrow"
 """With `"false"`, the gang waits for its tenant's nominal quota instead of borrowing GPUs that another tenant could
-reclaim. This includes `muster.dev/preemptible: "false"`. Use it for a task that cannot restart. A gang that is larger
-than the nominal quota does not start.
+reclaim. This also implies `muster.dev/preemptible: "false"`. Use it for a task that cannot be restarted. A gang that is
+larger than the nominal quota does not start.
 
 Kind: annotation
 Object: workload, pod template or Pod
@@ -320,9 +323,10 @@ Values: `"true"` (the default) or `"false"`
 """
 
 RESUMABLE = "muster.dev/resumable"
-"""With `"true"`, the job declares that it continues from a checkpoint. It may then start early on nodes that are
-reserved for another gang, until that gang can start, and may be moved so that a gang with larger pods fits. With
-`--preempt execute`, it also yields to a much shorter job once it has run for at least an hour since its last start.
+"""With `"true"`, declares that the job can resume from a checkpoint. The job may then start early on nodes that are
+reserved for another gang, and run there until that gang can start. Muster may also move the job to make room for a gang
+with larger pods. With `--preempt execute`, Muster also preempts the job for a much shorter one, once the job has run
+for at least an hour since its last start.
 
 Kind: annotation
 Object: workload, pod template or Pod
@@ -332,17 +336,18 @@ Values: `"true"` or `"false"`; the default is the Tenant's `resumable`, or else 
 
 HOLD = "muster.dev/hold"
 """With `"true"`, a waiting workload does not start. It keeps its position in the queue and reserves nothing. Running
-pods are not affected. `kubectl muster hold` sets it.
+pods are not affected. `kubectl muster hold` sets this annotation.
 
 Kind: annotation
 Object: workload or Pod
 Set by: user
-Values: `"true"` or `"false"`; any other value holds nothing, and gets a warning
+Values: `"true"` or `"false"`; any other value causes a warning, and does not put the workload on hold
 """
 
 CHECKPOINT = "muster.dev/last-checkpoint"
-"""When the running gang last saved its work. Update it after each checkpoint: it ends a notice of eviction, and Muster
-reports lost work from this time. It does not make the gang more likely to be preempted or moved.
+"""The time at which the running gang last saved its work. Update it after each checkpoint. If the gang has been given
+notice of an eviction, the update ends the notice period. Muster also counts lost work from this time. The annotation
+does not make the gang more likely to be preempted or moved.
 
 Kind: annotation
 Object: workload or Pod
@@ -351,8 +356,9 @@ Values: an RFC 3339 time such as `2026-12-01T08:30:00Z`
 """
 
 REPLACE_UNHEALTHY = "muster.dev/replace-unhealthy-pods"
-"""Lets Muster evict a pod of the gang whose GPU or node has been faulty for 30 seconds, so that its controller recreates
-it. Muster does not do so on a hint, if that would fail the job, or if a working pod's replacement has no capacity.
+"""Lets Muster evict a pod of the gang whose GPU or node has been faulty for 30 seconds, so that the pod's controller
+recreates it. Muster does not evict the pod if the health signal only makes Muster avoid the node, if the eviction would
+make the job fail, or if the pod may still be working and there is no capacity for its replacement.
 
 Kind: annotation
 Object: workload or Pod
@@ -361,7 +367,9 @@ Values: `"true"`
 """
 
 NOTICE_PERIOD = "muster.dev/notice-period"
-"""How long before a planned eviction the gang's pods get `muster.dev/eviction-time`. `--max-notice-s` limits it.
+"""Requests advance notice of a planned eviction, so that the gang can save its work. Muster sets
+`muster.dev/eviction-time` on the gang's pods this long before it evicts them. The scheduler's option `--max-notice-s`
+sets the maximum.
 
 Kind: annotation
 Object: workload, pod template or Pod
@@ -370,9 +378,10 @@ Values: a duration such as `90s` or `5m`
 """
 
 EVICTION_TIME = "muster.dev/eviction-time"
-"""When the gang's notice of eviction ends. Mount it with a `downwardAPI` volume, and save a checkpoint when it appears.
-Muster removes it if the eviction is cancelled. If the preemptor was deleted, it stays for up to one more notice period,
-in which a retry of the preemptor may evict the gang at once.
+"""The time at which the gang's notice period ends and Muster may evict the gang. Mount it with a `downwardAPI` volume,
+and save a checkpoint when it appears. Muster removes it if the eviction is cancelled. If the preempting workload was
+deleted, the annotation stays for up to one more notice period. If that workload is retried during this time, Muster may
+evict the gang immediately.
 
 Kind: annotation
 Object: Pod
@@ -381,7 +390,8 @@ Values: an RFC 3339 time such as `2026-12-01T08:30:00Z`
 """
 
 NOTICED = "muster.dev/EvictionNotice"
-"""Records since when, and why, the pod's gang has notice of an eviction. A new leader continues the notice from it.
+"""Records when and why the pod's gang was given notice of an eviction. After a failover, the new leader uses this
+condition to continue the notice period.
 
 Kind: condition
 Object: Pod
@@ -390,9 +400,10 @@ Values: an eviction reason such as `PreemptedByPriority`
 """
 
 TENANT = "muster.dev/tenant"
-"""The tenant that a gang counts against, in quotas and metrics. A pod without the label belongs to the tenant that its
-namespace's label names, or else to a tenant named like the namespace. The webhook writes the result on the pod.
-A workload can choose a Tenant other than that of its namespace only if the Tenant's `spec.namespaces` allows it.
+"""The tenant that a gang counts against, in quotas and metrics. If a pod does not have this label, Muster uses the
+label of the pod's namespace. If the namespace has none either, the tenant has the same name as the namespace. The
+webhook writes the resulting tenant on the pod. A workload can choose a Tenant other than that of its namespace only if
+the Tenant's `spec.namespaces` allows it.
 
 Kind: label
 Object: Namespace, workload or Pod
@@ -420,8 +431,8 @@ Values: the name of an InferencePool
 """
 
 WANTED_REPLICAS = "muster.dev/wanted-replicas"
-"""The number of replicas that the load calls for, whether or not they fit. You or your autoscaler set it, and
-`muster-gateway scaler` asks for no more than this.
+"""The number of replicas that the current load requires, whether or not they fit in the cluster. You or your autoscaler
+set it. `muster-gateway scaler` never requests more replicas than this.
 
 Kind: annotation
 Object: a scaled workload, such as a Deployment
@@ -489,9 +500,9 @@ Values: the level and the name of the domain
 
 WITHOUT_CAPACITY = "muster.dev/without-capacity"
 """What Muster's admission check does with a Workload that has quota, but does not fit on the nodes. With `wait`, the
-check stays `Pending` and the gang waits in Muster's queue. With `admit`, the check is `Ready` and the pods wait there,
-which a node autoscaler needs if Muster does not detect it. With `retry`, the Workload loses its quota and its position
-in Kueue's queue.
+check stays `Pending` and the gang waits in Muster's queue. With `admit`, the check becomes `Ready`, so the pods are
+created and then wait in Muster's queue. Use `admit` if you have a node autoscaler that Muster does not detect. With
+`retry`, the Workload loses its quota and its position in Kueue's queue.
 
 Kind: annotation
 Object: AdmissionCheck
@@ -529,7 +540,8 @@ Values: the time of the eviction
 """
 
 LATE_POD = "muster.dev/late-pod"
-"""Marks a gang admitted by Kueue that has one pod beyond `muster.dev/gang-size`, which may be created late or never.
+"""Marks a gang that Kueue has admitted and that has one more pod than `muster.dev/gang-size` says. The extra pod may be
+created late, or never.
 
 Kind: annotation
 Object: Pod
@@ -558,7 +570,8 @@ Values: device names
 """
 
 PLANNED_START = "muster.dev/planned-start"
-"""When the pod's gang got its devices. Pods that join the gang later have the same value, and a new leader reads it.
+"""When the pod's gang got its devices. Pods that join the gang later get the same value. After a failover, the new
+leader reads the start time from this annotation.
 
 Kind: annotation
 Object: Pod, GangPlacement
@@ -567,7 +580,8 @@ Values: a time in RFC 3339
 """
 
 FIRST_START = "muster.dev/first-start"
-"""When a gang that was moved had started before its moves. This keeps its turn for its tenant's quota.
+"""The original start time of a gang that Muster has moved. Muster uses this time when it decides which gangs are within
+the tenant's quota, so a move does not put the gang behind newer ones.
 
 Kind: annotation
 Object: Pod, GangPlacement
@@ -576,7 +590,8 @@ Values: a time in RFC 3339
 """
 
 BACKFILLS_FOR = "muster.dev/backfills-for"
-"""The starving gangs on whose reserved nodes a resumable gang has started. They evict it when that lets them start.
+"""Shows that this resumable gang has started on nodes that are reserved for the listed gangs, which have waited for a
+long time. Muster evicts the resumable gang when that allows those gangs to start.
 
 Kind: annotation
 Object: Pod, GangPlacement
@@ -585,7 +600,8 @@ Values: gangs as `namespace/name`, separated by spaces
 """
 
 QUEUED_AT = "muster.dev/queued-at"
-"""The queue position of a service's replica that waits, or that has inherited its position. A new leader reads it.
+"""The queue position of a service's replica that is waiting, or that has inherited the position of an earlier replica.
+After a failover, the new leader restores the position from this annotation.
 
 Kind: annotation
 Object: Pod
@@ -603,7 +619,8 @@ Values: a number of pods
 """
 
 SINGLE_NODE = "muster.dev/single-node"
-"""Whether all pods of the claim's gang are on one node. The driver then prepares it without `nvidia-imex`.
+"""Whether all pods of the claim's gang are on one node. If they are, the driver prepares the claim without
+`nvidia-imex`.
 
 Kind: annotation
 Object: ResourceClaim
@@ -632,7 +649,8 @@ Values: JSON
 """
 
 ORIGINAL_AFFINITY = "muster.dev/original-node-affinity"
-"""The required node affinity that a pod without devices had before Muster narrowed it to the plan of its gang.
+"""The required node affinity that a pod without devices had before Muster restricted that affinity to match the gang's
+placement.
 
 Kind: annotation
 Object: Pod
@@ -641,8 +659,9 @@ Values: JSON
 """
 
 ADDED_DELETION_COST = "muster.dev/added-deletion-cost"
-"""The value that Muster gave `controller.kubernetes.io/pod-deletion-cost`, to steer a Deployment's scale-down. If the
-two differ on any of its pods, somebody else sets the costs, and Muster removes its own.
+"""The value that Muster gave `controller.kubernetes.io/pod-deletion-cost`, to control which pods a Deployment removes
+when it scales down. If the two annotations differ on any pod of the Deployment, Muster assumes that someone else is
+setting the costs, and removes its own values.
 
 Kind: annotation
 Object: Pod
@@ -661,7 +680,7 @@ Values: `"true"`
 """
 
 SCALE_UP_HINT = "muster.dev/scale-up-hint"
-"""Identifies the terms of a preferred node affinity with which Muster shows Karpenter where a gang needs nodes. The
+"""Identifies the preferred node affinity terms that Muster adds to tell Karpenter where a gang needs nodes. The
 terms require that this label does not exist, so do not set it on a node.
 
 Kind: label
@@ -684,8 +703,8 @@ NO_DRIVER = "scheduler.muster.dev"
 """The driver name for opaque claim configuration that only the scheduler reads. Drivers ignore other drivers' config."""
 
 TERM = "muster.dev/term"
-"""The term of the last leader that worked on an unfinished placement. It keeps an earlier leader from writing to the
-object.
+"""The leadership term of the last leader that worked on an unfinished placement. It keeps an earlier leader from
+writing to the object.
 
 Kind: annotation
 Object: Pod and ResourceClaim
@@ -694,8 +713,8 @@ Values: a number
 """
 
 SCORED = "muster.dev/scored"
-"""No node has this resource. The webhook adds a request for 0 of it to pods about which kube-scheduler should consult
-Muster's extender.
+"""Makes kube-scheduler consult Muster's extender about a pod. The webhook adds a request for 0 of this resource to such
+pods. No node has the resource.
 
 Kind: extended resource
 Object: Pod
@@ -727,8 +746,8 @@ EVICTED_BY = "Muster: "
 """The condition of pods that are about to be deleted, and the prefix of its message when Muster evicts them."""
 
 EVICTED = "muster.dev/Evicted"
-"""Records why Muster evicts the pod. Muster also sets the condition `DisruptionTarget`, but Kubernetes can overwrite
-that one.
+"""Records why Muster is evicting the pod. Muster also sets the condition `DisruptionTarget`, but Kubernetes can
+overwrite that one.
 
 Kind: condition
 Object: Pod

@@ -17,8 +17,10 @@ INTERNAL = {"avoided", "conformance", "other-driver", "passthrough", "renamed", 
 SECTIONS = {"user": "Set on workloads", "administrator": "Set by administrators", "Muster": "Written by Muster"}
 INTRODUCTION = """
 This page lists every label, annotation, taint and other key that starts with `muster.dev/`. A *workload* is the object
-that owns the pods, such as a Job or a JobSet. In general, an annotation on the workload applies to the whole gang, and
-one on a pod template applies to the pods of that template. Annotation values are strings, so quote numbers and `"true"`.
+that owns the pods, such as a Job or a JobSet. A *gang* is a group of pods that Muster places together, and a *domain*
+is one unit of a topology level, such as one rack. In general, an annotation on the workload applies to the whole gang,
+and one on a pod template applies to the pods of that template. Annotation values are strings, so quote numbers and
+`"true"`.
 """
 
 

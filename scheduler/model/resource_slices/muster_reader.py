@@ -10,7 +10,7 @@ from scheduler.model import devices, nodes
 from scheduler.model.resource_slices import device_attributes, fields, nvlink_peers
 
 ANNOTATION = "muster.dev/node"
-"""What Muster's driver knows about the node as a whole, for the scheduler.
+"""Information about the node as a whole, which Muster's driver publishes for the scheduler.
 
 Kind: annotation
 Object: ResourceSlice
