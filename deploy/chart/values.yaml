@@ -5,12 +5,13 @@
 #
 # `helm test muster --namespace muster-system` then checks that all parts are connected.
 
-# `schedule`: Muster places the gangs of the namespaces that you label. `observe`: it only keeps the record of jobs.
+# `schedule`: Muster places the gangs of the namespaces that you label. `observe`: Muster only records jobs, and
+# schedules nothing.
 mode: schedule
 
-# The record of GPU jobs and nodes, for tuning and capacity planning (docs/reference/observe.md). One read-only
-# Deployment, the observer, keeps it. It takes its image, resources, nodeSelector, affinity and tolerations, and the
-# settings level-labels, extra-accelerators and extra-drivers, from `scheduler`.
+# The record of GPU jobs and nodes, for tuning and capacity planning (docs/reference/observe.md). The record is kept by
+# the observer, a Deployment that only reads from the cluster. The observer takes its image, resources, nodeSelector,
+# affinity and tolerations, and the settings level-labels, extra-accelerators and extra-drivers, from `scheduler`.
 record:
   # Whether the observer also runs with `mode: schedule`.
   enabled: true
@@ -21,7 +22,7 @@ record:
   storageClass: ""
   # The name of an existing PersistentVolumeClaim to use instead.
   existingClaim: ""
-  # The size of the volume, in whole Gi. When the record fills an eighth of it, the oldest jobs are dropped.
+  # The size of the volume, in whole Gi. When the record fills one eighth of the volume, the oldest jobs are dropped.
   size: 1Gi
 
 # Where Muster's images come from.
@@ -52,7 +53,7 @@ scheduler:
   # leader fails.
   replicas: 2
   # The port on which the API server calls the webhook. In private GKE and EKS clusters the API server can reach only a
-  # few ports of a pod: use 10250 there. On Fargate that port is the kubelet's: use 8443.
+  # few ports of a pod, so use 10250 there. On Fargate, the kubelet uses port 10250, so use 8443.
   webhookPort: 9444
   # Run the scheduler in the node's network. You need this on EKS with the pod network of Calico or Cilium, which the
   # API server cannot reach. Also set `webhookPort` to a port such as 8443.
@@ -60,16 +61,17 @@ scheduler:
   # Options of `muster-scheduler run`, without the leading dashes (docs/reference/flags.md).
   #   settings: {preempt: execute, min-runtime: 10m, time-limit: 7d}
   settings: {}
-  # The name of a Secret in Muster's namespace for a protected `settings.prometheus`, with any of the keys token,
-  # username, password, headers and ca.crt (docs/guides/gpu-failures.md). A change takes effect without a restart.
+  # The name of a Secret in Muster's namespace with the credentials for the server in `settings.prometheus`. It can have
+  # any of the keys token, username, password, headers and ca.crt (docs/guides/gpu-failures.md). A change takes effect
+  # without a restart.
   prometheusSecret: ""
   # The contents of the files for --quotas, --fabric and --policy (docs/guides/tuning.md). A change takes effect without
   # a restart.
   #   documents: {quotas: {apiVersion: muster.dev/v1alpha1, kind: Quotas, ...}}
   documents: {}
-  # The resources of each replica. In a cluster with 150,000 pods, request a whole core and 1Gi. The limit is twice
-  # that, because a leader that loses its Lease briefly holds two copies of the cluster's state. Raise it if your pods
-  # have many labels or annotations.
+  # The resources of each replica. In a cluster with 150,000 pods, request a whole core and 1Gi. The memory limit is
+  # twice that amount, because a leader that loses its Lease briefly holds two copies of the cluster's state. Raise the
+  # limit if your pods have many labels or annotations.
   resources:
     requests: {cpu: 250m, memory: 256Mi}
     limits: {memory: 2Gi}
@@ -83,9 +85,9 @@ scheduler:
   tolerations:
     - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
   decisions:
-    # The size of the volume for the decision log, which `muster-sim replay --audit` replays, in whole Gi. The oldest
-    # logs are deleted before it is full. Without a storage class or a claim, the log is lost with the pod, and so with
-    # every upgrade.
+    # The size of the volume for the decision log, in whole Gi. You can replay this log with
+    # `muster-sim replay --audit`. The oldest logs are deleted before the volume is full. Without a storage class or a
+    # claim, the log is lost whenever the pod is replaced, which includes every upgrade.
     size: 8Gi
     # The storage class of a PersistentVolumeClaim that the chart creates for the decision log. It must support
     # ReadWriteMany, because replicas on several nodes write to it.
@@ -95,8 +97,9 @@ scheduler:
 
 # The DaemonSet of muster-dra-driver, Muster's own DRA driver, which lets Muster choose the exact GPUs and NICs.
 driver:
-  # Whether to install the driver. It stands by on nodes that a device plugin or another GPU driver serves. Muster
-  # places the pods of managed namespaces on the GPUs of those nodes with or without it.
+  # Whether to install the driver. The driver stays on standby on nodes that a device plugin or another GPU driver
+  # serves. Muster places the pods of managed namespaces on the GPUs of those nodes whether or not its own driver is
+  # installed.
   enabled: true
   # For a trial without GPUs: a machine model, such as `hgx-h100`, that the driver simulates on every untainted node.
   # In managed namespaces, pods that ask for `nvidia.com/gpu` then get these GPUs. The driver refuses to run on a node
@@ -131,8 +134,8 @@ driver:
   # Create the DeviceClasses gpu.nvidia.com and mig.nvidia.com for Muster's devices, so that claims written for NVIDIA's
   # DRA driver work unchanged. That driver must no longer serve GPUs in the cluster.
   nvidiaClasses: false
-  # Give a claim that requests `memory` but no `milli` a share of that size, as NVIDIA's DRA driver does with consumable
-  # shares. By default, it gets a whole GPU with at least that much memory.
+  # If a claim requests `memory` but not `milli`, give it a GPU share with that much memory, as NVIDIA's DRA driver does
+  # with consumable shares. By default, the claim gets a whole GPU with at least that much memory.
   sharesByMemory: false
 
 # The StatefulSet of muster-gateway. It tells Envoy, or a gateway built on Envoy, who sent a request, whether it is
@@ -191,43 +194,45 @@ certificates:
   # installed. `secret`: you provide the Secret muster-scheduler-tls with tls.crt, tls.key and ca.crt, and set
   # `authority`. With `kubeScheduler.enabled`, also provide muster-extender-client, with the same three keys and a
   # client certificate from the same CA. When you switch from `muster` to `secret`, create the Secret after the upgrade,
-  # which deletes Muster's own. New pods wait for it while the old ones keep running.
+  # because the upgrade deletes Muster's own Secret. New pods wait for your Secret while the old pods keep running.
   source: muster
   # The CA certificate as base64-encoded PEM. It is used only with `source: secret`.
   authority: ""
 
 # How pods in managed namespaces get the scheduling gate muster.dev/placement. `webhook`: from Muster's webhook, which
 # also validates annotations and implements `extendedResources`. `policy`: from a MutatingAdmissionPolicy inside the API
-# server, on Kubernetes 1.36 and later. `both`: from the webhook and, on 1.36 and later, for jobs also from the policy, so
-# that they wait while Muster is down. `none`: the chart installs neither.
+# server, on Kubernetes 1.36 and later. `both`: from the webhook. On 1.36 and later, the policy also gates the pods of
+# jobs, so that they wait while Muster is down. `none`: the chart installs neither.
 gate: webhook
 
 # Whether Muster binds the pods that have `schedulerName: muster` (docs/reference/binding.md). This lets the scheduler
 # create pods/binding, and get and patch PersistentVolumeClaims, in all namespaces. Other pods are gated as before.
 bindPods: false
 
-# Whether Muster's evictions cost Jobs and JobSets no retries (docs/reference/workloads.md). This lets the scheduler patch
-# them in all namespaces; an admission policy limits that to `spec.suspend` and `spec.podReplacementPolicy`. With
-# `false`, it evicts as a drain does.
+# Whether Muster evicts Jobs and JobSets in a way that does not use up their retries (docs/reference/workloads.md). This
+# allows the scheduler to patch Jobs and JobSets in all namespaces. An admission policy limits those patches to
+# `spec.suspend` and `spec.podReplacementPolicy`. With `false`, Muster evicts pods in the same way as a node drain.
 suspendJobs: true
 
 # Whether to refuse GPU pods of managed namespaces that bypass the queue, for example with `nodeName` or by losing their
-# gate. `auto`: Muster's webhook does so while there are quotas, time limits or reservations. `true`: a
-# ValidatingAdmissionPolicy always does so, also with `gate: policy` and while Muster is down. `false`: nothing does.
+# gate. `auto`: Muster's webhook refuses them if the cluster has quotas, time limits or reservations. `true`: a
+# ValidatingAdmissionPolicy always refuses them, even with `gate: policy` and while Muster is down. `false`: such pods
+# are not refused.
 protectQueue: auto
 
 # Extended resources that the webhook turns into claims in managed namespaces, each with its DeviceClass. Manifests
 # written for NVIDIA's device plugin then get exact devices without a change. Gangs that run on the device plugin need
 # no entry. Namespaces with the label muster.dev/device-plugin=true stay on the plugin regardless.
 #   extendedResources: {nvidia.com/gpu: gpu.muster.dev}
-# After a colon, a size in thousandths makes each unit a share, as for the plugin's time slices.
+# To turn each unit into a share of a GPU, as with the plugin's time slices, add a colon and the size of the share in
+# thousandths.
 #   extendedResources: {nvidia.com/gpu.shared: "shared.muster.dev:250"}
 extendedResources: {}
 
-# Whether only Muster may allocate the devices of its driver: `true`, `false` or `auto`. A device taint keeps
-# kube-scheduler off them, and an admission policy does the same for other schedulers (docs/reference/ownership.md).
-# This needs Kubernetes 1.37; `auto` checks the API server. Without Muster's driver, `true` takes over all devices of
-# NVIDIA's DRA driver, and `auto` keeps them only if Muster owns them already.
+# Whether only Muster may allocate the devices of its driver: `true`, `false` or `auto`. A device taint prevents
+# kube-scheduler from allocating them, and an admission policy does the same for other schedulers
+# (docs/reference/ownership.md). This needs Kubernetes 1.37; `auto` checks the API server. Without Muster's driver,
+# `true` takes over all devices of NVIDIA's DRA driver, and `auto` keeps them only if Muster owns them already.
 ownership: auto
 
 # The nodes on which only Muster may allocate the devices of NVIDIA's DRA driver, or `all`. Pods in every namespace then
@@ -236,13 +241,13 @@ ownership: auto
 #   ownedNodes: {gpu.nvidia.com: all}
 ownedNodes: {}
 
-# Whether to register Muster as an admission check of Kueue: `true`, `false` or `auto`. `auto` does so if Kueue is
-# installed.
+# Whether to register Muster as an admission check of Kueue: `true`, `false` or `auto`. `auto` registers the check if
+# Kueue is installed.
 kueue: auto
 
 # A second, unmodified kube-scheduler that consults Muster's extender, for clusters whose own kube-scheduler you cannot
-# configure (GKE, EKS, AKS). Only pods whose nodes kube-scheduler chooses need it. They select it with `schedulerName:
-# muster-kube-scheduler`.
+# configure (GKE, EKS, AKS). You need it only for pods whose nodes are chosen by kube-scheduler. Those pods select it
+# with `schedulerName: muster-kube-scheduler`.
 kubeScheduler:
   # Whether to install it.
   enabled: false
@@ -256,10 +261,10 @@ kubeScheduler:
   resources:
     requests: {cpu: 100m, memory: 128Mi}
 
-# Which of the scheduler's endpoints require a token, on the port that asks for no client certificate. `explain`:
+# Which of the scheduler's endpoints require a token, on the port that does not require a client certificate. `explain`:
 # /explain, which shows the names of gangs, nodes and tenants. `all`: /metrics too. `nothing`: none. The token must be
 # that of the ServiceAccount muster-reader, or of a subject that you bind to the ClusterRole of that name; `kubectl
-# muster` obtains one by itself. The webhook and the probes never require a token.
+# muster` obtains a token automatically. The webhook and the probes never require a token.
 protect: explain
 
 # The NetworkPolicies of Muster's pods.

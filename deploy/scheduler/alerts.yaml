@@ -28,8 +28,8 @@ groups:
         annotations:
           summary: Kueue's queues with Muster's admission check are blocked, because muster-scheduler has no leader
           description: >-
-            These queues admit no Workload. To let them run without Muster, run "kubectl muster bypass". The alert
-            lasts until Muster is back; then run "kubectl muster bypass --undo".
+            These queues cannot admit any Workloads. To let them run without Muster, run "kubectl muster bypass". The
+            alert lasts until Muster is back; then run "kubectl muster bypass --undo".
 
       - alert: MusterWebhookDown
         expr: max by (cluster) (muster_webhook_up) == 0
@@ -61,8 +61,8 @@ groups:
           summary: >-
             {{ $labels.instance }} has not seen changes to {{ $labels.kind }} for {{ $value | humanizeDuration }}
           description: >-
-            The scheduler cannot open a watch. Either the API server is unreachable, or the ServiceAccount may not watch
-            this kind. Search the log for "watch interrupted".
+            The scheduler cannot open a watch. Either the API server is unreachable, or the ServiceAccount is not
+            allowed to watch this kind. Search the log for "watch interrupted".
 
       - alert: MusterKindUnavailable
         expr: max by (cluster, kind) (muster_mirror_unavailable) > 0
@@ -72,8 +72,8 @@ groups:
         annotations:
           summary: The scheduler cannot list {{ $labels.kind }}
           description: >-
-            Decisions that need this kind wait, and all others go on. The log has the API server's error. Check the
-            kind's conversion webhook, and the ServiceAccount's permissions.
+            Decisions that depend on this kind are postponed, and all others continue. The log has the API server's
+            error. Check the kind's conversion webhook, and the ServiceAccount's permissions.
 
       - alert: MusterQueueBlocked
         expr: >-
@@ -83,8 +83,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No gang starts, because the leader cannot list {{ $labels.kind }}
-          description: Every start depends on this kind. Check its CRD, and the ServiceAccount's permissions.
+          summary: No gang can start, because the leader cannot list {{ $labels.kind }}
+          description: >-
+            Muster must read this kind before it starts any gang. Check the kind's CRD, and the ServiceAccount's
+            permissions.
 
       - alert: MusterObjectsQuarantined
         expr: max by (cluster, kind) (muster_quarantined_objects) > 0
@@ -93,8 +95,8 @@ groups:
         annotations:
           summary: The scheduler has set aside {{ $value }} {{ $labels.kind }} after an internal error
           description: >-
-            Running pods keep their GPUs, and other gangs still start. The log names each object, which is tried again
-            when it changes. Report the traceback as a bug.
+            Running pods keep their GPUs, and other gangs still start. The log names each object. The scheduler tries an
+            object again when the object changes. Report the traceback as a bug.
 
       - alert: MusterInternalErrors
         # The first error of a side task begins a series, which is no increase.
@@ -106,8 +108,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} restarted its part {{ $labels.part }} after an internal error"
           description: >-
-            The part `term` is scheduling itself. Any other is a side task, without which gangs still start. Report the
-            traceback in the log as a bug.
+            The part `term` is scheduling itself. The other parts are background tasks, and gangs can still start
+            without them. Report the traceback in the log as a bug.
 
       - alert: MusterSchedulingRestarts
         # The retries of an object that was set aside count too, but soon become rare.
@@ -118,7 +120,7 @@ groups:
         annotations:
           summary: Scheduling keeps restarting after internal errors
           description: >-
-            Gangs start late or not at all. The log has the tracebacks. Remove the objects that it names, or run
+            Gangs start late or not at all. The log has the tracebacks. Remove the objects that the log names, or run
             `kubectl muster bypass` to let pods start without Muster.
 
       - alert: MusterApiRefuses
@@ -126,10 +128,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The API server answers {{ $labels.code }} to {{ $labels.verb }} of {{ $labels.resource }}
+          summary: >-
+            The API server is returning {{ $labels.code }} for {{ $labels.verb }} requests on {{ $labels.resource }}
           description: >-
             For 401 and 403, compare the ServiceAccount's permissions with deploy/scheduler/rbac.yaml. For 422, check
-            that the versions of the CRDs and the API server suit this scheduler.
+            that the versions of the CRDs and the API server are compatible with this scheduler.
 
       - alert: MusterApiFails
         expr: sum by (cluster, instance) (increase(muster_api_requests_total{code=~"none|5.."}[10m])) >= 20
@@ -138,8 +141,8 @@ groups:
         annotations:
           summary: "{{ $value | humanize }} requests of {{ $labels.instance }} to the API server failed in 10 minutes"
           description: >-
-            The scheduler retries with backoff, and gangs start late meanwhile. Check the health of the API server and
-            the network path to it.
+            The scheduler retries with backoff, so gangs start late until the requests succeed. Check the health of the
+            API server and the network path to it.
 
       - alert: MusterPlansFail
         expr: sum by (cluster, instance) (increase(muster_failed_plans_total[10m])) >= 3
@@ -158,8 +161,8 @@ groups:
         annotations:
           summary: A gang holds devices that another claim also holds
           description: >-
-            Another scheduler allocates the same devices as Muster. The DeviceConflict Events name the claims. Delete
-            one of the pods, and turn on the chart value ownership or apply deploy/scheduler/ownership.yaml.
+            Another scheduler is allocating the same devices as Muster. The DeviceConflict Events name the claims.
+            Delete one of the pods, and turn on the chart value ownership or apply deploy/scheduler/ownership.yaml.
 
       - alert: MusterFencedWrites
         expr: increase(muster_fenced_writes_total[10m]) > 0
@@ -186,7 +189,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.kind }} {{ $labels.name }} is refused"
+          summary: "{{ $labels.kind }} {{ $labels.name }} was refused"
           description: >-
             Its last accepted version stays in effect. Run `kubectl muster doctor` to see which field is wrong.
 
@@ -207,10 +210,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} GPU nodes get no new gang: {{ $labels.reason }}"
+          summary: "{{ $value }} GPU nodes are excluded from new placements: {{ $labels.reason }}"
           description: >-
-            `kubectl muster doctor` names the nodes, their faults and the remedies. Repair them, or overrule a health
-            signal that is false. Cordoned and tainted nodes do not raise this alert.
+            `kubectl muster doctor` names the nodes, their faults and the remedies. Repair the nodes, or tell Muster to
+            ignore a health signal that is wrong. Cordoned and tainted nodes do not raise this alert.
 
       - alert: MusterPrometheusFailing
         expr: max by (cluster) (muster_prometheus_failing) > 0
@@ -218,7 +221,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Muster gets no GPU metrics, so it detects no idle or hung gang
+          summary: Muster is not receiving GPU metrics, so it cannot detect idle or hung gangs
           description: >-
             `kubectl muster doctor` shows the error. Check the server at --prometheus, its credentials, and that it
             scrapes the GPU exporter. This alert cannot fire if the server that evaluates it is down itself.
@@ -231,8 +234,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not write its decision log"
           description: >-
-            Scheduling goes on, but later decisions cannot be replayed. The volume of --audit-folder is full, stalled or
-            not writable. Repair it and restart this replica, which ends the alert.
+            Scheduling continues, but later decisions cannot be replayed. The volume of --audit-folder is full, stalled
+            or not writable. Repair it and restart this replica, which ends the alert.
 
   - name: muster-speed
     rules:
@@ -247,8 +250,8 @@ groups:
         annotations:
           summary: An iteration of the control loop of {{ $labels.instance }} took more than 5 seconds
           description: >-
-            Webhook calls to this replica timed out meanwhile, so pods may have bypassed the queue. Check whether the
-            scheduler has enough CPU.
+            Webhook calls to this replica timed out during that time, so pods may have bypassed the queue. Check whether
+            the scheduler has enough CPU.
 
       - alert: MusterExtenderSlow
         expr: >-
@@ -269,7 +272,8 @@ groups:
           severity: warning
         annotations:
           summary: Iterations of the control loop of {{ $labels.instance }} take {{ $value | humanizeDuration }}
-          description: The extender and the webhook wait meanwhile. Check whether the scheduler has enough CPU.
+          description: >-
+            The extender and the webhook cannot respond during an iteration. Check whether the scheduler has enough CPU.
 
       - alert: MusterGangsBoundLate
         expr: >-
@@ -279,7 +283,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Gangs that fit at once take {{ $value | humanizeDuration }} to be bound
+          summary: Gangs that fit immediately are taking {{ $value | humanizeDuration }} to be bound
           description: >-
             muster_write_duration_seconds shows which stage of writing is slow. Any time beyond
             muster_gang_written_seconds is spent in kube-scheduler.
@@ -291,7 +295,7 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: A gang of tenant {{ $labels.tenant }} has waited for {{ $value | humanizeDuration }}
+          summary: A gang of tenant {{ $labels.tenant }} has been waiting for {{ $value | humanizeDuration }}
           description: >-
             Run `kubectl muster explain` on the gang, or read its GangPlacement, to see what it lacks.
             muster_waiting_gangs counts the waiting gangs by reason.
@@ -304,8 +308,9 @@ groups:
         annotations:
           summary: Gang {{ $labels.gang }} cannot start until {{ $labels.blockers }} are gone
           description: >-
-            The gang needs capacity of services, or of gangs that have run for a week with no end ahead, so nothing is
-            reserved for it. Stop or move them, give them a time limit, let the gang preempt them, or add capacity.
+            The capacity that the gang needs is in use by services, or by gangs that have run for a week and are not
+            expected to finish. Muster therefore reserves nothing for the gang. Stop or move those workloads, give them
+            a time limit, let the gang preempt them, or add capacity.
 
       - alert: MusterFragmented
         expr: max by (cluster) (muster_fragmentation_ratio) > 0.25
@@ -326,5 +331,5 @@ groups:
         annotations:
           summary: Traces of {{ $labels.instance }} have gaps
           description: >-
-            The collector at --otlp-endpoint refuses spans or is too slow. Check the collector, and that the
+            The collector at --otlp-endpoint is refusing spans or is too slow. Check the collector, and that the
             NetworkPolicy allows its port.

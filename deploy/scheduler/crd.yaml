@@ -42,8 +42,9 @@ spec:
         openAPIV3Schema:
           type: object
           description: >-
-            Where one gang of pods runs, or why it waits. Only Muster writes these objects. It records `spec.plan`
-            before it allocates any claim, so that a new leader can complete or roll back an interrupted placement.
+            Shows where one gang of pods is running, or why it is waiting. Only Muster writes these objects. Muster
+            records `spec.plan` before it allocates any claim, so that a new leader can complete or roll back an
+            interrupted placement.
           required: [spec]
           properties:
             apiVersion: {type: string}
@@ -66,14 +67,18 @@ spec:
                 heldAt:
                   type: string
                   format: date-time
-                  description: Since when the gang is on hold. Only the first day of a hold counts as waiting.
+                  description: When the gang was put on hold. Only the first day of a hold counts as waiting.
                 wasEvicted:
                   type: boolean
-                  description: True once Muster has evicted the gang. Longer resumable jobs then no longer yield to it.
+                  description: >-
+                    True once Muster has evicted the gang. After that, Muster no longer preempts longer resumable jobs
+                    for this gang.
                 expectedSeconds:
                   type: number
                   minimum: 0
-                  description: The expected run time from which the gang's starvation deadline is computed.
+                  description: >-
+                    The expected run time from which Muster computes the gang's starvation deadline, the time after
+                    which nodes are reserved for the gang.
                 runTimeUnknown:
                   type: boolean
                   description: >-
@@ -83,17 +88,19 @@ spec:
                   type: integer
                   minimum: 0
                   description: >-
-                    The time until the gang's starvation deadline, in percent of the usual time. It is set if a sweep was
-                    waiting when the gang was submitted, and is 0 once the gang has yielded to a shorter job.
+                    The time until the gang's starvation deadline, as a percentage of the usual time. It is set if a
+                    sweep (many similar jobs) was waiting when the gang was submitted. It is 0 once the gang has been
+                    preempted for a shorter job.
                 stopReason:
                   type: string
                   maxLength: 128
-                  description: The reason of the eviction that ended the job. It is set while the gang may not start again.
+                  description: >-
+                    The reason for the eviction that ended the job. It is set while the gang is not allowed to restart.
                 exceededLimitSeconds:
                   type: number
                   minimum: 0
                   description: >-
-                    The time limit at which the gang was evicted. It is set while the gang may not start again.
+                    The time limit at which the gang was evicted. It is set while the gang is not allowed to restart.
                 pool: {type: string, maxLength: 1024, description: The inference pool of which the gang is a replica.}
                 roles:
                   type: array
@@ -213,18 +220,19 @@ spec:
                 phase:
                   type: string
                   enum: [Waiting, Allocating, Running, Rejected]
-                  description: How far the gang has come.
+                  description: The current phase of the gang.
                 reason:
                   type: string
                   maxLength: 63
                   description: >-
-                    A code for why the gang waits, or for what is wrong. If nothing is, it repeats the phase. See
-                    docs/reference/reasons.md.
+                    A code that says why the gang is waiting, or what is wrong. If nothing is wrong, the code is the
+                    same as the phase. See docs/reference/reasons.md.
                 message:
                   type: string
                   maxLength: 4096
                   description: >-
-                    The reason in words: what blocks the gang, the nearest domain and what that domain lacks.
+                    A message that says what is blocking the gang, which domain comes closest to fitting it, and what
+                    that domain lacks.
                 pods: {type: integer, minimum: 0, description: 'Pods in `spec.plan`, including a lost pod whose devices are still reserved.'}
                 placedPods: {type: integer, minimum: 0, description: 'Pods that have a node now, bound or planned, and are not terminating.'}
                 desiredPods: {type: integer, minimum: 0, description: Pods that the gang asks for.}

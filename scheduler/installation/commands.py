@@ -70,7 +70,7 @@ def _asked(kubeconfig: str, question: Callable[[client.Client], Coroutine[Any, A
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 def doctor(kubeconfig: str, namespace: str, lease: str, service: str, certificates: Path | None, as_json: bool) -> None:
-    """Check that Muster's components reach each other.
+    """Check that Muster's components can reach each other.
 
     Also shows which driver serves each node. Exits with 1 if something is broken.
     """

@@ -441,9 +441,11 @@ Values: a number of replicas
 """
 
 WARM = "muster.dev/warm-replicas"
-"""This many replicas of each role in the pool are not preempted for priority, and not moved.
+"""Protects this many replicas of each role in the pool. Muster does not move them, or preempt them for a workload with
+a higher priority.
 
-They are still evicted if they borrow GPUs that another tenant reclaims, at a hard time limit, and for a Reservation.
+They are still evicted if another tenant reclaims GPUs that they have borrowed, if they reach a hard time limit, or if a
+Reservation needs their nodes.
 
 Kind: annotation
 Object: InferencePool

@@ -20,10 +20,14 @@ class Config(pydantic.BaseModel):
     )
     record_mib: Annotated[int, pydantic.Field(ge=1, le=1 << 20)] = pydantic.Field(
         128,
-        description="Maximum size of the record in MiB. Above it, the oldest quarter of the recorded time is dropped.",
+        description=(
+            "Maximum size of the record in MiB. When the record exceeds this size, the oldest quarter of the "
+            "recorded time is dropped."
+        ),
     )
     beside_scheduler: bool = pydantic.Field(
-        False, description="Muster schedules in this cluster. Also record its Tenants and ScoringPolicies."
+        False,
+        description="Also record Tenants and ScoringPolicies. Use this if Muster's scheduler runs in this cluster.",
     )
     scheduler_settings: Annotated[str, pydantic.Field(pattern=r"^([a-z-]+=[^,=]*(,|$))*$")] = pydantic.Field(
         "",

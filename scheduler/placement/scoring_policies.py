@@ -208,13 +208,18 @@ class GangScoring(_Frozen):
 
     domains: DomainRule = pydantic.Field(
         "opportunity-cost",
-        description="opportunity-cost, the default, weighs the capacity that a placement uses up. tas-best-fit and "
-        "tas-least-free are the orders of Kueue's topology-aware scheduling. first-fit takes the first "
-        "nodes that fit.",
+        description=(
+            "opportunity-cost, the default, weighs the capacity that a placement uses up. tas-best-fit and "
+            "tas-least-free order the domains in the same way as Kueue's topology-aware scheduling. first-fit takes "
+            "the first nodes that fit."
+        ),
     )
     devices: DeviceRule = pydantic.Field(
         "best-subset",
-        description="best-subset, the default, takes the GPUs of a node with the fastest links. first-fit takes the first.",
+        description=(
+            "best-subset, the default, takes the GPUs of a node with the fastest links. first-fit takes the first "
+            "GPUs that fit."
+        ),
     )
     weights: dict[str, Weight] = _weights(GANG_TERMS, GANG_WEIGHTS["opportunity-cost"])
 
@@ -225,18 +230,23 @@ class GangScoring(_Frozen):
 
 
 class RunTime(_Frozen):
-    """How a placement changes a job's run time. What a policy omits comes from the cluster's policy."""
+    """How a placement changes a job's run time. Omitted settings are taken from the cluster's policy."""
 
     crossing_percent: dict[str, Annotated[float, pydantic.Field(strict=True, ge=0, le=10_000)]] = pydantic.Field(
         {},
         alias="crossingPercent",
-        description="By topology level or its node label: how many percent longer a gang runs if it spans several "
-        "domains of that level. The default is 30 for nvlink-domain, and 0 for other levels.",
+        description=(
+            "The percentage by which a gang runs longer if it spans several domains of a topology level. Each key is "
+            "a level or its node label. The default is 30 for nvlink-domain, and 0 for other levels."
+        ),
     )
     gpu_speeds: dict[str, Annotated[float, pydantic.Field(strict=True, ge=0.001, le=1e9)]] = pydantic.Field(
         {},
         alias="gpuSpeeds",
-        description="By GPU model: how fast jobs run on it, in any one unit. The defaults come from data sheets.",
+        description=(
+            "How fast jobs run on each GPU model. You can use any unit, as long as it is the same for all models. "
+            "The defaults come from data sheets."
+        ),
     )
 
     @property
@@ -266,7 +276,7 @@ Expected = Annotated[
         alias="expectedPods",
         max_length=expected_pods.MAX_KINDS,
         description="The mix of pods for which capacity should stay usable. muster-sim policy expect derives it from "
-        "a trace. If omitted, the cluster's policy supplies it, or else Muster learns it.",
+        "a trace. If omitted, the cluster's policy supplies it, or else Muster learns it from the pods that it sees.",
     ),
 ]
 

@@ -7,7 +7,7 @@ Preset = Literal["default", "training", "inference", "packing"]
 PURPOSES: dict[Preset, str] = {
     "default": "the built-in policy muster, a balance of bandwidth and free capacity",
     "training": "the fastest links and the fewest racks, even if that breaks up free nodes",
-    "inference": "the fastest links inside a node for each replica, and among those the nodes in use",
+    "inference": "the fastest links inside a node for each replica, and if the links are equally fast, nodes in use",
     "packing": "nodes in use first, even on slower links, so that whole nodes stay free",
 }
 

@@ -71,8 +71,10 @@ class Spec(pydantic.BaseModel):
     )
     drain_before: Text = pydantic.Field(
         time_limits.duration(advance_reservations.DRAIN_S),
-        description="From this long before the start, gangs with an unknown run time no longer start on the nodes. "
-        "The default is 4h.",
+        description=(
+            "How long before the reservation starts Muster stops placing gangs with an unknown run time on the "
+            "nodes. The default is 4h."
+        ),
     )
 
 

@@ -28,17 +28,17 @@ class AppliesTo(pydantic.BaseModel):
 
 
 class Spec(pydantic.BaseModel):
-    """Rules and weights. Each placement that fits costs the sum of weight times term, and the cheapest is chosen."""
+    """Rules and weights. The cost of a placement is the weighted sum of its scoring terms. Muster chooses the cheapest
+    placement that fits."""
 
     model_config = document.STRICT
 
     applies_to: AppliesTo = AppliesTo()
     preset: presets.Preset | None = pydantic.Field(
         None,
-        description="Supplies the weights that pods and gangs omit. "
+        description="Supplies the weights that you omit in spec.pods and spec.gangs. "
         + " ".join(f"{name}: {purpose}." for name, purpose in presets.PURPOSES.items())
-        + " Without a preset, the weights are those of default, except that pressure and mixed of gangs "
-        "are 0.",
+        + " Without a preset, the weights are those of default, except that the gang weights pressure and mixed are 0.",
     )
     pods: scoring_policies.PodScoring = scoring_policies.PodScoring()
     gangs: scoring_policies.GangScoring = scoring_policies.GangScoring()

@@ -34,7 +34,7 @@ class Quota(pydantic.BaseModel):
     gpu_model: str = pydantic.Field(
         "",
         description="The GPU model, as in the node label nvidia.com/gpu.product or the metric muster_gpus. If "
-        "omitted, all models count together. A tenant whose quotas all name a model cannot use any other.",
+        "omitted, all models count together. A tenant whose quotas all name a model cannot use any other model.",
     )
     nominal: Amount | None = pydantic.Field(
         None,
@@ -46,7 +46,8 @@ class Quota(pydantic.BaseModel):
         description="How many idle GPUs the tenant may borrow beyond its nominal quota. If omitted, there is no limit.",
     )
     lending_limit: Amount | None = pydantic.Field(
-        None, description="How much of the tenant's idle nominal quota others may borrow. If omitted, all of it."
+        None,
+        description="How much of the tenant's idle nominal quota others may borrow. The default is all of it.",
     )
 
 
@@ -56,25 +57,29 @@ class Spec(pydantic.BaseModel):
     model_config = document.STRICT
 
     parent: str = pydantic.Field(
-        "", description="The name of the parent Tenant. Only tenants without children run gangs."
+        "", description="The name of the parent Tenant. Only tenants without children can run gangs."
     )
     weight: Weight = pydantic.Field(
         1.0, description="Sibling tenants borrow idle GPUs in proportion to this weight. The default is 1."
     )
     quotas: tuple[Quota, ...] = pydantic.Field(
         (),
-        description="The tenant's quotas, at most one for each GPU model. A tenant without quotas is guaranteed only "
-        "what its children are, and may borrow without limit.",
+        description=(
+            "The tenant's quotas, at most one for each GPU model. A tenant without quotas is guaranteed only the "
+            "GPUs that are guaranteed to its children, and may borrow without limit."
+        ),
     )
     namespaces: tuple[Text, ...] = pydantic.Field(
         (),
         description='The namespaces whose pods may select this tenant with the label muster.dev/tenant; "*" means '
-        "all. A namespace that has the tenant's name, or that has this label itself, needs no entry.",
+        "all. A namespace that has the tenant's name, or that has this label itself, does not need to be listed.",
     )
     half_life: str | None = pydantic.Field(
         None,
-        description="The half-life with which past borrowing counts towards the fair share, such as 7d. 0s ignores "
-        "the past. It is inherited from the parent, and the default is 1d.",
+        description=(
+            "How quickly past borrowing stops counting towards the fair share, as a half-life such as 7d. With 0s, "
+            "past borrowing is ignored. It is inherited from the parent, and the default is 1d."
+        ),
     )
     gpu_weights: Mapping[str, Weight] = pydantic.Field(
         {},
@@ -97,7 +102,7 @@ class Spec(pydantic.BaseModel):
         None,
         description=(
             "A gang whose GPUs stay idle for this long after the warning is preempted when another gang is waiting, "
-            "even within the nominal quota. It needs the scheduler's setting prometheus. It is inherited from the "
+            "even within the nominal quota. This requires the scheduler's prometheus setting. It is inherited from the "
             "parent; 0s turns it off."
         ),
     )
@@ -108,7 +113,7 @@ class Spec(pydantic.BaseModel):
     )
     resumable: pydantic.StrictBool | None = pydantic.Field(
         None,
-        description="Whether the tenant's jobs continue from a checkpoint, unless their annotation "
+        description="Whether the tenant's jobs can resume from a checkpoint, unless their annotation "
         "muster.dev/resumable says otherwise. It is inherited from the parent, and the default is false.",
     )
 

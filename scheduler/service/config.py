@@ -97,8 +97,8 @@ class Config(pydantic.BaseModel):
     queue: Literal["fifo", "skip", "easy", "quick"] = pydantic.Field(
         "quick",
         description=(
-            "Which gangs may start before the head of the queue: none (fifo), all that fit (skip), those that do not "
-            "delay it (easy), or all that fit, shortest expected run time first (quick)."
+            "Which gangs may start before the first gang in the queue: none (fifo), all that fit (skip), those that "
+            "do not delay the first gang (easy), or all that fit, shortest expected run time first (quick)."
         ),
     )
     quotas: str = pydantic.Field(
@@ -143,36 +143,41 @@ class Config(pydantic.BaseModel):
     idle_time_limit: Duration = pydantic.Field(
         "0",
         description=(
-            "Time from the warning that a gang is idle until a waiting gang can preempt it, such as 30m. 0 disables "
-            "it. It needs --prometheus. A Tenant can override it."
+            "How long after the warning that a gang is idle it can be preempted for a waiting gang, such as 30m. 0 "
+            "disables the limit. It requires --prometheus. A Tenant can override it."
         ),
     )
     idle_after: Duration = pydantic.Field(
-        "10m", description="Time for which a gang's GPUs must look idle or hung before that is reported."
+        "10m", description="How long a gang's GPUs must appear idle or hung before Muster reports the gang."
     )
     idle_startup: Duration = pydantic.Field(
-        "1h", description="Time after a pod's start in which unused GPUs are not idle, so that it can download a model."
+        "1h",
+        description=(
+            "How long after a pod starts its unused GPUs do not count as idle. This gives the pod time to download a "
+            "model."
+        ),
     )
     dead_node_after: Duration = pydantic.Field(
         "0",
         description=(
-            "Time after which Muster deletes the pods of gangs by force from a node that Kubernetes has tainted as "
-            "unreachable, such as 30s, so that they are replaced. If the node is only cut off, the old pods may still be "
-            "running and writing. 0 disables it."
+            "How long Muster waits, such as 30s, before it force-deletes the pods of gangs from a node that "
+            "Kubernetes has tainted as unreachable, so that the pods are replaced. If the node has only lost its "
+            "network connection, the old pods may still be running and writing. 0 disables it."
         ),
     )
     service_placement: Literal["spread", "pack"] = pydantic.Field(
         "spread",
         description=(
-            "How the replicas of a service, such as a Deployment, are placed. spread lets it survive the loss of a node "
-            "or zone. pack places them like the pods of jobs, unless they are in an inference pool."
+            "How the replicas of a service, such as a Deployment, are placed. spread distributes the replicas so "
+            "that the service survives the loss of a node or zone. pack places the replicas like the pods of jobs, "
+            "unless they are in an inference pool."
         ),
     )
     max_grace_s: Annotated[int, pydantic.Field(ge=0, le=31_536_000)] = pydantic.Field(
         600,
         description=(
             "Longest termination grace period, in seconds, of pods that are evicted for another tenant, a time limit "
-            "or a reservation. 0 gives every pod its own."
+            "or a reservation. With 0, every pod keeps its own grace period."
         ),
     )
     max_notice_s: Annotated[float, pydantic.Field(ge=0, le=86_400)] = pydantic.Field(
@@ -186,22 +191,25 @@ class Config(pydantic.BaseModel):
         None,
         description=(
             "Maximum wait in seconds before nodes are reserved for a gang (its starvation deadline). In the default "
-            "queue, quick, each gang's deadline follows from its expected run time, and this is the upper limit: two "
-            "weeks if unset or 0. In the other queues it is the deadline itself: one hour if unset, and none if 0."
+            "queue, quick, each gang's deadline depends on its expected run time, and this option is the upper "
+            "limit: two weeks if unset or 0. In the other queues, this option is the deadline itself: one hour if "
+            "unset, and none if 0."
         ),
     )
     reservation_idle_percent: Annotated[float, pydantic.Field(ge=0.1, le=100)] = pydantic.Field(
         time_limits.IDLE_PERCENT,
         description=(
-            "Percentage of GPU time that reservations for long-waiting gangs may leave idle in the long run, in the "
-            "queue quick. With a higher value, large gangs start sooner and the others later. 100 removes the limit."
+            "Percentage of GPU time that may stay idle, on average, because nodes are reserved for gangs that have "
+            "waited for a long time. It applies to the queue mode quick. With a higher value, large gangs start "
+            "sooner and the others later. 100 removes the limit."
         ),
     )
     fair_share_after_s: Annotated[float, pydantic.Field(ge=0, le=31_536_000)] = pydantic.Field(
         time_limits.FAIR_SHARE_AFTER_S,
         description=(
-            "Time in seconds for which a large imbalance between Tenants must last before a gang preempts for its fair "
-            "share. With 0, any imbalance preempts at once. Priorities and nominal quotas never wait for this."
+            "Time in seconds for which a large imbalance between Tenants must last before Muster preempts gangs to "
+            "restore fair shares. With 0, any imbalance causes preemption immediately. This delay does not apply to "
+            "preemption for a higher priority or for a nominal quota."
         ),
     )
     charge: Literal["requested", "blocked"] = pydantic.Field(
@@ -215,9 +223,10 @@ class Config(pydantic.BaseModel):
     least_bandwidth: Annotated[int, pydantic.Field(ge=0, le=100)] = pydantic.Field(
         60,
         description=(
-            "Minimum predicted bandwidth, in percent of the best that a gang could get. Below it, the gang waits if "
-            "a better placement is expected soon. 0 disables this wait, and also the waits for a compact placement "
-            "or a single GPU model. Only the queues quick and skip have these waits."
+            "Minimum predicted bandwidth, as a percentage of the best that a gang could get. If the available "
+            "placement is slower than this, the gang waits, provided that a better placement is expected soon. 0 "
+            "disables this wait, and also the waits for a compact placement or a single GPU model. Gangs wait for "
+            "these reasons only in the queue modes quick and skip."
         ),
     )
     reservation_s: Annotated[float, pydantic.Field(gt=0, le=86_400)] = pydantic.Field(
@@ -227,22 +236,24 @@ class Config(pydantic.BaseModel):
         300.0,
         description=(
             "Time in seconds that ungated pods may wait to be bound, or for a missing driver, before Muster deletes "
-            "them to have them recreated."
+            "them so that their controller recreates them."
         ),
     )
     node_autoscaler: Literal["auto", "karpenter", "cluster-autoscaler", "none"] = pydantic.Field(
         "auto",
         description=(
-            "The cluster's node autoscaler. With one, a gang that is too large for the present nodes is shown as "
-            "waiting, not as rejected, and gangs request nodes before they reclaim quota. auto detects it."
+            "The cluster's node autoscaler. If there is an autoscaler, a gang that is too large for the current "
+            "nodes is shown as waiting, not as rejected, and gangs request nodes before they reclaim quota. auto "
+            "detects the autoscaler."
         ),
     )
     scale_up_s: Annotated[float, pydantic.Field(gt=0, le=86_400)] = pydantic.Field(
         600.0,
         description=(
-            "Time in seconds that a gang waits for its next node. After this time, a gang that prevents empty nodes "
-            "from being removed pauses its request for nodes, at first for twice as long. If no node registers "
-            "within half this time, the pool counts as full, and tenants reclaim the quota that they have lent."
+            "Time in seconds that a gang waits for its next node. After this time, if the gang is preventing the "
+            "removal of empty nodes, Muster pauses its request for nodes. The first pause lasts twice this time. If "
+            "no node registers within half this time, Muster considers the node pool full, and tenants reclaim the "
+            "quota that they have lent."
         ),
     )
     extended_resources: Annotated[

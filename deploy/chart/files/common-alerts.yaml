@@ -106,8 +106,9 @@ groups:
             A GPU{{ with $labels.workload }} of {{ $labels.namespace }}/{{ . }}{{ end }}{{ with $labels.node }} of node
             {{ . }}{{ end }} has {{ $value | humanizePercentage }} of its memory in use
           description: >-
-            Many programs fill the memory on purpose. If this one runs out of it, give it a larger GPU or partition, or
-            use a smaller batch. The alert names the workload, or the node if the exporter names no pod.
+            Many programs fill the memory on purpose. If this program runs out of memory, give it a larger GPU or
+            partition, or use a smaller batch. The alert names the workload, or the node if the exporter does not report
+            a pod.
 
       - alert: MusterKvCacheAbove70Percent
         expr: muster:pod_kv_cache:ratio > 0.70
@@ -151,5 +152,5 @@ groups:
         annotations:
           summary: A pod of {{ $labels.program }}{{ with $labels.instance }} at {{ . }}{{ end }} is down or missing
           description: >-
-            Its own alerts cannot fire meanwhile. Check the program's pods, and the error on Prometheus's page of
-            targets. If you removed the replica on purpose, the alert ends within a day.
+            The pod's own alerts cannot fire while it is down. Check the program's pods, and the error on the Targets
+            page of Prometheus. If you removed the replica on purpose, the alert ends within a day.

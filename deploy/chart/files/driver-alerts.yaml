@@ -29,8 +29,8 @@ groups:
         annotations:
           summary: GPU {{ $labels.gpu }} of {{ $labels.Hostname }} has not been read for {{ $value | humanizeDuration }}
           description: >-
-            A call to NVML hangs, on this GPU or on one that is read before it. Its metrics and health are out of date.
-            Check dmesg on the node.
+            A call to NVML is hanging, on this GPU or on one that is read before it. Its metrics and health are out of
+            date. Check dmesg on the node.
 
   - name: muster-driver
     rules:
@@ -50,7 +50,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Claims fail in {{ $labels.method }} of the driver at {{ $labels.instance }}
+          summary: Claims are failing in {{ $labels.method }} of the driver at {{ $labels.instance }}
           description: >-
             There were {{ $value | humanize }} failures in 10 minutes. Pods are stuck in ContainerCreating, or devices
             are not released. The Events of the pods and the driver's log give the reason for each claim.
@@ -61,10 +61,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The driver at {{ $labels.instance }} stands by while pods still use its devices
+          summary: The driver at {{ $labels.instance }} is on standby while pods are still using its devices
           description: >-
             A device plugin or another DRA driver has appeared on the node and may hand out the same GPUs. The node's
-            StandingBy Event names it. Remove it from the node, or drain the node.
+            StandingBy Event names that plugin or driver. Remove it from the node, or drain the node.
 
       - alert: MusterDriverNotRegistered
         expr: muster_dra_registered == 0

@@ -15,10 +15,10 @@ groups:
           summary: >-
             Requests of tenant {{ $labels.tenant }} to pool {{ $labels.pool }} reached endpoints outside their hint
           description: >-
-            The endpoint picker did not follow the hint, so tenants that should be isolated share model servers. Save
-            the gateway's configuration from /config_dump on Envoy's admin port, and run `muster-gateway envoy check
-            FILE`. It names the setting that loses the hint, and the remedy. The log of muster-gateway has the decision
-            ID of each such request.
+            The hint lists the endpoints that a request may use. The endpoint picker did not follow the hint, so tenants
+            that should be isolated are sharing model servers. Save the gateway's configuration from /config_dump on
+            Envoy's admin port, and run `muster-gateway envoy check FILE`. It names the setting that loses the hint, and
+            the remedy. The log of muster-gateway has the decision ID of each such request.
       - alert: MusterGatewayUnavailable
         expr: >-
           sum without (hook, outcome, rule) (rate(muster_gateway_decisions_total{outcome="unavailable"}[5m]))
@@ -39,7 +39,7 @@ groups:
         annotations:
           summary: "The gateway replica {{ $labels.instance }} is not ready"
           description: >-
-            The other replicas take its checks. If none is ready, requests fail. Its log has the cause
+            The other replicas handle its checks. If no replica is ready, requests fail. The replica's log has the cause
             (docs/reference/gateway.md#readiness).
       - alert: MusterAuditDiskFilling
         # The second term ends the alert for a pod that is gone.
@@ -50,7 +50,7 @@ groups:
         annotations:
           summary: "The audit disk of the gateway replica {{ $labels.instance }} will be full within four days"
           description: >-
-            A replica with a full disk allows no request. Enlarge its volume, or set `--audit-retention-days`
+            A replica with a full disk refuses all requests. Enlarge its volume, or set `--audit-retention-days`
             (docs/reference/audit-log.md#disk-space).
       - alert: MusterAuditDiskAlmostFull
         expr: muster_gateway_audit_disk_free_bytes / muster_gateway_audit_disk_bytes < 0.05
@@ -60,7 +60,8 @@ groups:
         annotations:
           summary: "The audit disk of the gateway replica {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
           description: >-
-            A replica with a full disk allows no request. Enlarge its volume now (docs/reference/audit-log.md#disk-space).
+            A replica with a full disk refuses all requests. Enlarge its volume now
+            (docs/reference/audit-log.md#disk-space).
       - alert: MusterKeysStale
         expr: max by (cluster, source) (muster_gateway_trust_source_failing) > 0
         for: 15m
@@ -69,7 +70,7 @@ groups:
         annotations:
           summary: "The gateway cannot refresh the keys or signatures of {{ $labels.source }}"
           description: >-
-            New keys are not accepted, and revoked ones still are. The last keys expire after the policy's
+            New keys are not accepted, and revoked keys are still accepted. The last keys expire after the policy's
             `degradation.identityProviderS`, and their clients then get 503. The gateway logs the cause.
       - alert: MusterRequestsUnreported
         expr: max by (cluster, pool) (muster_gateway_unreported_seconds) > 120
@@ -78,7 +79,8 @@ groups:
         annotations:
           summary: "Requests to pool {{ $labels.pool }} are allowed, but the gateway never reports them as served"
           description: >-
-            Nothing is charged, so no budget can refuse. Send the gateway's access log to Muster (docs/reference/gateway-attach.md).
+            These requests are not charged, so budgets are not enforced. Send the gateway's access log to Muster
+            (docs/reference/gateway-attach.md).
       - alert: MusterRequestsLost
         expr: >-
           sum by (cluster, pool) (increase(muster_gateway_lost_requests_total[10m])) > 0
@@ -99,7 +101,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The gateway loses the {{ $labels.missing }} of requests to pool {{ $labels.pool }}"
+          summary: "The gateway is losing the {{ $labels.missing }} of requests to pool {{ $labels.pool }}"
           description: >-
             The log of muster-gateway explains the consequences. Run `muster-gateway envoy check FILE` to find the
             setting that causes it.
@@ -134,7 +136,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The API server does not admit pods as the gateway's policy says
+          summary: The API server is not admitting pods according to the gateway's policy
           description: >-
             The log of muster-gateway names each admission object that differs. Apply the output of `muster-gateway
             policy manifests`, and delete the objects that are left over (docs/reference/gateway-pods.md).
@@ -170,4 +172,4 @@ groups:
           summary: "Tenant {{ $labels.tenant }} has used up its GPU budget ({{ $value | humanizePercentage }})"
           description: >-
             {{ if eq $labels.over "refuse" }}Its requests get 429 until the period ends.{{ else }}Its requests are still
-            answered.{{ end }} `spec.tenants[].budget` of the GatewayPolicy has the budget and its period.
+            answered.{{ end }} The budget and its period are set in `spec.tenants[].budget` of the GatewayPolicy.

@@ -54,8 +54,9 @@ class _Document(envelopes.Envelope[Literal["PriorityOverride"], Name]):
 RESOURCE = interfaces.Resource(
     "priorityoverrides",
     Spec,
-    "Gives a workload another priority. A higher one acts like a PriorityClass, so it can preempt. If a workload "
-    "has several overrides, the newest applies. Muster deletes an override when the workload is gone.",
+    "Changes the priority of a workload. A raised priority acts like a PriorityClass, so the workload can preempt "
+    "others. If a workload has several overrides, the newest applies. Muster deletes an override when the workload "
+    "is gone.",
     columns=(
         interfaces.Column("Namespace", "string", ".spec.workload.namespace"),
         interfaces.Column("Kind", "string", ".spec.workload.kind"),

@@ -18,14 +18,14 @@ Name = Annotated[str, pydantic.Field(min_length=1, max_length=253)]
 
 
 class Spec(pydantic.BaseModel):
-    """Whose gangs do not start, and why."""
+    """Which gangs are prevented from starting, and why."""
 
     model_config = document.STRICT
 
     tenant: Name | None = pydantic.Field(
-        None, description="Stops this tenant and its descendants. Set either tenant or cluster."
+        None, description="Stops the queue for this tenant and its descendants. Set either tenant or cluster."
     )
-    cluster: bool = pydantic.Field(False, description="If true, stops all tenants.")
+    cluster: bool = pydantic.Field(False, description="If true, stops the queue for all tenants.")
     reason: str = pydantic.Field("", max_length=200, description="Shown in the status of the waiting gangs.")
 
 
@@ -36,8 +36,8 @@ class _Document(envelopes.Envelope[Literal["QueueStop"], Name]):
 RESOURCE = interfaces.Resource(
     "queuestops",
     Spec,
-    "Stops new starts for a tenant or the cluster until it is deleted. It evicts nothing, and waiting gangs keep "
-    "their positions.",
+    "Prevents new gangs from starting, for one tenant or for the whole cluster, until you delete the QueueStop. "
+    "Running gangs are not evicted, and waiting gangs keep their positions.",
     columns=(
         interfaces.Column("Tenant", "string", ".status.accepted.tenant"),
         interfaces.Column("Reason", "string", ".status.accepted.reason"),

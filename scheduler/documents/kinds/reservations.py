@@ -28,21 +28,25 @@ class Status(pydantic.BaseModel):
 
     model_config = document.STRICT
 
-    phase: str = pydantic.Field(description="Refused, Scheduled, Active, Blocked (gangs may not be evicted) or Ended.")
+    phase: str = pydantic.Field(
+        description="Refused, Scheduled, Active, Blocked (by gangs that Muster is not allowed to evict) or Ended."
+    )
     start: str = pydantic.Field(description="The start, in UTC.")
     end: str = pydantic.Field(description="The end, in UTC.")
     tenant: str = pydantic.Field("", description="The tenant that may use the nodes. It is absent for maintenance.")
     nodes: list[str] = pydantic.Field([], description="The reserved nodes.")
     node_count: int = pydantic.Field(0, description="The number of reserved nodes.")
     gpus: int = pydantic.Field(0, description="The GPUs of those reserved nodes that are in the cluster now.")
-    blocked_by: list[str] = pydantic.Field([], description="Gangs on the nodes that may not be evicted, and why.")
+    blocked_by: list[str] = pydantic.Field(
+        [], description="The gangs on the reserved nodes that Muster is not allowed to evict, and why."
+    )
 
 
 RESOURCE = interfaces.Resource(
     "reservations",
     reservation_documents.Spec,
-    "Reserves nodes for a period, for maintenance or for one tenant. Until then, other gangs may use "
-    "the nodes if they are expected to finish in time. Gangs that still run at the start are evicted.",
+    "Reserves nodes for a period, for maintenance or for one tenant. Until the period starts, other gangs may use "
+    "the nodes if they are expected to finish in time. Gangs that are still running when it starts are evicted.",
     Status,
     (
         interfaces.Column("Phase", "string", ".status.phase"),

@@ -39,8 +39,10 @@ class Status(pydantic.BaseModel):
     )
     blocked: float = pydantic.Field(
         0,
-        description="The part of used that the tenant's pods do not request, but block with their CPU and memory. It "
-        "is counted only with --charge=blocked.",
+        description=(
+            "The GPUs that the tenant's pods do not request, but make unusable through their CPU and memory "
+            "requests. This number is included in status.used. It is counted only with --charge=blocked."
+        ),
     )
     borrowed: float = pydantic.Field(description="The GPUs that the tenant holds beyond its nominal quota.")
     waiting: int = pydantic.Field(description="The number of the tenant's gangs in the queue.")
@@ -49,8 +51,8 @@ class Status(pydantic.BaseModel):
     )
     share: float = pydantic.Field(
         description=(
-            "The weighted GPUs that the tenant borrows, plus pastUse, divided by its weight. Among sibling tenants, "
-            "the one with the lowest share borrows first."
+            "The sum of pastUse and the weighted GPUs that the tenant is borrowing, divided by the tenant's weight. "
+            "Among sibling tenants, the one with the lowest share borrows first."
         )
     )
     gpu_models: list[ModelStatus] = pydantic.Field(
@@ -149,7 +151,7 @@ KIND: interfaces.Kind[tenant_specs.Tenant] = interfaces.Kind(
         "tenants",
         tenant_documents.Spec,
         "A team or a group of teams, with its GPU quota and its weight for sharing idle GPUs. A change "
-        "does not stop running pods: what exceeds a lowered quota counts as borrowed.",
+        "does not stop running pods. If you lower a quota, the GPUs in use above the new quota count as borrowed.",
         Status,
         (
             interfaces.Column("State", "string", f'.status.conditions[?(@.type=="{ACTIVE}")].reason'),

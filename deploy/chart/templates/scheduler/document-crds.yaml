@@ -37,20 +37,20 @@ spec:
     schema:
       openAPIV3Schema:
         type: object
-        description: Stops new starts for a tenant or the cluster until it is deleted. It evicts nothing, and waiting
-          gangs keep their positions.
+        description: Prevents new gangs from starting, for one tenant or for the whole cluster, until you delete
+          the QueueStop. Running gangs are not evicted, and waiting gangs keep their positions.
         properties:
           spec:
-            description: Whose gangs do not start, and why.
+            description: Which gangs are prevented from starting, and why.
             type: object
             properties:
               tenant:
                 type: string
                 minLength: 1
                 maxLength: 253
-                description: Stops this tenant and its descendants. Set either tenant or cluster.
+                description: Stops the queue for this tenant and its descendants. Set either tenant or cluster.
               cluster:
-                description: If true, stops all tenants.
+                description: If true, stops the queue for all tenants.
                 type: boolean
               reason:
                 description: Shown in the status of the waiting gangs.
@@ -149,9 +149,9 @@ spec:
     schema:
       openAPIV3Schema:
         type: object
-        description: Gives a workload another priority. A higher one acts like a PriorityClass, so it can preempt.
-          If a workload has several overrides, the newest applies. Muster deletes an override when the workload
-          is gone.
+        description: Changes the priority of a workload. A raised priority acts like a PriorityClass, so the workload
+          can preempt others. If a workload has several overrides, the newest applies. Muster deletes an override
+          when the workload is gone.
         properties:
           spec:
             description: Which workload gets which priority.
@@ -305,15 +305,15 @@ spec:
     schema:
       openAPIV3Schema:
         type: object
-        description: 'A team or a group of teams, with its GPU quota and its weight for sharing idle GPUs. A change
-          does not stop running pods: what exceeds a lowered quota counts as borrowed.'
+        description: A team or a group of teams, with its GPU quota and its weight for sharing idle GPUs. A change
+          does not stop running pods. If you lower a quota, the GPUs in use above the new quota count as borrowed.
         properties:
           spec:
             description: The place of a tenant in the tree, its quotas and its weight.
             type: object
             properties:
               parent:
-                description: The name of the parent Tenant. Only tenants without children run gangs.
+                description: The name of the parent Tenant. Only tenants without children can run gangs.
                 type: string
               weight:
                 description: Sibling tenants borrow idle GPUs in proportion to this weight. The default is 1.
@@ -322,7 +322,7 @@ spec:
                 maximum: 1000000
               quotas:
                 description: The tenant's quotas, at most one for each GPU model. A tenant without quotas is guaranteed
-                  only what its children are, and may borrow without limit.
+                  only the GPUs that are guaranteed to its children, and may borrow without limit.
                 type: array
                 items:
                   description: A quota for one GPU model, or for all together. An amount is a number of GPUs, or
@@ -332,7 +332,7 @@ spec:
                     gpuModel:
                       description: The GPU model, as in the node label nvidia.com/gpu.product or the metric muster_gpus.
                         If omitted, all models count together. A tenant whose quotas all name a model cannot use
-                        any other.
+                        any other model.
                       type: string
                     nominal:
                       x-kubernetes-int-or-string: true
@@ -344,21 +344,22 @@ spec:
                         there is no limit.
                     lendingLimit:
                       x-kubernetes-int-or-string: true
-                      description: How much of the tenant's idle nominal quota others may borrow. If omitted, all
-                        of it.
+                      description: How much of the tenant's idle nominal quota others may borrow. If omitted, they
+                        may borrow all of it.
                   x-kubernetes-preserve-unknown-fields: true
               namespaces:
                 description: The namespaces whose pods may select this tenant with the label muster.dev/tenant;
-                  "*" means all. A namespace that has the tenant's name, or that has this label itself, needs no
-                  entry.
+                  "*" means all. A namespace that has the tenant's name, or that has this label itself, does not
+                  need to be listed.
                 type: array
                 items:
                   type: string
                   minLength: 1
               halfLife:
                 type: string
-                description: The half-life with which past borrowing counts towards the fair share, such as 7d.
-                  0s ignores the past. It is inherited from the parent, and the default is 1d.
+                description: How quickly past borrowing stops counting towards the fair share, as a half-life such
+                  as 7d. With 0s, past borrowing is ignored. It is inherited from the parent, and the default is
+                  1d.
               gpuWeights:
                 description: How much a GPU of each model counts towards the fair share. It is inherited from the
                   parent, and the default is the GPU's memory divided by 80 GB.
@@ -378,15 +379,15 @@ spec:
               idleTimeLimit:
                 type: string
                 description: A gang whose GPUs stay idle for this long after the warning is preempted when another
-                  gang is waiting, even within the nominal quota. It needs the scheduler's setting prometheus. It
-                  is inherited from the parent; 0s turns it off.
+                  gang is waiting, even within the nominal quota. This requires the scheduler's prometheus setting.
+                  It is inherited from the parent; 0s turns it off.
               timeLimit:
                 type: string
                 description: A gang is evicted when it has run this long, such as 7d. It is inherited from the parent;
                   0s turns it off.
               resumable:
                 type: boolean
-                description: Whether the tenant's jobs continue from a checkpoint, unless their annotation muster.dev/resumable
+                description: Whether the tenant's jobs can resume from a checkpoint, unless their annotation muster.dev/resumable
                   says otherwise. It is inherited from the parent, and the default is false.
             x-kubernetes-preserve-unknown-fields: true
           status:
@@ -400,8 +401,8 @@ spec:
                 description: The GPUs that the tenant's gangs hold. A parent's figures include its children.
                 type: number
               blocked:
-                description: The part of used that the tenant's pods do not request, but block with their CPU and
-                  memory. It is counted only with --charge=blocked.
+                description: The GPUs that the tenant's pods do not request, but make unusable through their CPU
+                  and memory requests. This number is included in status.used. It is counted only with --charge=blocked.
                 type: number
               borrowed:
                 description: The GPUs that the tenant holds beyond its nominal quota.
@@ -413,8 +414,8 @@ spec:
                 description: The moving average of what the tenant has borrowed, in weighted GPUs.
                 type: number
               share:
-                description: The weighted GPUs that the tenant borrows, plus pastUse, divided by its weight. Among
-                  sibling tenants, the one with the lowest share borrows first.
+                description: The sum of pastUse and the weighted GPUs that the tenant is borrowing, divided by the
+                  tenant's weight. Among sibling tenants, the one with the lowest share borrows first.
                 type: number
               gpuModels:
                 description: The figures for each GPU model that the tenant uses or has a nominal quota for.
@@ -527,8 +528,8 @@ spec:
           affect running pods.
         properties:
           spec:
-            description: Rules and weights. Each placement that fits costs the sum of weight times term, and the
-              cheapest is chosen.
+            description: Rules and weights. The cost of a placement is the weighted sum of its scoring terms. Muster
+              chooses the cheapest placement that fits.
             type: object
             properties:
               appliesTo:
@@ -555,12 +556,12 @@ spec:
                 - training
                 - inference
                 - packing
-                description: 'Supplies the weights that pods and gangs omit. default: the built-in policy muster,
-                  a balance of bandwidth and free capacity. training: the fastest links and the fewest racks, even
-                  if that breaks up free nodes. inference: the fastest links inside a node for each replica, and
-                  among those the nodes in use. packing: nodes in use first, even on slower links, so that whole
-                  nodes stay free. Without a preset, the weights are those of default, except that pressure and
-                  mixed of gangs are 0.'
+                description: 'Supplies the weights that you omit in spec.pods and spec.gangs. default: the built-in
+                  policy muster, a balance of bandwidth and free capacity. training: the fastest links and the fewest
+                  racks, even if that breaks up free nodes. inference: the fastest links inside a node for each
+                  replica, and among those the nodes in use. packing: nodes in use first, even on slower links,
+                  so that whole nodes stay free. Without a preset, the weights are those of default, except that
+                  the gang weights pressure and mixed are 0.'
               pods:
                 description: How the node of a standalone pod is chosen.
                 type: object
@@ -663,8 +664,8 @@ spec:
                 properties:
                   domains:
                     description: opportunity-cost, the default, weighs the capacity that a placement uses up. tas-best-fit
-                      and tas-least-free are the orders of Kueue's topology-aware scheduling. first-fit takes the
-                      first nodes that fit.
+                      and tas-least-free order the domains in the same way as Kueue's topology-aware scheduling.
+                      first-fit takes the first nodes that fit.
                     type: string
                     enum:
                     - opportunity-cost
@@ -673,7 +674,7 @@ spec:
                     - first-fit
                   devices:
                     description: best-subset, the default, takes the GPUs of a node with the fastest links. first-fit
-                      takes the first.
+                      takes the first GPUs that fit.
                     type: string
                     enum:
                     - best-subset
@@ -729,7 +730,8 @@ spec:
                 x-kubernetes-preserve-unknown-fields: true
               expectedPods:
                 description: The mix of pods for which capacity should stay usable. muster-sim policy expect derives
-                  it from a trace. If omitted, the cluster's policy supplies it, or else Muster learns it.
+                  it from a trace. If omitted, the cluster's policy supplies it, or else Muster learns it from the
+                  pods that it sees.
                 type: array
                 maxItems: 64
                 items:
@@ -770,22 +772,22 @@ spec:
                         type: string
                   x-kubernetes-preserve-unknown-fields: true
               runTime:
-                description: How a placement changes a job's run time. What a policy omits comes from the cluster's
+                description: How a placement changes a job's run time. Omitted settings are taken from the cluster's
                   policy.
                 type: object
                 properties:
                   crossingPercent:
-                    description: 'By topology level or its node label: how many percent longer a gang runs if it
-                      spans several domains of that level. The default is 30 for nvlink-domain, and 0 for other
-                      levels.'
+                    description: The percentage by which a gang runs longer if it spans several domains of a topology
+                      level. Each key is a level or its node label. The default is 30 for nvlink-domain, and 0 for
+                      other levels.
                     type: object
                     additionalProperties:
                       type: number
                       minimum: 0
                       maximum: 10000
                   gpuSpeeds:
-                    description: 'By GPU model: how fast jobs run on it, in any one unit. The defaults come from
-                      data sheets.'
+                    description: How fast jobs run on each GPU model. You can use any unit, as long as it is the
+                      same for all models. The defaults come from data sheets.
                     type: object
                     additionalProperties:
                       type: number
@@ -891,8 +893,9 @@ spec:
     schema:
       openAPIV3Schema:
         type: object
-        description: Reserves nodes for a period, for maintenance or for one tenant. Until then, other gangs may
-          use the nodes if they are expected to finish in time. Gangs that still run at the start are evicted.
+        description: Reserves nodes for a period, for maintenance or for one tenant. Until the period starts, other
+          gangs may use the nodes if they are expected to finish in time. Gangs that are still running when it starts
+          are evicted.
         properties:
           spec:
             description: Which nodes are reserved, when, and for whom.
@@ -951,8 +954,8 @@ spec:
                 maxLength: 253
                 description: 'Together with gpus: all reserved nodes must be in one domain of this topology level.'
               drainBefore:
-                description: From this long before the start, gangs with an unknown run time no longer start on
-                  the nodes. The default is 4h.
+                description: How long before the reservation starts Muster stops placing gangs with an unknown run
+                  time on the nodes. The default is 4h.
                 type: string
             x-kubernetes-preserve-unknown-fields: true
           status:
@@ -960,7 +963,8 @@ spec:
             description: Written by Muster's scheduler.
             properties:
               phase:
-                description: Refused, Scheduled, Active, Blocked (gangs may not be evicted) or Ended.
+                description: Refused, Scheduled, Active, Blocked (the nodes have gangs that Muster is not allowed
+                  to evict) or Ended.
                 type: string
               start:
                 description: The start, in UTC.
@@ -983,7 +987,7 @@ spec:
                 description: The GPUs of those reserved nodes that are in the cluster now.
                 type: integer
               blockedBy:
-                description: Gangs on the nodes that may not be evicted, and why.
+                description: The gangs on the reserved nodes that Muster is not allowed to evict, and why.
                 type: array
                 items:
                   type: string
