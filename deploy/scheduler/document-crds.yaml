@@ -361,8 +361,8 @@ spec:
                         there is no limit.
                     lendingLimit:
                       x-kubernetes-int-or-string: true
-                      description: How much of the tenant's idle nominal quota others may borrow. If omitted, they
-                        may borrow all of it.
+                      description: How much of the tenant's idle nominal quota others may borrow. The default is
+                        all of it.
                   x-kubernetes-preserve-unknown-fields: true
               namespaces:
                 description: The namespaces whose pods may select this tenant with the label muster.dev/tenant;
@@ -582,9 +582,9 @@ spec:
                 description: 'Supplies the weights that you omit in spec.pods and spec.gangs. default: the built-in
                   policy muster, a balance of bandwidth and free capacity. training: the fastest links and the fewest
                   racks, even if that breaks up free nodes. inference: the fastest links inside a node for each
-                  replica, and among those the nodes in use. packing: nodes in use first, even on slower links,
-                  so that whole nodes stay free. Without a preset, the weights are those of default, except that
-                  the gang weights pressure and mixed are 0.'
+                  replica, and if the links are equally fast, nodes in use. packing: nodes in use first, even on
+                  slower links, so that whole nodes stay free. Without a preset, the weights are those of default,
+                  except that the gang weights pressure and mixed are 0.'
               pods:
                 description: How the node of a standalone pod is chosen.
                 type: object
@@ -992,8 +992,8 @@ spec:
             description: Written by Muster's scheduler.
             properties:
               phase:
-                description: Refused, Scheduled, Active, Blocked (the nodes have gangs that Muster is not allowed
-                  to evict) or Ended.
+                description: Refused, Scheduled, Active, Blocked (by gangs that Muster is not allowed to evict)
+                  or Ended.
                 type: string
               start:
                 description: The start, in UTC.

@@ -324,8 +324,8 @@ Values: `"true"` (the default) or `"false"`
 
 RESUMABLE = "muster.dev/resumable"
 """With `"true"`, declares that the job can resume from a checkpoint. The job may then start early on nodes that are
-reserved for another gang, and run there until that gang can start. Muster may also move the job to make room for a gang
-with larger pods. With `--preempt execute`, Muster also preempts the job for a much shorter one, once the job has run
+reserved for another gang, and run there until that gang can start. Muster may also move the job so that a gang with
+larger pods fits. With `--preempt execute`, Muster also preempts the job for a much shorter one, once the job has run
 for at least an hour since its last start.
 
 Kind: annotation
@@ -357,8 +357,8 @@ Values: an RFC 3339 time such as `2026-12-01T08:30:00Z`
 
 REPLACE_UNHEALTHY = "muster.dev/replace-unhealthy-pods"
 """Lets Muster evict a pod of the gang whose GPU or node has been faulty for 30 seconds, so that the pod's controller
-recreates it. Muster does not evict the pod if the health signal only makes Muster avoid the node, if the eviction would
-make the job fail, or if the pod may still be working and there is no capacity for its replacement.
+recreates it. Muster does not evict the pod if the health signal only makes Muster avoid the node, if the job would fail
+as a result, or if the pod may still be working and there is no capacity for its replacement.
 
 Kind: annotation
 Object: workload or Pod
