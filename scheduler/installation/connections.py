@@ -127,7 +127,7 @@ async def _lease(installation: Installation, now: datetime.datetime) -> Finding:
         return Finding("leader", "fail", "no replica is the leader", remedy)
     if now.timestamp() - timestamps.seconds(renewed) > LEASE_SILENCE_S:
         return Finding("leader", "fail", f"{lease['holderIdentity']} has not renewed the Lease since {renewed}", remedy)
-    return Finding("leader", "ok", f"{lease['holderIdentity']} leads")
+    return Finding("leader", "ok", f"replica {lease['holderIdentity']} is the leader")
 
 
 async def _records(installation: Installation, _now: datetime.datetime) -> Finding:
@@ -136,7 +136,7 @@ async def _records(installation: Installation, _now: datetime.datetime) -> Findi
         items, _ = await installation.api.projected(paths.of(names.API_VERSION, names.PLURAL), lambda _: True)
     except errors.NotFound:
         return Finding("records", "fail", f"the server has no {names.PLURAL}", "apply deploy/scheduler/crd.yaml")
-    return Finding("records", "ok", reasons.counted(len(items), "gang"))
+    return Finding("records", "ok", reasons.counted(len(items), names.KIND))
 
 
 async def _webhook(installation: Installation, _now: datetime.datetime) -> Finding:

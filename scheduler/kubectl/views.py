@@ -58,7 +58,8 @@ def gang_briefly(paper: tables.Paper, answer: Answer) -> None:
 
 
 def _title(gang: Answer) -> str:
-    kind = "Gang" if gang["kind"] == "Annotated" else gang["kind"]
+    """Name a gang's workload, or else the gang: no Job has the name of a gang."""
+    kind = gang["kind"] if gang.get("owner") and gang["kind"] != "Annotated" else "Gang"
     return f"{kind} {gang['namespace']}/{gang.get('owner') or gang['name']}"
 
 
@@ -94,7 +95,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
         {
             "gang": gang["name"],
             "state": _state(answer),
-            "why": _why(gang),
+            "placement" if gang["domain"] and not gang.get("cause") else "why": _why(gang),
             "expected": _starts(gang),
             "position": _position(answer),
             "run time": (answer.get("runTime") or {}).get("text", ""),
@@ -139,8 +140,8 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
             "status": answer["text"],
             "requests": answer["asks"],
             "gates": ", ".join(answer["gates"]),
-            "gang": f"{gang['name']} ({gang['state']}): {gang['why']}" if gang else "",
-            "rank": f"{member['rank']} of role {member['role']}" if member else "",
+            "gang": _gang_of_pod(gang, answer["text"]) if gang else "",
+            "rank": f"{member['rank']} (role: {member['role']})" if member else "",
             "chosen node": member["node"] if member else "",
             "devices": ", ".join(each["device"] for each in member["devices"]) if member else "",
         },
@@ -153,6 +154,11 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
     if answer["refused"]:
         rows = [[group["nodes"], ", ".join(group["examples"]), group["reason"]] for group in answer["refused"]]
         paper.table(["NODES", "EXAMPLES", "REASON"], rows)
+
+
+def _gang_of_pod(gang: Answer, status: str) -> str:
+    """Return the name and state of a pod's gang, with its message unless the pod's `status` has already said that."""
+    return f"{gang['name']} ({gang['state']})" + ("" if gang["why"] == status else f": {gang['why']}")
 
 
 def topology(paper: tables.Paper, answer: Answer) -> None:
@@ -217,7 +223,7 @@ def top(paper: tables.Paper, answer: Answer) -> None:
     paper.line(
         "GPUs in use are WHOLE (allocated whole), SHARED (allocated in fractions) or PARTITIONED (split with MIG)."
     )
-    paper.line(f"Free GPUs that are too scattered to use: {', '.join(shares)}.")
+    paper.line(f"Free GPUs that pods of a given size cannot use: {', '.join(shares)}.")
     if free := answer.get("freeGpus"):  # An older scheduler and a standby do not split them.
         paper.line()
         paper.line(
@@ -262,7 +268,7 @@ def whatif(paper: tables.Paper, answer: Answer) -> None:
         elif never:
             fits = "can never fit"
         else:
-            fits = "would not fit now"
+            fits = "would not fit now" + " without preemption" * bool((gang["needsToGo"] or {}).get("allowed"))
         style = "bold green" if gang["fits"] else "bold red"
         paper.line(f"{_title(gang)}: {fits}", style)
         others = reasons.counted(gang["ahead"] or 0, "gang is waiting", "gangs are waiting")
@@ -397,7 +403,7 @@ def _clearing(paper: tables.Paper, clearing: Answer | None) -> None:
         f"{each.get('workload') or each['gang']} ({reasons.counted(each['gpus'], 'GPU')}, priority {each['priority']})"
         for each in clearing["gangs"]
     )
-    loses = f" They would lose {clearing['loses']} of work." if clearing.get("loses") else ""
+    loses = f" That would discard {clearing['loses']} of work." if clearing.get("loses") else ""
     paper.line(f"  {who}: {', '.join(listed)}.{loses}")
 
 
@@ -432,7 +438,10 @@ def _compared(paper: tables.Paper, compared: Sequence[Answer]) -> None:
     if not any(candidate["terms"] for candidate in compared):
         return
     paper.line()
-    paper.line("Scores of the best placements (lower is better; earlier terms take precedence):", "bold")
+    paper.line(
+        "Scores of the best placements (lower is better; earlier terms take precedence; see docs/reference/scoring.md):",
+        "bold",
+    )
     rows = [
         [
             at or "chosen",

@@ -93,7 +93,13 @@ def _summary(periods: Sequence[Period], tables: Sequence[dict[str, Any]]) -> str
     before = f"; before, it was {shown[-2]}" if len(periods) > 1 else ""
     fewest = min(len(period.jobs) for period in periods[-2:])
     few = f" A period has only {units.counted(fewest, 'job')}: too few for a conclusion."
-    return f"The mean completion time {since} is {shown[-1]}{before}.{few * (fewest < verdicts.ENOUGH_JOBS)}"
+    unfinished = sum(map(_is_unfinished, now.jobs))
+    so_far = f" This includes the time so far of {units.counted(unfinished, 'unfinished job')}." * bool(unfinished)
+    return f"The mean completion time {since} is {shown[-1]}{before}.{so_far}{few * (fewest < verdicts.ENOUGH_JOBS)}"
+
+
+def _is_unfinished(runs: Runs) -> bool:
+    return runs[-1].state != records.JobState.ENDED
 
 
 def _figures(history: histories.History, period: Period) -> dict[str, Any]:
@@ -108,12 +114,7 @@ def _figures(history: histories.History, period: Period) -> dict[str, Any]:
     hours = sum(job.gpu_seconds(period.first_s, period.last_s) for job in history.jobs) / 3600
     rows: tuple[tuple[str, str, float | None, Callable[[Any], str]], ...] = (
         ("jobs", "jobs", len(jobs), units.count),
-        (
-            "unfinished",
-            "of these, unfinished",
-            sum(runs[-1].state != records.JobState.ENDED for runs in jobs),
-            units.count,
-        ),
+        ("unfinished", "of these, unfinished", sum(map(_is_unfinished, jobs)), units.count),
         ("failed", "failed", sum(runs[-1].outcome == records.Outcome.FAILED for runs in jobs), units.count),
         (
             "evictions",

@@ -62,7 +62,7 @@ async def test_a_replica_that_takes_over_has_its_time(api):
     taken = asyncio.create_task(anext(connections.examine(installation, NOW)))
     await asyncio.sleep(0.1)
     await api.patch(f"{LEASES}/{NAME}", {"spec": {"holderIdentity": "two"}})
-    assert (await taken).observation == "two leads"
+    assert (await taken).observation == "replica two is the leader"
 
 
 async def test_devices_are_counted_by_node(api):

@@ -95,7 +95,7 @@ async def test_a_gang_and_a_pod_are_explained(home: live.Cluster, server: str) -
     text = "\n".join(plain(await plugin.call("explain", "first", "-n", "default", "--server", server, "-o", "wide")))
     assert "gpu-0,gpu-1,gpu-2,gpu-3,gpu-4,gpu-5,gpu-6,gpu-7" in text and all(node in text for node in nodes.values())
     text = "\n".join(plain(await plugin.call("explain", "pod", "first-1", "-n", "default", "--server", server)))
-    assert f"it is bound to {nodes['first-1']}" in text and "1 of role" in text
+    assert f"it is bound to {nodes['first-1']}" in text and "1 (role: " in text
     text = "\n".join(plain(await plugin.call("explain", "pod", "second-0", "-n", "default", "--server", server)))
     assert "1 of 4 nodes" in text and "InsufficientGPUs" in text
 
@@ -308,3 +308,13 @@ async def test_whatif_tries_a_policy_on_all_gangs(home: live.Cluster, server: st
     (tmp_path / "typo.yaml").write_text("metadata: {name: typo}\nspec:\n  preset: trainig\n")
     said = await plugin.call("whatif", "--policy", tmp_path / "typo.yaml", "--server", server)
     assert said.code == 2 and "typo.yaml, line 3, field spec.preset" in said.err and "Traceback" not in said.err
+
+
+async def test_what_if_says_that_a_job_fits_by_preempting(home: live.Cluster, server: str) -> None:
+    await home.stop()
+    await home.start(port=int(server.rpartition(":")[2]), preempt="execute")
+    await two_gangs(home)
+    options = ("-f", "-", "-n", "default", "--priority", "1000", "--server", server)
+    said = await plugin.call("whatif", *options, stdin=manifest(2))
+    assert said.code == 5 and said.out.startswith("Gang default/gang-train: would not fit now without preemption\n")
+    assert "Muster would preempt: " in said.out

@@ -135,7 +135,7 @@ def test_half_a_wish_is_refused_unless_the_owner_may_say_the_rest(key: str, text
     annotations.read({key: text}, "pod ml/w", whole=False)
     with pytest.raises(annotations.Contradiction) as refused:
         annotations.read({key: text}, "pod ml/w")
-    assert f"[{other}]: is missing, but {key} is there; add {other}" in str(refused.value)
+    assert f"[{other}]: is missing, but {key} is set; add {other}" in str(refused.value)
 
 
 def test_all_faults_come_at_once() -> None:

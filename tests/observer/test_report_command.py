@@ -101,7 +101,7 @@ def observer_pod(status, **spec):
     [
         (
             {"conditions": [{"type": "PodScheduled", "status": "False", "message": "unbound PersistentVolumeClaims"}]},
-            "o has no node: unbound PersistentVolumeClaims",
+            "o is not scheduled: unbound PersistentVolumeClaims",
         ),
         (
             {"containerStatuses": [{"lastState": {"terminated": {"message": "{}\nmissing RBAC permissions\n"}}}]},

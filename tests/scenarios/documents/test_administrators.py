@@ -167,7 +167,7 @@ def test_statuses_and_tools_leave_out_no_cause(tmp_path, monkeypatch):
         stated = {"crossingPercent": {"rack": 5, "rakc": 5}, "gpuSpeeds": {"H100": 2, "H1000": 1}}
         policy = scoring.KIND.read_object("p", {"appliesTo": {"cluster": True}, "runTime": stated})
         level, model = scoring.admit(loop, "p", policy)
-        assert "level rakc;" in level and "model H1000; there are H100-SXM5-80GB" in model
+        assert "level rakc;" in level and "model H1000; the models are H100-SXM5-80GB" in model
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute")
 
