@@ -69,6 +69,9 @@ async def asked(asker: questions.Asker, token: str) -> list[tuple[str, int, str]
             elif "{namespace}" in path:
                 for space, name in itertools.product(SPACES, ("train", "next", "urgent", "old", "train-0", "late")):
                     await ask(path.format(namespace=space, kind="gang", name=f"{space}-{name}"))
+            elif "{table}" in path:
+                for table in ("running", "finished"):
+                    await ask(path.format(table=table))
             else:
                 for node in fleet if "{name}" in path else fleet[:1]:
                     await ask(path.format(name=node["node"]))

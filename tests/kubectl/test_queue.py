@@ -224,7 +224,7 @@ async def test_a_running_row_has_the_gpus_and_nodes_of_all_its_gangs(home, user)
     nodes = len(set((await home.bound(*(f"sweep-{number}" for number in range(12)))).values()))
     await user.sees((12, 1, 12, nodes), section="running", fields=("count", "gpus", "totalGpus", "totalNodes"))
     printed_row = (await user.run("queue", "--running")).splitlines()[-1].split()
-    [shown] = (await user.asker.ask("/explain/overview", table="running"))["table"]["rows"]
+    [shown] = (await user.asker.ask("/explain/overview/running"))["table"]["rows"]
     assert printed_row[3:5] == ["12", str(nodes)] and nodes > 1
     assert list(shown["cells"].values())[1:6] == printed_row[:5]
 

@@ -28,6 +28,7 @@ MANY = 1000
 
 log = structlog.get_logger()
 
+LIMIT = explain_routes.Parameter("limit", "Maximum length of each list.", int, 200, MANY)
 NAMESPACE = explain_routes.Parameter("namespace", "Namespace.")
 KIND = explain_routes.Parameter("kind", "Kind of the owner, or `gang` for any.")
 NAME = explain_routes.Parameter("name", "Name of the gang, or of its owner.")
@@ -78,10 +79,15 @@ class Console:
                 "GPU use, tenants, recent decisions, and waiting, running and finished gangs.",
                 console_types.Overview,
                 self._overview,
-                (
-                    explain_routes.Parameter("limit", "Maximum length of each list.", int, 200, MANY),
-                    explain_routes.Parameter("table", "`running` or `finished` adds that table of the queue.", str, ""),
-                ),
+                (LIMIT,),
+            ),
+            explain_routes.Question(
+                "/explain/overview/{table}",
+                "showOverviewWithTable",
+                "The overview, with the table of running or finished gangs as `kubectl muster queue` prints it.",
+                console_types.Overview,
+                self._overview,
+                (explain_routes.Parameter("table", "`running` or `finished`. Any other value adds no table."), LIMIT),
             ),
             explain_routes.Question(
                 "/explain/nodes/{name}",
@@ -115,7 +121,7 @@ class Console:
         await asked.readable.learn({key.partition("/")[0] for _, key in self._recorded})
         now, fresh_s = time.monotonic(), FRESH_S if explainer.loop.leads else FRESH_STANDBY_S
         self._overviews = {key: kept for key, kept in self._overviews.items() if now <= kept[0]}
-        table = asked.words["table"] if asked.words["table"] in ("running", "finished") else ""
+        table = asked.words["table"] if asked.words.get("table") in ("running", "finished") else ""
         key = id(explainer.loop), most, table, asked.readable.limits
         if key not in self._overviews:
             positions = queue_positions.of(explainer.loop.machine, explainer.loop.clock())

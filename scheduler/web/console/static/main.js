@@ -300,7 +300,7 @@ async function refresh() {
     if (isNew) drawing.arrange();
     else if (isChanged) drawing.draw();
   }
-  news = await ask("overview", { table: LISTS[list].table ?? "" });
+  news = await ask(LISTS[list].table ? `overview/${LISTS[list].table}` : "overview");
   if (fleet.takeFree(news.freeGpus)) drawing.draw();
   const { gpus, closed, inMaintenance, failed, heldByPlugin, heldByDriver } = news.devices;
   const ofNodes = news.freeGpus.filter((each) => each.nodes.length && each.cause !== "Excluded");
