@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 WIDTH = 120
 _SPAN = re.compile(r"(`+[^`]+`+)")
 _FLAG = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]*[a-z0-9]")
-_PAGE = re.compile(r"\bdocs/([\w/-]+\.md)")
+_PAGE = re.compile(r"\bdocs/([\w/-]+\.md)(?:#[\w-]+)?")
 
 
 def anchor(heading: str) -> str:
@@ -31,7 +31,8 @@ def inline(text: str) -> str:
 
 def _escaped(text: str) -> str:
     text = _FLAG.sub(r"`\g<0>`", re.sub(r"[\\*\[\]]", r"\\\g<0>", text).replace("<", "&lt;"))
-    return _PAGE.sub(lambda page: f"[{page[1].rpartition('/')[2]}](../{page[1]})", text).replace("(../reference/", "(")
+    text = _PAGE.sub(lambda page: f"[{page[1].rpartition('/')[2]}](../{page[0].removeprefix('docs/')})", text)
+    return text.replace("(../reference/", "(")
 
 
 def paragraph(markdown: str, bullet: str = "") -> str:
