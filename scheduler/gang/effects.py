@@ -1,6 +1,6 @@
 """The decision machine's outputs. The control loop carries them out in order and makes no decisions itself."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 
 from scheduler.gang.eviction_rules import EvictionRule
@@ -423,10 +423,15 @@ class Reject:
 
 @dataclass(frozen=True, slots=True)
 class Claimant:
-    """The gang, with its tenant, for which others are evicted. For a tenant's reservation, `gang` is ""."""
+    """The gang, with its tenant, for which others are evicted. For a tenant's reservation, `gang` is "".
+
+    `in_exchange` means that the victim is within its tenant's quota, and is evicted in place of a borrower. Only
+    messages use it, so it is not in the decision log.
+    """
 
     gang: str
     tenant: str
+    in_exchange: bool = field(default=False, compare=False)
 
     @classmethod
     def of(cls, gang: gangs.Gang) -> "Claimant":

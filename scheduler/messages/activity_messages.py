@@ -12,8 +12,8 @@ from scheduler.model.causes import Cause
 
 wording.define(
     EvictedAsIdle=lambda preemptor: (
-        f"its workload was evicted as idle, so it reserves nothing and preempts nobody until {wording.gang(preemptor)} "
-        f"ends, for at most {time_limits.duration(activities.PAUSE_S)}"
+        "its workload was evicted as idle, so it may not reserve nodes or preempt others until "
+        f"{wording.gang(preemptor)} ends, for at most {time_limits.duration(activities.PAUSE_S)}"
     )
 )
 
@@ -23,11 +23,14 @@ def idle(ctx: Context, report: Report) -> str:
     if limit_s == math.inf:
         return "all its GPUs are idle; stop the workload if it no longer needs them"
     limit = time_limits.duration(limit_s)
-    return f"all its GPUs are idle; if they stay idle for {limit} after this warning, a waiting gang can preempt it"
+    return f"all its GPUs are idle; if they stay idle for {limit} after this warning, a waiting workload can preempt it"
 
 
 def hung(_ctx: Context, _report: Report) -> str:
-    return "its GPUs show full utilisation at low power, as in a collective that hangs; check the logs of all its pods"
+    return (
+        "its GPUs show full utilisation at low power, which is typical of a collective operation that hangs; check "
+        "the logs of all its pods"
+    )
 
 
 @waits.when()

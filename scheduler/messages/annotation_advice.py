@@ -38,4 +38,6 @@ def _not_copied(cache: caches.ClusterCache, workload: observed_gangs.ObservedGan
     if well_known.KUEUE_ORIGIN in outlines.labels(item):
         on_pods = {key for member in workload.members for key in member.pod.annotations}
         for key in sorted(WHERE_IT_FITS.intersection(outlines.annotations(item)) - on_pods):
-            yield f"MultiKueue has chosen this cluster without {key}: write that annotation on the pod template"
+            yield (
+                f"MultiKueue has chosen this cluster without considering {key}: put that annotation on the pod template"
+            )

@@ -11,7 +11,7 @@ NAMED = 4
 
 PROTECTIONS = {
     "MinRuntime": "within its minimum runtime",
-    "Terminating": "its pods do not terminate",
+    "Terminating": "its pods are stuck terminating",
 }
 """Descriptions of why a gang cannot be evicted from reserved nodes, by `calendars.protection` code."""
 
@@ -32,15 +32,17 @@ def excluding(name: str, nodes: int, tenant: str, start: float | None, end: floa
     )
     if start is None:
         return f"{held} until {moment(end)}: wait until then"
-    remedy = f"set {names.EXPECTED_S} or {names.TIME_LIMIT} if it ends earlier"
-    return f"{held} from {moment(start)} until {moment(end)} and the gang is not known to end before then: {remedy}"
+    remedy = f"set {names.EXPECTED_S} or {names.TIME_LIMIT} if it will end earlier"
+    return (
+        f"{held} from {moment(start)} until {moment(end)} and the gang is not known to end before that starts: {remedy}"
+    )
 
 
 def _too_few(wanted: int, available: int, level: str, reservations: Sequence[str]) -> str:
     where = f"no {level} has more than" if level else "the cluster has only"
     others = f" outside Reservation {reasons.some(reservations, NAMED)}" if reservations else ""
-    lack = f"{where} {available} of the {wanted} GPUs on schedulable nodes that match{others}"
-    return f"{lack}; ask for fewer{', or for another time' if reservations else ''}"
+    lack = f"{where} {available} of the {wanted} GPUs on matching schedulable nodes{others}"
+    return f"{lack}; request fewer GPUs{', or another time' if reservations else ''}"
 
 
 wording.define(
@@ -59,13 +61,13 @@ wording.define(
     BookingTakesNominal="the booking leaves {left} GPUs to the other tenants, whose nominal quotas are {others}, and "
     "they cannot reclaim booked nodes: book fewer, or move quota to this tenant",
     BookingHasOtherPods=lambda nodes: (
-        f"pods that Muster has not placed use GPUs of {reasons.some(nodes, NAMED)}, and are not evicted: stop them, "
-        "or restart them in a managed namespace"
+        f"pods that Muster has not placed use GPUs of {reasons.some(nodes, NAMED)}, and will not be evicted: stop "
+        "them, or restart them in a managed namespace"
     ),
     BookingEvictsServices=lambda nodes: (
-        f"the booking evicts replicas of services or protected gangs from {reasons.some(nodes, NAMED)}: book fewer "
+        f"the booking will evict replicas of services or protected gangs from {reasons.some(nodes, NAMED)}: book fewer "
         "GPUs, or move them before it starts"
     ),
     TooFewGPUs=_too_few,
-    NoIdleNodes="only {available} of the {wanted} GPUs are usable; more nodes are added as soon as enough are idle",
+    NoIdleNodes="only {available} of the {wanted} GPUs are usable; more nodes will be added as soon as enough are idle",
 )

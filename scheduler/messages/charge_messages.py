@@ -15,18 +15,17 @@ def _gpus(milli: int) -> str:
 
 
 def _amount(resource: str, amount: int) -> str:
-    if resource == "cpu":
-        return f"{round(amount / 1000, 2):g} CPUs"
-    return f"{round(amount / 1024, 1):g}Gi of memory"
+    return reasons.amount(amount, "milli-CPU" if resource == "cpu" else "MiB of memory")
 
 
 wording.define(
     ChargedForBlocked=lambda pods, own, charged, resource, requested, share: (
         f"{pods} counts as {_gpus(charged)} in the quota, because it requests {_amount(resource, requested)}, and the "
-        f"share of {_gpus(own)} on a node is {_amount(resource, share)}"
+        f"proportional share of {_gpus(own)} on a node is only {_amount(resource, share)}"
     ),
     QuotaOfBlocked=lambda tenant, milli: (
-        f"tenant {tenant} is also charged for {_gpus(milli)} that its running pods block with CPU or memory"
+        f"tenant {tenant} is also charged for {_gpus(milli)} that nobody else can use, because its running pods take "
+        "the CPU or memory of those nodes"
     ),
 )
 

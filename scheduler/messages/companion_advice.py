@@ -7,7 +7,10 @@ from scheduler.model.causes import Cause, Source
 from scheduler.node_rules import inter_pod_affinity
 
 wording.define(
-    TiedToCompanion="its pod {pod} already runs on {node}: capacity elsewhere helps only if that pod is recreated"
+    TiedToCompanion=(
+        "its pod {pod} is already running on {node}, and the other pods must be near it: capacity elsewhere helps "
+        "only if that pod is recreated"
+    )
 )
 
 

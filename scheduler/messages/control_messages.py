@@ -37,7 +37,7 @@ def held(target: Target) -> str:
 def put_on_hold(target: Target) -> str:
     """Return the Event of a hold, whose workload may be running."""
     effect = "which affects neither running pods nor a running service"
-    return f"{_called(target)} is put on hold, {effect}; to end the hold, run {_release_command(target)}"
+    return f"{_called(target)} was put on hold, {effect}; to end the hold, run {_release_command(target)}"
 
 
 def released(target: Target) -> str:
@@ -45,7 +45,7 @@ def released(target: Target) -> str:
 
 
 def unread_hold(value: str) -> str:
-    return f'annotation {names.HOLD} {value[:80]!r} holds nothing: write "true", or remove it'
+    return f'annotation {names.HOLD} {value[:80]!r} has no effect: write "true", or remove it'
 
 
 def overridden(override: PriorityOverride) -> str:
@@ -58,7 +58,7 @@ def restored(override: PriorityOverride) -> str:
 
 def waits(cause: Cause, runs: bool) -> str:
     """Return the status of a withheld gang."""
-    return ("its further pods wait, because " if runs else "") + wording.describe([cause])
+    return ("its remaining pods are waiting, because " if runs else "") + wording.describe([cause])
 
 
 wording.define(

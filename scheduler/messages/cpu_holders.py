@@ -20,7 +20,7 @@ SPARE_NODES = 64
 
 wording.define(
     HeldByPodsWithoutGPUs=lambda resource, pods: (
-        f"pods without GPUs hold the {resource} beside free GPUs: {reasons.some(pods, NAMED)}"
+        f"pods without GPUs are using the {resource} of the nodes that have free GPUs: {reasons.some(pods, NAMED)}"
     )
 )
 

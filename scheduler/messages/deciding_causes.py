@@ -21,8 +21,8 @@ OWN = ""
 """The wording of the cause includes its remedy, or the time at which it ends."""
 
 MOVE_AHEAD = "have an administrator reorder the queue with kubectl muster priority"
-AFTER_IT = f"wait for that one, or {MOVE_AHEAD}"
-AFTER_OWNER = "wait for that one, or have an administrator raise this tenant's nominal quota"
+AFTER_IT = f"wait for that workload, or {MOVE_AHEAD}"
+AFTER_OWNER = "wait for that workload, or have an administrator raise the nominal quota of your tenant"
 
 
 class Rule(NamedTuple):
@@ -47,7 +47,7 @@ RULES = {
     # The gang starts next, unless the pods that it waits for are stuck.
     "NoticeGiven": Rule(ANY),
     "AwaitedPodsStuck": Rule(ANY, alone=True),
-    "PodsTerminating": Rule(ANY, "it starts when they are gone"),
+    "PodsTerminating": Rule(ANY, "it will start when they are gone"),
     "AffinityToTerminating": Rule(alone=True),
     "DaemonsExpected": Rule(ANY),
     "VolumesDetaching": Rule(ANY),
@@ -68,7 +68,7 @@ RULES = {
     "SelectedWithoutDriver": Rule(alone=True),
     "PinnedSpread": Rule(alone=True),
     "TooFewDomains": Rule(remedy="lower minDomains, or add nodes", alone=True),
-    "NeverEnoughDevices": Rule(remedy="correct their selectors, or add such devices", alone=True),
+    "NeverEnoughDevices": Rule(remedy="correct the claims' selectors, or add such devices", alone=True),
     # The gang needs nodes that it may not use. Their finders check that.
     "NodesUnschedulable": Rule(alone=True),
     "GPUsUnschedulable": Rule(alone=True),
@@ -129,9 +129,9 @@ RULES = {
     "LowerPriorityStays": Rule(OF_USE, "wait for them to end"),
     "BorrowersStay": Rule(OF_USE, "wait for them to end"),
     "EvictedAsIdle": Rule(OF_USE),
-    "HeldByPodsWithoutGPUs": Rule(remedy="move them and taint the GPU nodes, or request less"),
-    "ReservedGPUs": Rule(remedy="wait until it uses or releases them"),
-    "ReservedSlices": Rule(remedy="wait until it uses or releases them"),
+    "HeldByPodsWithoutGPUs": Rule(remedy="move those pods and taint the GPU nodes, or request less"),
+    "ReservedGPUs": Rule(remedy="wait until that workload uses or releases them"),
+    "ReservedSlices": Rule(remedy="wait until that workload uses or releases them"),
     "ShareRoundedUp": Rule(remedy=None),
     "FewSuitableGPUs": Rule(remedy="wait, or relax its selector"),
     "TerminatingCounted": Rule(),
@@ -145,7 +145,9 @@ RULES = {
     "NodesReserved": Rule(OF_CAPACITY),
     "QuotaReserved": Rule({Reason.QUOTA}, remedy=None),
     "ReservationDebt": Rule(OF_USE),
+    "BehindLaterJob": Rule({Reason.QUEUED}, remedy=None),
     "OverFairShare": Rule({Reason.QUEUED}, alone=True),
+    "BehindUnusedQuota": Rule({Reason.QUEUED}, alone=True),
 }
 
 RANKS = {reason: rank for rank, reason in enumerate(RULES)}
@@ -153,6 +155,7 @@ RANKS = {reason: rank for rank, reason in enumerate(RULES)}
 CONTINUES = {
     "NoticeEnds": "NoticeGiven",
     "HigherPriorityFirst": "NodesReserved",
+    "BehindLaterJob": "ReservedForGang",
     "TooFewRetries": "NotMoved",
     "NoPreemptionBeforeRetry": "NodesRefused",
     "OneAttempt": "NotMoved",
@@ -180,7 +183,7 @@ REMEDIES = {
     Reason.SPREAD: "relax that rule, or free or add nodes in other domains",
     Reason.QUOTA: f"{WAIT}, or raise the quota",
     Reason.QUEUED: f"wait, or {MOVE_AHEAD}",
-    Reason.SEARCH_LIMIT: "Muster searches again when capacity changes",
+    Reason.SEARCH_LIMIT: "Muster will search again when capacity changes",
     Reason.SLOW: "no action is needed",
 }
 
@@ -193,12 +196,12 @@ PERMANENT_REMEDIES = REMEDIES | {
     Reason.QUOTA: "raise the quota, or request less",
 }
 
-ON_NODES = "if that does not pass, correct it on those nodes"
+ON_NODES = "if this persists, correct it on those nodes"
 
 OF_SOURCES = {
     Source.EXISTING_ANTI_AFFINITY: "wait for those pods to end, or move them",
     Source.EXCLUSIVE_PLACEMENT: "wait for that workload to end, or add nodes in another domain",
-    Source.VOLUMES: "if that does not pass, check its volumes and their storage driver",
+    Source.VOLUMES: "if this persists, check its volumes and their storage driver",
     Source.NODE_FEATURES: ON_NODES,
     Source.OWNERSHIP: ON_NODES,
     Source.HOST_PROGRAMS: ON_NODES,

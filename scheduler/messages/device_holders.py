@@ -61,19 +61,26 @@ wording.define(
         "release it; check that it is running, and check the claim's finalizers"
     ),
     ClaimOfSeveralGangs=lambda claim, pods: (
-        f"GPUs are allocated to ResourceClaim {claim}, which pods {reasons.some(pods, FEW)} share: not all of them "
-        "can be preempted, so none is"
+        f"GPUs are allocated to ResourceClaim {claim}, which pods {reasons.some(pods, FEW)} share: some of them "
+        "cannot be preempted, so Muster preempts none"
     ),
     ReservedGPUs=lambda count, gang, until: (
         f"{reasons.counted(count, 'GPU is', 'GPUs are')} reserved for {wording.gang(gang)}, which "
-        + ("is missing pods" if until is None else f"loses them unless its pods start by {timestamps.timestamp(until)}")
+        + (
+            "is missing pods"
+            if until is None
+            else f"will lose them unless its pods start by {timestamps.timestamp(until)}"
+        )
     ),
     ReservedSlices=lambda gang, count, resource: (
         f"{wording.gang(gang)}, which is missing pods, has reserved {count} {resource}"
     ),
     TerminatingCounted="the GPUs of pods that were terminating count as in use until the next attempt",
     NeverEnoughDevices="it can never run on these nodes: too few of their devices match its claims",
-    OwnPodOnNode="its own pod {pod} uses CPU and memory on {node}: if the other pods need them, recreate it on another node",
+    OwnPodOnNode=(
+        "its own pod {pod} is using CPU and memory on {node}: if the other pods need them, recreate that pod on "
+        "another node"
+    ),
 )
 
 

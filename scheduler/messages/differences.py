@@ -18,8 +18,8 @@ class Difference(NamedTuple):
 
 PARTLY_STARTED = Difference(
     "StaysPartlyStarted",
-    "stays partly started",
-    f"suspend and resume it after labelling; {INDEPENDENT}",
+    "would stay partly started",
+    f"suspend and resume it after you label its namespace; {INDEPENDENT}",
 )
 
 DOES_NOT_PREEMPT = Difference(
@@ -47,5 +47,7 @@ def invalid(problem: str) -> Difference:
 def waits_for_all(gang: gangs.Gang) -> Difference:
     """Describe a job whose pods ran in turn, but which Muster takes for a gang."""
     return Difference(
-        "WaitsForAllPods", f"ran in turn, but would wait until {gang.minimum} pods fit at once", INDEPENDENT
+        "WaitsForAllPods",
+        f"ran its pods one after another, but would wait until {gang.minimum} pods fit at once",
+        INDEPENDENT,
     )

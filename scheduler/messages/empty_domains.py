@@ -48,8 +48,8 @@ wording.define(
     ),
     FullLabelValues=lambda label, values: f"none of its pods fits now where {label} is {reasons.first(values, NAMED)}",
     TooFewDomains=lambda wanted, count, level, skew: (
-        f"its topology spread has minDomains {wanted}, and it may use {reasons.counted(count, level)}: each allows "
-        f"only {skew} of the matching pods"
+        f"its topology spread has minDomains {wanted}, and it may use {reasons.counted(count, level)}, so each may "
+        f"have only {skew} of the matching pods"
     ),
     PinnedSpread=(
         "its pods are pinned to their nodes, so with minDomains kube-scheduler allows only {most} of the matching "

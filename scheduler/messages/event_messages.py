@@ -25,9 +25,9 @@ def started_without_muster(living: Sequence[Pod]) -> str:
     """Format the warning that Muster leaves a partly started job to kube-scheduler."""
     bound = sum(bool(pod.node) for pod in living)
     return (
-        f"kube-scheduler has bound {bound} of {len(living)} pods, which were created without Muster's gate, and finds no "
-        "node for the others; Muster neither places nor evicts them; if they need each other, suspend and resume the "
-        "job, or recreate it"
+        f"kube-scheduler has bound {bound} of {len(living)} pods, which were created without Muster's gate, and "
+        "cannot find a node for the others; Muster neither places nor evicts these pods; if they need each other, "
+        "suspend and resume the job, or recreate it"
     )
 
 
@@ -48,7 +48,7 @@ def unowned(own: Sequence[str]) -> str:
     """Format the warning that the devices in `own` lack the taint that stops other schedulers from allocating them."""
     return (
         f"{reasons.counted(len(own), 'device')} ({reasons.first(own, 1)}) {'lack' if own[1:] else 'lacks'} the taint "
-        f"{ownership.TAINT}: any pod can be allocated them; {REMEDY}"
+        f"{ownership.TAINT}: any pod can get them without Muster; {REMEDY}"
     )
 
 

@@ -33,27 +33,31 @@ def _staying(gangs: Sequence[str], never: bool, by_pods: bool, until: float | No
     elif until is not None:
         why = f"its preemption delay lasts until {timestamps.timestamp(until)}"
     elif partly:
-        why += "; a label or annotation such as volcano.sh/preemptable on some pods protects their gang's minimum"
+        why += (
+            "; a label or annotation such as volcano.sh/preemptable on some pods protects the minimum pods of their "
+            "gang"
+        )
         why += " and all earlier ranks"
-    return f"lower-priority gangs are not preempted ({why}): {reasons.some(gangs, NAMED)}"
+    return f"it cannot preempt these lower-priority workloads ({why}): {reasons.some(gangs, NAMED)}"
 
 
 wording.define(
     LowerPriorityStays=_staying,
     BorrowersStay=lambda gangs: (
-        "gangs of borrowing tenants are not preempted (they are not preemptible, and fit in the nominal quota): "
-        f"{reasons.some(gangs, NAMED)}"
+        "other tenants have borrowed GPUs, but these workloads are not preemptible and are within their tenant's "
+        f"quota: {reasons.some(gangs, NAMED)}"
     ),
     Cooldown=lambda ends: (
-        "gangs are not preempted during their cooldown: "
+        "it cannot preempt workloads during their cooldown: "
         + reasons.some([f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED)
     ),
     MinRuntime=lambda ends: (
-        "gangs are not preempted during their minimum runtime: "
+        "it cannot preempt workloads during their minimum runtime: "
         + reasons.some([f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED)
     ),
     NoticeEnds=lambda ends: (
-        "the notice ends for " + reasons.some([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], NAMED)
+        "the eviction notice ends for "
+        + reasons.some([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], NAMED)
     ),
     OnlyGangsPreempted=(
         "lower-priority pods without devices are not preempted for pods with schedulerName: muster; recreate the gang "
@@ -64,16 +68,21 @@ wording.define(
         "pods too"
     ),
     Overtaken=lambda wait_s: (
-        f"lower-priority gangs that fit may start before it: nodes are reserved for it after {run_times.span(wait_s)} "
-        "of waiting, or after --patience-s"
+        "lower-priority workloads that fit may start before it; Muster can reserve nodes for it once it has waited "
+        f"for {run_times.span(wait_s)}"
     ),
     PreemptionFutile=lambda domain, missing, unit: (
-        f"preemption would not help: {domain} would still lack {reasons.amount(missing, unit)}, which other pods use"
+        f"preemption would not help: {domain} would still lack {reasons.amount(missing, unit)}, which other pods are "
+        "using"
     ),
     NeverAllPods="all {size} pods can never run together, even in an empty cluster",
-    NextPodHasQuota="this applies to all pending pods together: the next pod has quota, but does not fit",
+    NextPodHasQuota=(
+        "the quota is too small for all pending pods together; it allows one more pod, but that pod does not fit on "
+        "any node"
+    ),
     NoPreemptionAboveMinimum=(
-        "a Volcano PodGroup that has reached its minimum preempts no gang, not even a borrower: raise its minMember"
+        "a Volcano PodGroup that has reached its minimum does not preempt other workloads, even those that borrow "
+        "GPUs: raise its minMember"
     ),
     RestartForbidden="PodDisruptionBudget {budget} protects its other pods: delete them to restart the gang",
 )

@@ -59,9 +59,9 @@ def of_shrinking(facts: EvictionFacts, lacks_retries: bool) -> str:
     if lacks_retries:
         outlook = "but its job has too few retries for these deletions, and is expected to fail"
     elif division.is_guess and len(gang.ranked) < gang.workload.needed:
-        outlook = "to save its job's retries, but probably cannot work until the replacements start"
+        outlook = "so that its job uses fewer retries, but probably cannot work until the replacements start"
     else:
-        outlook = "and grows again when it can"
+        outlook = "and will grow again when capacity is free"
     loss = _fill("{workload} loses {pods}{for_whom}, because {why}.", facts)
     return f"{loss} It is left with {reasons.counted(len(gang.ranked), 'pod')}, {outlook}."
 
@@ -80,7 +80,7 @@ def of_untracked(reason: effects.Eviction, pods: Sequence[Pod]) -> str:
 
 def of_lost_pod(pod: Pod) -> str:
     """Format the message for the removal of a pod on an unreachable node, if its gang is no longer tracked."""
-    return f"Muster deletes pod {pod.name} by force, because node {pod.node} is unreachable."
+    return f"Muster is deleting pod {pod.name} by force, because node {pod.node} is unreachable."
 
 
 def _fill(template: str, facts: EvictionFacts) -> str:
@@ -99,6 +99,12 @@ def _for_whom(facts: EvictionFacts) -> str:
     return claimant and f" for {claimant}"
 
 
+def _why(facts: EvictionFacts) -> str:
+    if facts.by and facts.by.in_exchange and facts.reason is effects.Eviction.RECLAIMED:
+        return gang_messages.EXCHANGED
+    return facts.reason.rule.because or facts.reason.rule.why
+
+
 def _after_loss(facts: EvictionFacts, outlook: str) -> str:
     asked = facts.gang.workload.gang
     if not facts.lost_gpu_s or (asked and asked.serves):
@@ -108,7 +114,7 @@ def _after_loss(facts: EvictionFacts, outlook: str) -> str:
 
 def _outlook(facts: EvictionFacts) -> str:
     if facts.stopped:
-        return "it does not start again"
+        return "it will not start again"
     if facts.may_fail:
         outlook = "it may fail instead of starting again, because its failure policy or retry limit counts evicted pods"
     elif gang_messages.is_one_pod(facts.gang):
@@ -116,20 +122,22 @@ def _outlook(facts: EvictionFacts) -> str:
     elif facts.gang.bare:
         outlook = "no controller will recreate its pods: apply them again, or run them in a Job"
     else:
-        outlook = "its recreated pods are queued again"
+        outlook = "its pods will be recreated and queued again"
     return _after_loss(facts, outlook)
 
 
 def _restart(facts: EvictionFacts) -> str:
     if not facts.new_nodes:
         return _outlook(facts)
-    return _after_loss(facts, f"it restarts on {reasons.first(sorted(set(facts.new_nodes)), event_messages.NAMED)}")
+    return _after_loss(facts, f"it will restart on {reasons.first(sorted(set(facts.new_nodes)), event_messages.NAMED)}")
 
 
 def _new_place(facts: EvictionFacts) -> str:
     if any(pod.owner.uid for pod in facts.pods):
         return (
-            f"its new placement has {gang_messages.where(facts.gang)}" if facts.gang.placement else "it is placed again"
+            f"its new placement has {gang_messages.where(facts.gang)}"
+            if facts.gang.placement
+            else "it will be placed again"
         )
     return gang_messages.ONE_NOT_REMADE if len(facts.pods) == 1 else gang_messages.NOT_REMADE
 
@@ -137,13 +145,13 @@ def _new_place(facts: EvictionFacts) -> str:
 def _recreation(facts: EvictionFacts) -> str:
     them = "the pod" if len(facts.pods) == 1 else "the pods"
     purpose = ", so that a controller can create a replacement" * any(pod.owner.uid for pod in facts.pods)
-    return f"Muster deletes {them} by force{purpose}"
+    return f"Muster is deleting {them} by force{purpose}"
 
 
 PLACEHOLDERS: dict[str, Callable[[EvictionFacts], str]] = {
     "workload": lambda facts: workload_names.of(facts.gang.workload),
     "for_whom": _for_whom,
-    "why": lambda facts: facts.reason.rule.because or facts.reason.rule.why,
+    "why": _why,
     "pods": lambda facts: f"{reasons.counted(len(facts.pods), 'pod')} ({_names(facts.pods)})",
     "detail": lambda facts: facts.detail,
     "names": lambda facts: _names(facts.pods),

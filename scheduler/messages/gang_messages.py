@@ -19,15 +19,20 @@ from scheduler.placement.packing import separate_shares
 from scheduler.workloads import operators, outlines
 
 SPARED = {
-    "": "it is the cheapest victim",
-    "budget": "cheaper victims are protected by a PodDisruptionBudget or an annotation",
-    "priority": "cheaper victims have a higher priority",
-    "resident": "cheaper victims are DaemonSet pods, which are preempted last, or would not help",
-    "final": "cheaper victims would not restart, so they are preempted last, or would not help",
-    "place": "cheaper victims would not free enough capacity",
+    "": "it had the least to lose",
+    "budget": "workloads with less to lose are protected by a PodDisruptionBudget or an annotation",
+    "priority": "workloads with less to lose have a higher priority",
+    "resident": "workloads with less to lose are DaemonSet pods, which are preempted last, or would not free enough capacity",
+    "final": "workloads with less to lose cannot restart, so they are preempted last, or would not free enough capacity",
+    "place": "workloads with less to lose would not free enough capacity",
 }
 """Explanations of why this victim was chosen over others, by `effects.Evict.spared`."""
 
+EXCHANGED = (
+    "its tenant has borrowed GPUs for other jobs, and the owner of those GPUs needs the node of this job; one of the "
+    "other jobs takes its place in the quota"
+)
+"""Why a small job is evicted although it is within its tenant's quota."""
 
 NOT_REMADE = "no controller will recreate them: apply them again, or run them in a Job"
 """Advice for evicted pods that have no owner."""
@@ -38,7 +43,7 @@ JOB_ENDED = (
     "the job has finished according to its Kueue Workload; the remaining pods keep their devices until they exit"
 )
 
-RUNS_WITHOUT = "the gang runs without"
+RUNS_WITHOUT = "the gang is running without"
 """The prefix of the message about a running gang's unbound device-less pods."""
 
 LOST_NODE = "the gang has lost node"
@@ -93,14 +98,14 @@ def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
     if is_one_pod(gang) and all(member.pod.deleting and member.pod.node for member in workload.members):
         return f"the pod is being deleted, and holds its devices until it has terminated{f'; {why}' if why else ''}"
     what = step_messages.awaited(gang)
-    return f"not planned yet: waiting for {what}{f'; {why}' if why else ''}"
+    return f"not scheduled yet: waiting for {what}{f'; {why}' if why else ''}"
 
 
 def without_group(gang: tracked_gangs.TrackedGang) -> str:
     """Return advice for pods whose PodGroup does not exist, else ""."""
     if not isinstance(gang.workload.error, outlines.MissingGroup):
         return ""
-    return "it does not exist: if it was deleted or will not come, create it, or recreate the pods without its name"
+    return "that PodGroup does not exist: create it, or recreate the pods without its name"
 
 
 def running(gang: tracked_gangs.TrackedGang) -> str:
@@ -111,18 +116,18 @@ def running(gang: tracked_gangs.TrackedGang) -> str:
     present = [member.pod.uid in planned for member in gang.workload.members if not member.pod.gone]
     running, waiting = sum(present), max(len(present) + gang.workload.surplus - sum(present), 1)
     if not running:
-        return f"{reasons.counted(waiting, 'pod waits', 'pods wait')}: "
+        return f"{reasons.counted(waiting, 'pod is waiting', 'pods are waiting')}: "
     needed = gang.workload.gang.minimum - running if gang.workload.gang else 0
-    waits = reasons.counted(waiting, "more waits", "more wait")
-    waits += f" ({needed} for its minimum)" if 0 < needed < waiting else ""
+    waits = reasons.counted(waiting, "more is waiting", "more are waiting")
+    waits += f" (it needs {needed} to reach its minimum)" if 0 < needed < waiting else ""
     waits += f" (its minimum is {needed + running})" if needed >= waiting and gang.workload.min_member else ""
-    return f"{reasons.counted(running, 'pod runs', 'pods run')}, {waits}: "
+    return f"{reasons.counted(running, 'pod is running', 'pods are running')}, {waits}: "
 
 
 def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None, named: bool = True) -> str:
     """Format whether a running gang can grow by `more` pods, or why not. `named` includes the reason code."""
     count = len(gang.plan.pods) if gang.plan else 0
-    runs = reasons.counted(count, "pod runs", "pods run")
+    runs = reasons.counted(count, "pod is running", "pods are running")
     if refusal is None:
         return f"{runs}, and {more} more can be added"
     lacking = "quota" if refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED) else "capacity"
@@ -134,7 +139,7 @@ def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection
 def not_ungated(waiting: list[pods.Pod], after_s: float, why: str) -> str:
     """Format the message that planned pods could not be ungated for `after_s` seconds."""
     which = _some([pod.name for pod in waiting])
-    return f"{reasons.counted(len(waiting), 'pod')} could not be ungated for {after_s:.0f} s, {which}: {why}"
+    return f"{reasons.counted(len(waiting), 'pod')} could not be ungated for {after_s:.0f} s ({which}): {why}"
 
 
 def planned(gang: tracked_gangs.TrackedGang) -> str:
@@ -170,7 +175,7 @@ def _sharing(placement: placements.Placement) -> str:
         if placement.gang.separate_gpus
         else f' ({names.SEPARATE_GPUS}: "true" separates them)'
     )
-    return f"; some of them share a GPU{why}"
+    return f"; some of its pods share a GPU{why}"
 
 
 def after_others(everyone: Sequence[pods.Pod]) -> str:
@@ -188,7 +193,11 @@ def promised(gang: tracked_gangs.TrackedGang) -> str:
     """Describe a gang's placement for Kueue's admission check, with the number of pods that its operator creates later."""
     roles = gang.placement.gang.roles if gang.placement else ()
     later = sum(role.followers.count * (role.count if role.followers.level else 1) for role in roles if role.followers)
-    return f"{where(gang)}; {reasons.counted(later, 'more pod follows', 'more pods follow')}" if later else where(gang)
+    return (
+        f"{where(gang)}; {reasons.counted(later, 'more pod will follow', 'more pods will follow')}"
+        if later
+        else where(gang)
+    )
 
 
 def placed(placement: placements.Placement) -> str:
@@ -200,7 +209,7 @@ def placed(placement: placements.Placement) -> str:
     gpus = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
     gpus += sum(count for grant in placement.grants for _, count in grant.accelerators)
     mb_s, assumed = placement.bandwidth_mb_s, wording.links(placement.links_assumed)
-    speed = f", predicted {mb_s / 1000:.0f} GB/s for a collective{assumed}" if mb_s else ""
+    speed = f", predicted {mb_s / 1000:.0f} GB/s for collective operations{assumed}" if mb_s else ""
     if placement.crossing:
         speed += f", expected to run {placement.crossing / 10:g} % longer than within one domain"
     return f"{reasons.counted(pods, 'pod')} on {place}, {reasons.counted(gpus, 'device')}{speed}{_served(placement)}"
@@ -220,12 +229,18 @@ def offered(offer: eviction_offers.Offer, named: Callable[[str], str] = str) -> 
     place = f"{OFFERED} {offer.placement.where} if"
     if offer.way == "defragment":
         moves = [f"{named(entry.running.gang.name)} to {entry.placement.where}" for entry in offer.moves]
-        return f"{place} other gangs moved: {reasons.some(moves, VICTIMS)}; --defragment execute does that"
+        return (
+            f"{place} other workloads were moved: {reasons.some(moves, VICTIMS)}; an administrator can allow that "
+            "with --defragment execute"
+        )
     victims = []
     for entry, lost, keeps in zip(offer.gone, offer.lost_gpu_s, offer.keeps or (0,) * len(offer.gone), strict=True):
         name, pods = f"{named(entry.gang.name)} (priority {entry.gang.priority})", len(entry.placement.grants)
         victims.append(f"{pods - keeps} of the {pods} pods of {name}" if keeps else f"{name} at a loss of {work(lost)}")
-    return f"{place} other gangs were preempted: {reasons.some(victims, VICTIMS)}; --preempt execute does that"
+    return (
+        f"{place} other workloads were preempted: {reasons.some(victims, VICTIMS)}; an administrator can allow that "
+        "with --preempt execute"
+    )
 
 
 def work(gpu_s: int) -> str:
@@ -274,7 +289,7 @@ def unbound(waiting: list[pods.Pod], after_s: float, closed: str = "", cause: st
     )
     which = _some([pod.name for pod in waiting])
     count = reasons.counted(len(waiting), "pod was ungated and is", "pods were ungated and are")
-    summary = f"{count} not bound after {after_s:.0f} s, {which}"
+    summary = f"{count} not bound after {after_s:.0f} s ({which})"
     return f"{summary}: {reason}" if reason else summary
 
 
@@ -288,13 +303,13 @@ def runs_without(refused: list[pods.Pod]) -> str:
 def unattached(waiting: list[pods.Pod], devices: list[str], conditions: list[str]) -> str:
     """Format the message that pods are unbound because the driver has not yet attached their devices."""
     what = f"{_some(devices)} ({_some(conditions)})"
-    return f"{unbound_count(waiting)}: kube-scheduler waits for the driver to attach {what}"
+    return f"{unbound_count(waiting)}: kube-scheduler is waiting for the driver to attach {what}"
 
 
 def unprovisioned(claims: list[str]) -> str:
     """Format the message that kube-scheduler is waiting for PersistentVolumeClaims to be provisioned."""
     what = f"the volume of PersistentVolumeClaim {_some(claims)}"
-    return f"kube-scheduler waits for {what} to be provisioned; see the Events of the claim"
+    return f"kube-scheduler is waiting for {what} to be provisioned; see the Events of the claim"
 
 
 def unjudged(scheduler: str) -> str:
@@ -311,7 +326,7 @@ def unheard(waiting: list[pods.Pod], for_s: float) -> str:
 def unbound_count(waiting: list[pods.Pod]) -> str:
     """Format the number and names of ungated pods that are not bound."""
     count = f"{reasons.counted(len(waiting), 'ungated pod is', 'ungated pods are')} not bound"
-    return f"{count}, {_some([pod.name for pod in waiting])}"
+    return f"{count} ({_some([pod.name for pod in waiting])})"
 
 
 def short(
@@ -327,7 +342,7 @@ def short(
     what = step_messages.awaited(gang)
     unbound = [member.pod.place and not member.pod.node for member in workload.members]
     bound = any(runs and not waits for runs, waits in zip(run, unbound, strict=True))
-    text = f"the gang {'runs, and ' if bound else ''}waits for {what}"
+    text = f"the gang {'is running, and ' if bound else ''}is waiting for {what}"
     beside = [
         runs or (bool(member.pod.node) and not (member.pod.has_devices or member.pod.deleting))
         for runs, member in zip(run, workload.members, strict=True)
@@ -338,7 +353,8 @@ def short(
         text = "all remaining pods of the gang are being deleted"
     elif workload.missing and bound and all(beside) and not lost:  # possibly scaled down
         text = (
-            f"the gang runs with {len(run)} of {len(run) + workload.missing} pods; more join it when they are created"
+            f"the gang is running with {len(run)} of {len(run) + workload.missing} pods; more will join it when they "
+            "are created"
         )
     hint = cause or (unmade(gang) if lost and workload.missing and not gang.status.growth else "")
     return text + kept(gang, [name for name in lost if name not in nodeless], kept_s) + (hint and f"; {hint}")
@@ -354,7 +370,7 @@ def unmade(gang: tracked_gangs.TrackedGang) -> str:
     if gang.left or held_up or not members or not operators.of(gang.workload.identity).has_templates:
         return ""
     events = operators.of(gang.workload.identity).failure_events
-    pause = "a Job backs off after losing a pod; " if operators.of(gang.workload.identity).is_job else ""
+    pause = "a Job waits a while before it replaces a lost pod; " if operators.of(gang.workload.identity).is_job else ""
     return f"{pause}if no more pods are created, look for Events {events} in the namespace"
 
 
@@ -384,7 +400,7 @@ def former_pods(former: list[pods.Pod]) -> str:
     rule = "the JobSet recreates a Job only when its old pods are gone"
     if not living:
         return f"{left} terminated but not been removed, and {rule}: {_why_they_stay(former)}"
-    return f"{left} not terminated, {_some(sorted(pod.name for pod in living))}: {rule}"
+    return f"{left} not terminated ({_some(sorted(pod.name for pod in living))}): {rule}"
 
 
 def blocked_names(members: list[pods.Pod]) -> str:
@@ -435,12 +451,12 @@ def departed(nodes: list[str]) -> str:
 def driverless(waiting: list[pods.Pod], patience_s: float | None) -> str:
     """Format the message that bound pods cannot start because their nodes' DRA driver is down, with a remedy."""
     nodes, which = _some(sorted({pod.node for pod in waiting})), _some([pod.name for pod in waiting])
-    stuck = f"{reasons.counted(len(waiting), 'pod is bound and has', 'pods are bound and have')} not started, {which}"
+    stuck = f"{reasons.counted(len(waiting), 'pod is bound and has', 'pods are bound and have')} not started ({which})"
     remedy = "or delete these pods so that their replacements go to other nodes"
     if patience_s is None:
         remedy = "and they will start"
     elif all(pod.replaceable for pod in waiting):
-        remedy = f"or these pods are replaced after {patience_s:.0f} s"
+        remedy = f"or these pods will be replaced after {patience_s:.0f} s"
     return f"{NO_DRIVER} {nodes}, where {stuck}: start the driver there, {remedy}"
 
 
@@ -450,7 +466,7 @@ def without_sandbox(waiting: list[pods.Pod], after_s: float) -> str:
     count = reasons.counted(len(waiting), "pod is bound and has", "pods are bound and have")
     such = "FailedPrepareDynamicResources where a driver is down, FailedAttachVolume, FailedMount, or Pulling for a large image"
     causes = f"the kubelet's Events say why, such as {such}"
-    return f"{count} not started after {after_s:.0f} s, {which} on {nodes}: {causes}; the gang keeps its devices"
+    return f"{count} not started after {after_s:.0f} s ({which} on {nodes}): {causes}; the gang keeps its devices"
 
 
 def vanished(kept_s: float) -> str:
@@ -484,7 +500,7 @@ def staying(waiting: Sequence[pods.Pod], deleted_after_s: float | None) -> str:
         return "it keeps its devices until kube-scheduler finds that another node fits it"
     stay = "an ungated pod can't move to another node"
     if deleted_after_s is not None:
-        return f"{stay}: it is deleted if its node stays unschedulable for {deleted_after_s:.0f} s"
+        return f"{stay}: it will be deleted if its node stays unschedulable for {deleted_after_s:.0f} s"
     return (
         f"{stay}, and no controller would recreate the pods, so they keep their devices: delete them to free the "
         "devices"
@@ -505,7 +521,8 @@ def for_whom(by: effects.Claimant | None) -> str:
     """Format the last clause of a message about an eviction, which names who gets the capacity, or "" if nobody does."""
     if by is None:
         return ""
-    return f"; evicted for tenant {by.tenant}" + (f" ({by.gang})" if by.gang else "")
+    exchange = f", because {EXCHANGED}" if by.in_exchange else ""
+    return f"; evicted for tenant {by.tenant}" + (f" ({by.gang})" if by.gang else "") + exchange
 
 
 def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> str:
@@ -516,7 +533,7 @@ def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> 
     # Where only resumable gangs were candidates, others may have been cheaper.
     if reason in (effects.Eviction.MOVED, effects.Eviction.BACKFILL, effects.Eviction.YIELDED):
         return f"{reason.rule.why}; it has used {since}"
-    return f"{reason.rule.why}, and {SPARED[spared]}: {since}"
+    return f"{reason.rule.why}, and {SPARED[spared]}; it has used {since}"
 
 
 def asks(request: requests.PodRequest) -> str:
@@ -533,5 +550,5 @@ def asks(request: requests.PodRequest) -> str:
     nic_unit = "NIC" if request.nics == 1 else "NICs"
     nics = f"{request.nics} {nic_unit}" if request.nics else ""
     rest = (f"{count} {kind}" for kind, count in request.accelerators)
-    cpu, memory = f"{request.cpu_milli / 1000:g} CPU", f"{request.memory_mib} MiB"
-    return ", ".join(part for part in (gpus, nics, *rest, cpu, memory) if part)
+    cpu_and_memory = wording.cpu_and_memory(request.cpu_milli, request.memory_mib, ", ")
+    return ", ".join(part for part in (gpus, nics, *rest, cpu_and_memory) if part)

@@ -13,12 +13,12 @@ from scheduler.snapshot import demands
 
 wording.define(
     GPUsInMigMode=lambda count: (
-        f"{reasons.counted(count, 'GPU is', 'GPUs are')} in MIG mode, which rules out work on several GPUs and time "
-        "slices: switch it off, or start Muster's driver with --mig-on-demand"
+        f"{reasons.counted(count, 'GPU is', 'GPUs are')} in MIG mode, which rules out multi-GPU pods and time "
+        "slicing: switch MIG mode off, or start Muster's driver with --mig-on-demand"
     ),
     OtherSharingMode=lambda count, mode: (
-        f"{reasons.counted(count, 'GPU has', 'GPUs have')} enough left, but other sharing than {mode}: all shares of "
-        "a GPU need the same strategy and interval"
+        f"{reasons.counted(count, 'GPU has', 'GPUs have')} enough free capacity, but a sharing mode other than "
+        f"{mode}: all shares of a GPU need the same strategy and interval"
     ),
 )
 

@@ -21,7 +21,7 @@ wording.define(
     NodeSignals=lambda signals: f"the node {state(signals)}",
     DevicesUnhealthy=lambda devices: f"the kubelet reports {reasons.some(devices, NAMED)} as Unhealthy",
     ContainerNotStarted="a container fails with {error}",
-    TooFewHealthy="the node's pods hold {used} of {resource}, but it has only {healthy} healthy",
+    TooFewHealthy="the node's pods hold {used} of {resource}, but only {healthy} of these devices are healthy",
 )
 
 
@@ -37,14 +37,17 @@ def overrule(name: str, signals: Iterable[str]) -> str:
 
 
 def node(name: str, signals: Collection[str], excluded: bool) -> str:
-    effect = "it gets no new gang" if excluded else "Muster uses it last"
+    effect = "Muster places no new gang on it" if excluded else "Muster prefers other nodes"
     remedy = "" if health_signals.NOT_READY in signals else f"; if the node works, run: {overrule(name, signals)}"
     return f"node {name} {state(signals)}, so {effect}{remedy}"
 
 
 def widespread(signal: str, nodes: Collection[str]) -> str:
     named = reasons.some(sorted(nodes), NAMED)
-    return f"the health signal {signal} fires on a large part of the GPU nodes ({named}), so it is only a hint"
+    return (
+        f"the health signal {signal} is firing on a large part of the GPU nodes ({named}), so Muster treats it only "
+        "as a warning"
+    )
 
 
 def unhealthy(ctx: Context, report: Report) -> str:
@@ -61,11 +64,13 @@ def _outlook(ctx: Context, report: Report) -> str:
     if lost_pod_messages.is_stranded(ctx, faults[0].pod):
         return lost_pod_messages.outlook(ctx, faults[0].pod)
     if faults[0].of_node and not faults[0].fatal:
-        remedy = f"if it is false, overrule it with the node's annotation {names.IGNORE_SIGNALS}"
-        return f"; this is only a hint, so Muster does not replace the pod; {remedy}"
+        remedy = f"if it is a false alarm, overrule it with the node's annotation {names.IGNORE_SIGNALS}"
+        return f"; this signal is only a warning, so Muster does not replace the pod; {remedy}"
     if not faulty_pods.wants_replacements(ctx, report.gang):
         return ""
     if not faults[0].fatal:
-        return "; this does not prove the pod faulty, so Muster does not replace it"
-    waits = "; a running pod is evicted only once its replacement has free capacity, and replicas go one at a time"
+        return "; this does not prove that the pod's hardware is faulty, so Muster does not replace it"
+    waits = (
+        "; a running pod is evicted only once its replacement has free capacity, and replicas are evicted one at a time"
+    )
     return waits if faults[0].works else ""

@@ -22,4 +22,4 @@ def lacking(cache: caches.ClusterCache, members: Iterable[pods.Pod]) -> Iterator
             and operator.uniform
             and (lacks := operator.missing_fields(item["spec"], cache.admission.may_suspend))
         ):
-            yield owner, f"an eviction or a drain may end this Job: add {' and '.join(lacks)}"
+            yield owner, f"an eviction or a node drain may make this Job fail: add {' and '.join(lacks)}"

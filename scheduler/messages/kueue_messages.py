@@ -38,7 +38,7 @@ def state(workload: kueue.Workload) -> str:
     if not workload.reserved:
         return "has no quota: its conditions say why"
     pending = ", ".join(check.name for check in workload.checks if check.state != "Ready")
-    return f"has quota, and waits for its admission checks: {pending}" if pending and not workload.admitted else ""
+    return f"has quota, and is waiting for its admission checks: {pending}" if pending and not workload.admitted else ""
 
 
 def held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspended: bool) -> str:

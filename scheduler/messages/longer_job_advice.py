@@ -11,7 +11,7 @@ from scheduler.model.causes import Cause
 
 wording.define(
     LongerJobsYield=lambda ends: (
-        "resumable jobs with much longer to run yield to it only after an hour, or more if they are much larger: "
+        "it can preempt much longer resumable jobs, but only after they have run for at least an hour: "
         + reasons.some([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], eviction_advice.NAMED)
     )
 )

@@ -38,7 +38,7 @@ def outlook(ctx: Context, pod: pods.Pod) -> str:
     verdict = ctx.lost.verdict(pod)
     why = DELAYS[verdict.delay]
     if verdict.at < math.inf:
-        return f"{why}; unless the node returns, Muster removes the pod at {timestamps.timestamp(verdict.at)}"
+        return f"{why}; unless the node returns, Muster will remove the pod at {timestamps.timestamp(verdict.at)}"
     removal = _removal(ctx, pod, "; once you are sure that the machine is off, run: ")
     return f"; the gang is waiting for the node to return, or for the pod to be removed{why}{removal}"
 

@@ -43,7 +43,7 @@ def missing(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> 
     cause += lost_pod_messages.stuck(ctx, gang.pods) + blocked_names(ctx, gang)
     waiting = unbound_pods.ungated(gang)
     if lacks := unbound_pods.missing_quorum(ctx, gang, waiting):
-        cause += f"; {gang_messages.unbound_count(waiting)}: they wait for {lacks}"
+        cause += f"; {gang_messages.unbound_count(waiting)}: they are waiting for {lacks}"
     if not cause and gang.workload.missing and missing_pods.count_new(gang):
         cause = remedy(ctx, gang)
     return text + cause
@@ -64,7 +64,7 @@ def below_minimum(ctx: Context, gang: TrackedGang) -> str:
     if not lacking:
         return group_minimums.failed_without_group(gang, everyone, ctx.objects)
     living = sum(not pod.gone for pod in everyone)
-    text = f"the gang runs with {living} of {living + lacking} pods; more join it when they are created"
+    text = f"the gang is running with {living} of {living + lacking} pods; more will join it when they are created"
     return text + _never_created(ctx, gang)
 
 

@@ -13,7 +13,7 @@ from scheduler.workloads import kueue_domains, operators
 
 wording.define(
     IdleSparkDrivers=lambda domain, count: (
-        f"{domain} has {reasons.counted(count, 'driver')} of Spark without a running executor, so this wait may never "
+        f"{domain} has {reasons.counted(count, 'Spark driver')} without a running executor, so this wait may never "
         "end: delete an application, and run drivers and executors on different nodes"
     ),
     OlderReplicas=(

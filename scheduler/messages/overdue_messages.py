@@ -16,7 +16,7 @@ OUT_OF_SERVICE = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
 
 
 def _overdue(pod: str, ends: str, causes: Iterable[Cause], awaited_until: str) -> str:
-    spares = f" (it was preempted, and no other pod is preempted in its place before {awaited_until})"
+    spares = f" (it was preempted, and no other pod will be preempted in its place before {awaited_until})"
     keeps = f"pod {pod} should have terminated at {ends} and still holds its devices"
     return wording.describe(causes, keeps) + (awaited_until and spares)
 

@@ -18,11 +18,11 @@ NAMED = 3
 wording.define(
     NoDevicePlugin="no node advertises {resource} from a device plugin; check that the plugin is running on the GPU nodes",
     QueueBypassed=lambda workloads: (
-        f"{reasons.some(workloads, NAMED)} bypassed Muster's queue and would take freed GPUs first, so nobody "
-        "is evicted for those"
+        f"{reasons.some(workloads, NAMED)} bypassed Muster's queue and would take freed GPUs first, so Muster evicts "
+        "nothing to free those GPUs"
     ),
     PluginBesideDriver=lambda resource, nodes: (
-        f"a DRA driver publishes the GPUs of the nodes that offer {resource}, so nothing is planned there: "
+        f"a DRA driver publishes the GPUs of the nodes that offer {resource}, so Muster places no pods there: "
         f"{reasons.first(nodes, NAMED)}; remove the driver or the device plugin from them"
     ),
 )

@@ -14,7 +14,7 @@ from scheduler.workloads import outlines
 
 wording.define(
     TopologyKeyMissing="its {rule} allows only nodes with the label {label}, its topologyKey",
-    OnePodPerDomain="its podAntiAffinity allows one of its pods for each {label}",
+    OnePodPerDomain="its podAntiAffinity allows only one of its pods for each value of {label}",
     AffinityToTerminating="the pods that its podAffinity selects are terminating; it can use other nodes when they are gone",
     PlacedOneByOne=(
         "standalone pods are placed one by one, and the first reserves no capacity for the others: delete the "
@@ -23,7 +23,10 @@ wording.define(
     ),
     AntiAffinityToTerminating="a pod that this rule selects is terminating, and counts until it is gone",
     RolloutBlocked="its Deployment is being updated, and deletes an old pod first only if its maxUnavailable is above 0",
-    TiedToDomain="its running pods tie it to their {level}: capacity elsewhere helps only if they are recreated",
+    TiedToDomain=(
+        "its new pods must use the same {level} as its running pods: capacity elsewhere helps only if all pods are "
+        "recreated"
+    ),
 )
 
 

@@ -65,7 +65,9 @@ def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
             models and models.isdisjoint(ledger.usable(other))
         )
         if ahead and (ledger.allows(other) or ledger.scope(other).node != other.tenant):
-            yield Cause.of("OverFairShare", tenant=ledger.tree.sides(gang.tenant, other.tenant)[0][-1])
+            own, rival = (side[-1] for side in ledger.tree.sides(gang.tenant, other.tenant))
+            own_share, rival_share = (ledger.shares.share(ledger.use, each, machine.now) for each in (own, rival))
+            yield Cause.of("OverFairShare", tenant=own) if own_share > rival_share else Cause("BehindUnusedQuota")
             return
 
 

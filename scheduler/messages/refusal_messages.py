@@ -47,7 +47,7 @@ def is_told_by_causes(refusal: Rejection) -> bool:
 
 
 def because(refusal: Rejection, cause: str) -> str:
-    return f"{wording.gang(refusal.gang)} {'cannot start' if refusal.permanent else 'waits'}: {cause}"
+    return f"{wording.gang(refusal.gang)} {'cannot start' if refusal.permanent else 'is waiting'}: {cause}"
 
 
 def detail(refusal: Rejection) -> str:
@@ -76,7 +76,7 @@ def _of_fleet(refusal: Rejection) -> str:
             when = "even when unused" if refusal.permanent else "now"
             words = f"the quota of {refusal.nearest or 'its tenant'} {lacks} for {gang} {when}"
         case Reason.QUEUED:
-            words = f"{gang} waits for its turn"
+            words = f"{gang} is waiting for its turn"
         case Reason.SLOW:
             words = f"{gang} could start now, but {_slowly(refusal)}"
         case Reason.SEARCH_LIMIT:
@@ -102,9 +102,9 @@ def _taints(taints: Sequence[tuple[Taint, int]]) -> str:
     return _listed([f"{node_constraints.spelled(taint)} ({counted(count, 'node')})" for taint, count in taints])
 
 
-def _excluded(domains: Sequence[str], causes: Sequence[Cause]) -> str:
+def _exclusions(domains: Sequence[str], causes: Sequence[Cause]) -> str:
     rules = ", ".join(dict.fromkeys(wording.describe([cause]) for cause in causes))
-    return "excluded for it: " + "; also excluded: ".join(filter(None, (_listed(domains), rules)))
+    return "; also excluded: ".join(filter(None, (_listed(domains), rules)))
 
 
 def _every(count: int, gpus: bool) -> str:
@@ -126,7 +126,7 @@ def _all_excluded(
 ) -> str:
     have, suit, are = ("has", "matches", "is") if count == 1 else ("have", "match", "are")
     which = (suit if nodes is None else f"{have} {nodes}") + " and whose taints it tolerates" * tainted
-    return f"{_every(count, gpus)} that {which} {are} {_excluded(domains, causes)}"
+    return f"{_every(count, gpus)} that {which} {are} excluded: {_exclusions(domains, causes)}"
 
 
 def _label_rule(label: str, rule: gangs.LabelRule) -> str:
@@ -138,7 +138,7 @@ def _label_rule(label: str, rule: gangs.LabelRule) -> str:
     if rule.kind == "together":
         return (
             f"its pods must fit on nodes with the same value of {label}, because of their required topology, "
-            "podAffinity or what they share"
+            "podAffinity, or a shared volume or claim"
         )
     if rule.kind == "segments":
         return f"each group of {counted(rule.size, 'pod')} must fit on nodes with the same value of {label}"
@@ -153,7 +153,7 @@ def _companions(count: int, cpu_milli: int, memory_mib: int, selector: str, rule
     tied = " and the ".join(f"{kinds[kind]} over {label}" for kind, label in rules)
     return (
         f"its pods with devices fit, but not together with its {counted(count, 'pod')} without devices: "
-        f"{cpu_milli}m of CPU and {memory_mib} MiB of memory{selector and f' on nodes with {selector}'}"
+        f"{wording.cpu_and_memory(cpu_milli, memory_mib)}{selector and f' on nodes with {selector}'}"
         + (
             f", under the {tied}; free or add such capacity, or relax the rule"
             if tied
@@ -164,12 +164,12 @@ def _companions(count: int, cpu_milli: int, memory_mib: int, selector: str, rule
 
 def _slowly(refusal: Rejection) -> str:
     if refusal.fact("OneModel", "models"):
-        return "on different GPU models"
+        return "only on a mix of GPU models"
     if refusal.fact("EndingPods", "wait_s"):
         return "more devices are about to become free"
     if refusal.fact("FasterPlacement", "crosses"):
-        return "split over several topology domains"
-    return "on slower GPUs" if refusal.fact("FasterPlacement", "percent") else "on slow links"
+        return "only if split over several topology domains"
+    return "only on slower GPUs" if refusal.fact("FasterPlacement", "percent") else "only on slow links"
 
 
 def _gpus(milli: int) -> str:
@@ -180,14 +180,14 @@ wording.define(
     ", ",
     AdvanceReservation=calendar_messages.excluding,
     # Which pods were counted.
-    Role="role {role}",
+    Role="for role {role}",
     Roles=lambda roles: f"{'roles ' + ' and '.join(roles) if roles else 'all roles'} together",
     Pool=lambda roles, several: (
         f"{' and '.join(roles) or ('all roles' if several else 'its pods')} together, on the nodes that they may use"
     ),
-    Followers="with the pods that follow its leaders",
-    LaterStages="with the pods of its later stages",
-    FirstAlternatives="with their first alternatives",
+    Followers="including the worker pods that are created after its leaders",
+    LaterStages="including the pods of its later stages",
+    FirstAlternatives="counting the first alternative of each request",
     Unproven="every role fits by itself",
     NeverAtOnce="there is never enough capacity for all of them at once",
     # Which nodes it may use.
@@ -196,13 +196,15 @@ wording.define(
         f"{_every(count, gpus)} {'has' if count == 1 else 'have'} taints that it does not tolerate: {_taints(taints)}"
     ),
     AllExcluded=_all_excluded,
-    Selected=lambda count, total, gpus, nodes: f"{count} of {total} nodes{' with such devices' * gpus} have {nodes}",
+    Selected=lambda count, total, gpus, nodes: (
+        f"only {count} of {total} nodes{' with such devices' * gpus} have {nodes}"
+    ),
     SelectedWithoutDevices=lambda count, names: (
         f"{counted(count, 'more node that it selects publishes', 'more nodes that it selects publish')} "
         f"no such devices: {first(names, NAMED)}"
     ),
-    Tainted=lambda count, taints: f"untolerated taints exclude {count}: {_taints(taints)}",
-    Excluded=_excluded,
+    Tainted=lambda count, taints: f"untolerated taints exclude {counted(count, 'node')}: {_taints(taints)}",
+    Excluded=lambda domains, causes: f"some nodes are excluded: {_exclusions(domains, causes)}",
     NodeRule=lambda words, names: f"{words} [{first(names, NAMED)}]" if names else words,
     SpreadFull=lambda words, names, label: f"{words}, and {first(names, NAMED)} can take no more matching pods",
     EmptyTerm="the required node affinity of a pod has only empty terms, which match no node: fill them, or remove it",
@@ -210,58 +212,61 @@ wording.define(
         f"the pods of role {role} {'tolerate' if tainted else 'select'} no node in {domain}"
     ),
     DifferentNodes=lambda counts: (
-        "the pods that wait need different nodes: "
+        "the waiting pods need different nodes: "
         + some([f"{count} with {str(nodes) or 'any labels'}" for nodes, count in counts], reserved_capacity.NAMED)
     ),
     CapacityElsewhere=lambda missing, unit: (
-        f"nodes that it may not use have capacity, the others lack {_lack(missing, unit)}"
+        f"nodes that it may not use have capacity, but the others lack {_lack(missing, unit)}"
     ),
-    TooFewNodes="they could not hold it even when empty",
+    TooFewNodes="the nodes that it may use could not hold it even when empty",
     # Which resource is short.
     Oversized=lambda pods, each, unit, most: (
-        f"{'one pod asks' if pods == 1 else f'{pods} pods ask together'} "
-        f"for {each} {requests.decoded(unit)}, and the largest node has {most}"
+        f"{'one pod requests' if pods == 1 else f'{pods} pods together request'} {amount(each, unit)}, "
+        f"and the largest node has {amount(most, unit)}"
     ),
-    MorePods=lambda pods: f"for one more pod, and {counted(pods, 'pod lacks', 'pods lack')} capacity",
+    MorePods=lambda pods: f"the shortage is for the first of {counted(pods, 'pod')} that do not fit",
     OnDifferentNodes=lambda units: (
-        f"enough {requests.decoded(units[0])} in all, "
-        f"but not on nodes with enough {', '.join(str(requests.decoded(unit)) for unit in units[1:])}"
+        f"the nodes together have enough {called(units[0])}, "
+        f"but each pod also needs "
+        f"{' and '.join(dict.fromkeys(called(requests.canonical(unit)) for unit in units[1:]))} on the same node"
     ),
-    ScatteredGPUs="a pod needs {each} GPUs of one node, and no node has more than {most} free",
-    ScatteredShare="a pod needs {each} GPU milli of one GPU, and no GPU has that much free",
+    ScatteredGPUs="a pod needs {each} GPUs on one node, and no node has more than {most} free",
+    ScatteredShare=lambda each: f"a pod needs {_gpus(each)} of one GPU, and no GPU has that much free",
     ScatteredParts=lambda gpus, milli: (
-        f"a pod needs {f'{milli} GPU milli of each of ' * bool(milli)}{gpus} GPUs of one node that match its "
+        f"a pod needs {f'{_gpus(milli)} of each of ' * bool(milli)}{gpus} GPUs on one node that match its "
         "requests, and no node has these free"
     ),
-    BesideDevices=lambda units: f"it has the devices, but lacks {' and '.join(map(called, units))} on their nodes",
+    BesideDevices=lambda units: f"enough devices are free, but their nodes lack {' and '.join(map(called, units))}",
     OtherResources=lambda units: f"other nodes lack only {' or '.join(map(called, units))}",
-    NoCommonAttribute=lambda names: f"its devices have to agree on {' and '.join(names)}, which no device here has",
-    FreeSooner="others lack less, but stay busy for longer",
+    NoCommonAttribute=lambda names: (
+        f"its devices have to agree on {' and '.join(names)}, which no device in the cluster has"
+    ),
+    FreeSooner="others lack less, but are expected to stay busy for longer",
     CommonAttribute=lambda names, nearest: (
         f"its devices have to agree on {' and '.join(names)}; {nearest} is the closest fit"
     ),
     # Which topology constraint binds.
     UnknownLevel=lambda fields, levels: f"{' and '.join(fields)}: use one of {', '.join(levels)}",
     AtLevel="at level {level}",
-    Segment=lambda size, level: f"only a segment of {counted(size, 'pod')} needs one {level}",
+    Segment=lambda size, level: f"each segment of {counted(size, 'pod')} must fit in one {level}",
     Leaders=lambda count, level, size: (
         f"{'the leader needs one' if count == 1 else f'each of {count} leaders needs another'} {level} with capacity "
         f"for all {size} pods of its group"
     ),
     Spread=node_constraints.SPREAD_OVER + "{label}",
-    PodsPerDomain="one {label} allows {most} of the matching pods",
+    PodsPerDomain="each {label} may have at most {most} of the matching pods",
     Skew=lambda skew, most: (
         "its pods, including running ones, must be spread evenly over the domains: "
         + (f"maxSkew {skew}" if skew else f"at most {most}")
     ),
-    DisksTaken="they lack {disks}",
+    DisksTaken="the nodes lack {disks}",
     DisksElsewhere="the nodes that fit its pods lack {disks}",
     LabelRule=_label_rule,
     Companions=_companions,
     RolesApart=lambda rules: "; ".join(
         f"its roles {' and '.join(each.roles)} may not share one {each.level}" for each in rules
     ),
-    Assigned=lambda pods, role: f"it was assigned for {counted(pods, 'pod')}{f' of role {role}' * bool(role)}",
+    Assigned=lambda pods, role: f"that domain was assigned for {counted(pods, 'pod')}{f' of role {role}' * bool(role)}",
     AssignedDomainGone="domain {domain}, to which the gang is assigned, is not in the cluster",
     AssignedApart=lambda domains, level: (
         f"the gang is assigned to {', '.join(domains) or f'no {level}'}, and asks for one {level}"
@@ -274,32 +279,35 @@ wording.define(
         f"nodes are reserved for it as they become free: {some(nodes, reserved_capacity.NAMED)}"
     ),
     OneModel=lambda wait_s, models: (
-        f"waits up to {run_times.span(wait_s)} until one model has capacity for all its pods; "
+        f"it will wait up to {run_times.span(wait_s)} until one model has capacity for all its pods; "
         f"only a mix of {' and '.join(models)} is free now, "
-        f'which {names.MIXED_MODELS}: "true" accepts'
+        f'which you can accept with {names.MIXED_MODELS}: "true"'
     ),
     FasterPlacement=lambda wait_s, percent, crosses: (
-        f"it would run {percent} % longer, and waits up to {run_times.span(wait_s)} "
+        f"it would run {percent} % longer, so it will wait up to {run_times.span(wait_s)} "
         f"for {'a more compact placement' if crosses else 'faster GPUs'}"
     ),
     EndingPods=lambda wait_s: (
-        f"waits up to {run_times.span(wait_s)} for pods that are ending, so that it or a larger gang is placed better"
+        f"it will wait up to {run_times.span(wait_s)} for pods that are ending, so that it or a larger workload gets "
+        "a better placement"
     ),
     FasterLinks=lambda wait_s, wanted_mb_s, free_mb_s: (
-        f"waits up to {run_times.span(wait_s)} "
-        f"for {wanted_mb_s / 1000:.0f} GB/s; {free_mb_s / 1000:.0f} GB/s is free now"
+        f"it will wait up to {run_times.span(wait_s)} for {wanted_mb_s / 1000:.0f} GB/s between its GPUs; it would "
+        f"get {free_mb_s / 1000:.0f} GB/s now"
     ),
     FasterAssumedLinks=lambda wait_s, wanted_mb_s, free_mb_s: (
-        f"waits up to {run_times.span(wait_s)} "
-        f"for {wanted_mb_s / 1000:.0f} GB/s; {free_mb_s / 1000:.0f} GB/s is free now (links assumed)"
+        f"it will wait up to {run_times.span(wait_s)} for {wanted_mb_s / 1000:.0f} GB/s between its GPUs; it would "
+        f"get {free_mb_s / 1000:.0f} GB/s now (link speeds are assumed)"
     ),
     QuotaUsed=lambda used, nominal, borrow, need, minimum: (
-        f"uses {_gpus(used)} of {nominal}+{borrow} GPUs and asks for {_gpus(need)} more"
-        + f" for its minimum of {counted(minimum, 'pod')}" * bool(minimum)
+        f"the tenant is using {_gpus(used)} GPUs, has a quota of {nominal} and may borrow {borrow}; "
+        f"it requests "
+        f"{_gpus(need)} more" + f" for its minimum of {counted(minimum, 'pod')}" * bool(minimum)
     ),
     Guaranteed=lambda used, nominal, need: (
         f'it does not borrow, because it has {names.MAY_BORROW}: "false" or is non-preemptible for KAI or Koordinator; '
-        f"such gangs use {_gpus(used)} of the tenant's own {counted(nominal, 'GPU')}, and it requests {_gpus(need)} more"
+        f"such workloads are using {_gpus(used)} of the tenant's own {counted(nominal, 'GPU')}, "
+        f"and it requests {_gpus(need)} more"
     ),
 )
 
@@ -310,20 +318,20 @@ wording.define(
         f"tenants lend only their nominal quota, and all of them together have {counted(gpus, 'nominal GPU')}"
     ),
     LendersBusy="other tenants have too little unused quota",
-    QuotaReserved="quota that becomes free is reserved for this gang",
+    QuotaReserved="quota that becomes free is reserved for this workload",
     QuotaAndNodes="quota alone would not help: too few nodes are available to it now",
     QuotaAndSize=lambda causes: f"quota alone would not help: {wording.describe(causes)}",
-    HigherPriorityFirst="higher-priority gangs still go first",
-    NoticeGiven="it starts once the gangs that it preempts are evicted",
+    HigherPriorityFirst="higher-priority workloads can still go first",
+    NoticeGiven="it will start once the workloads that it preempts have been evicted",
     PodsTerminating="enough capacity for it is still held by terminating pods",
     DaemonsExpected=(
-        "capacity is reserved for a few seconds for pods that DaemonSets may create; it starts if they create none"
+        "capacity is reserved for a few seconds for pods that DaemonSets may create; it will start if they create none"
     ),
-    VolumesDetaching="it fits once unused volumes are detached",
-    NoMoves="no moves of running gangs were found that would help",
-    NoVictims="no lower-priority gang to preempt",
+    VolumesDetaching="it will fit once unused volumes are detached",
+    NoMoves="Muster found no running workloads that it could move to free enough capacity",
+    NoVictims="there is no lower-priority workload that it could preempt",
     TooFewVictims=lambda count, proven: (
-        f"preempting {'the gang' if count == 1 else f'all {count} gangs'} of lower priority "
+        f"preempting {'the workload' if count == 1 else f'all {count} workloads'} of lower priority "
         + ("would not help" if proven else "gave no placement within the search limit")
     ),
 )

@@ -27,8 +27,8 @@ from scheduler.objects import pods
 from scheduler.workloads import operators
 
 NO_WORKERS = (
-    "the leader pod runs without its workers, and no capacity is reserved for them any more; they are created when "
-    "it is ready; for other causes, see the Events of its StatefulSet and its LeaderWorkerSet"
+    "the leader pod is running without its workers, and no capacity is reserved for them any more; they will be "
+    "created when the leader is ready; for other causes, see the Events of its StatefulSet and its LeaderWorkerSet"
 )
 
 
@@ -52,9 +52,10 @@ def quota_exceeded(excess: inherited_claims.Excess) -> str:
     """Format the warning that a tenant exceeds its quota because a shared ResourceClaim is now charged to one of its pods."""
     quota = excess.quota
     return (
-        f"ResourceClaim {excess.claim.key} counts for tenant {quota.tenant}, since {excess.pod.name} is its first pod "
-        f"now; the tenant uses {excess.used_gpus:g} of {quota.nominal}+{quota.borrow} GPUs, and its further gangs "
-        "wait for quota: raise the quota, or delete some of its pods"
+        f"ResourceClaim {excess.claim.key} counts against tenant {quota.tenant}, because {excess.pod.name} is now the "
+        f"first pod that uses it; the tenant is using {excess.used_gpus:g} GPUs, has a quota of {quota.nominal} and "
+        f"may borrow {quota.borrow}, so its other workloads have to wait for quota: raise the quota, or delete some "
+        "of its pods"
     )
 
 
@@ -75,7 +76,7 @@ def _with_volumes(ctx: Context, report: Report, text: str) -> str:
 
 def _quorum(ctx: Context, report: Report) -> str:
     lacks = unbound_pods.missing_quorum(ctx, report.gang, report.pods)
-    return lacks and f"they wait for {lacks}"
+    return lacks and f"they are waiting for {lacks}"
 
 
 def refused_pods(ctx: Context, report: Report) -> str:
@@ -88,9 +89,9 @@ def refused_pods(ctx: Context, report: Report) -> str:
 def gated_member(_: Context, report: Report) -> str:
     return _not_bound(
         report,
-        f"they wait for pod {report.names[0]} to be ungated, since kube-scheduler binds no pod of its PodGroup before "
-        f"that; Muster ungates a pod that does not fit only if the taint {ownership.TAINT} keeps that pod off all "
-        "devices",
+        f"they are waiting for pod {report.names[0]} to be ungated, since kube-scheduler binds no pod of its PodGroup "
+        f"before that; Muster ungates a pod that does not fit only if the taint {ownership.TAINT} keeps that pod off "
+        "all devices",
     )
 
 
@@ -117,8 +118,8 @@ def immovable(ctx: Context, report: Report) -> str:
     follows = gang_messages.staying(report.pods, bind_s if report.topic is Topic.IMMOVABLE_ON_LOST_NODE else None)
     if any(scheduler_signs.is_refused(pod) and not pod.loose for pod in report.pods):
         follows += (
-            f"; one that is refused for {bind_s:.0f} s more while another gang waits for its node is deleted, unless "
-            "that gang has a lower priority or would still not fit"
+            f"; a pod that is refused for another {bind_s:.0f} s will be deleted if another gang is waiting for its "
+            "node, unless that gang has a lower priority or would still not fit"
         )
     return f"{bind_timeout(ctx, report)}; {follows}"
 
@@ -135,10 +136,10 @@ def stalled(_: Context, report: Report) -> str:
 
 def followers_reserved(ctx: Context, report: Report) -> str:
     kept = ctx.machine.reservations.of(Purpose.FOLLOWERS)[report.gang.key]
-    follow = reasons.counted(kept.pods, "more pod follows", "more pods follow")
+    follow = reasons.counted(kept.pods, "more pod will follow", "more pods will follow")
     nodes = reasons.some(sorted(kept.nodes), reserved_capacity.NAMED)
     until = timestamps.timestamp(ctx.wall_clock() + report.seconds)
-    return f"the gang runs, and {follow} it; capacity is reserved on {nodes} until {until}"
+    return f"the gang is running, and {follow}; capacity is reserved on {nodes} until {until}"
 
 
 def ending(ctx: Context, report: Report) -> str:
@@ -206,7 +207,7 @@ def not_replaced(_: Context, report: Report) -> str:
 
 
 def displaced(_: Context, report: Report) -> str:
-    return f"{_unbound(report, step_messages.text(report.cause))}; its devices were freed, and it is planned again"
+    return f"{_unbound(report, step_messages.text(report.cause))}; its devices were freed, and it will be placed again"
 
 
 def nodes_deleted(ctx: Context, report: Report) -> str:
@@ -229,7 +230,7 @@ def claim_without_devices(_: Context, report: Report) -> str:
 def claim_refused(ctx: Context, report: Report) -> str:
     pod, remedy = report.pods[0], "the kubelet keeps trying until that is fixed or the pod is deleted"
     if refused_claims.to_replace(ctx, report.gang):
-        remedy = f"the pod is replaced if that lasts for {ctx.patience.bind_s:.0f} s"
+        remedy = f"the pod will be replaced if that lasts for {ctx.patience.bind_s:.0f} s"
     return f"pod {pod.name} can't start, because the driver on {pod.node} refuses {report.detail}; {remedy}"
 
 

@@ -14,13 +14,13 @@ NAMED = 2
 
 wording.define(
     NoProspect=lambda gangs: (
-        "it needs capacity of workloads with no end in sight: "
+        "it needs capacity held by workloads that are not expected to end: "
         f"{reasons.some(gangs, NAMED)}; stop or move these, let it preempt them, or add capacity"
     ),
     ReservationDebt=lambda until, percent: (
-        f"gangs of its priority may overtake it until {calendar_messages.moment(until)}, because earlier reservations "
-        f"left more than {percent:g} % of the GPU time idle: "
-        "an administrator can run kubectl muster priority, or raise --reservation-idle-percent"
+        f"workloads of the same priority may overtake it until {calendar_messages.moment(until)}, because nodes "
+        f"reserved for earlier workloads left more than {percent:g} % of the GPU time idle: an administrator can run "
+        "kubectl muster priority, or raise --reservation-idle-percent"
     ),
 )
 

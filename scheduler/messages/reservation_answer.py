@@ -23,23 +23,23 @@ MESSAGE_LENGTH = 1024
 
 EXPIRED = "the pods were not created in time; the reserved devices were freed"
 
-EVICTED = "Muster has evicted the gang; its GangPlacement says what it waits for"
-NOTHING_KEPT = "no devices are reserved for it; its pods wait for capacity as they would without Kueue"
+EVICTED = "Muster has evicted the gang; its GangPlacement says what it is waiting for"
+NOTHING_KEPT = "no devices are reserved for it; its pods are waiting for capacity, as they would without Kueue"
 """The message of a check whose reservation has ended, but which stays Ready because the job is admitted."""
 
-QUEUED = "the gang does not fit yet, so it keeps its quota, and its pods wait for capacity or new nodes: {why}"
+QUEUED = "the gang does not fit yet, so it keeps its quota, and its pods are waiting for capacity or new nodes: {why}"
 PENDING = "the gang waits in Muster's queue, and the Workload keeps its quota: {why}"
-YIELDS = "no start of the gang is in sight, so the Workload lets others have its quota: {why}"
+YIELDS = "the gang is not expected to start soon, so the Workload releases its quota: {why}"
 NO_AUTOSCALER = (
-    "; Muster knows of no node autoscaler, so it lets no pods be created for one: if there is one, have an "
-    "administrator set --node-autoscaler"
+    "; Muster knows of no node autoscaler, so it does not let the job create pods to trigger a scale-up: if there is "
+    "an autoscaler, have an administrator set --node-autoscaler"
 )
-OLD_PODS = "the evicted pods are still terminating; Kueue starts the job again when they have ended"
+OLD_PODS = "the evicted pods are still terminating; Kueue will start the job again when they have ended"
 UNCHECKED = "the job has started without this check, so no devices are reserved for it"
 
 KEEPS_QUOTA = (
     "; it holds its Kueue quota between retries, which blocks Workloads that would fit: deactivate it (spec.active: "
-    "false) to let them pass"
+    "false) to let them start"
 )
 
 

@@ -15,10 +15,10 @@ wording.define(
     ResourceQuotaFull="ResourceQuota {quota} does not allow another {what} ({resource}: {used} of {hard} used)",
     ResourceQuotaTooSmall=lambda quota, size, resource, hard: (
         f"ResourceQuota {quota} is too small for the gang's {reasons.counted(size, 'pod')}, even without others "
-        f"({resource}: {hard}); raise it, or ask for less"
+        f"({resource}: {hard}); raise it, or request less"
     ),
     ResourceQuotaUsedAlone=lambda causes: (
-        f"{wording.describe(causes)}, and only the gang's own pods use it; raise it, or ask for less"
+        f"{wording.describe(causes)}, and only the gang's own pods use it; raise it, or request less"
     ),
     ResourceQuotaBypassed=lambda resource, device_class, scoped: (
         f"requests.{resource} does not limit pods whose {resource} Muster converts to claims; limit "
@@ -50,7 +50,9 @@ def advice(
         remedy = "raise it, or delete one of these gangs for a while"
         return f"{used_up(full)}, also by pods of {others}, which can't start either{finished}: {remedy}"
     remedy = (
-        "delete these, raise it, or limit pods instead" if finished else "raise it, or wait until other pods finish"
+        "delete the finished pods, raise the quota, or limit pods instead of count/pods"
+        if finished
+        else "raise it, or wait until other pods finish"
     )
     return f"{used_up(full)}{finished}; {remedy}"
 

@@ -15,8 +15,8 @@ IGNORES_TOPOLOGY = "cluster-autoscaler does not see required topology, and may a
 SELECT_A_DOMAIN = "select one domain or node group with a nodeSelector; for a spread, use pod anti-affinity"
 
 BEYOND_LIMIT = (
-    "it requests no nodes, because running gangs and earlier requests use up the limit of tenant {tenant} or of a parent; "
-    "wait, or have an administrator raise that limit"
+    "it is not requesting new nodes, because running workloads and earlier requests use up the limit of tenant "
+    "{tenant} or of a parent; wait, or have an administrator raise that limit"
 )
 
 OF_TOPOLOGY = (reasons.Reason.DOMAIN, reasons.Reason.SEGMENT, reasons.Reason.SPREAD, reasons.Reason.NO_SUCH_LEVEL)
@@ -34,8 +34,8 @@ def waiting(scale_up: ScaleUp, rejection: reasons.Rejection, autoscaler: str) ->
 
 def before_reclaim(autoscaler: str, wait_s: float) -> str:
     return (
-        f"it waits for {autoscaler} to add nodes, and reclaims its tenant's quota if none comes within "
-        f"{run_times.span(wait_s)}; no action is needed"
+        f"it is waiting for {autoscaler} to add nodes, and will preempt workloads that borrow its tenant's quota if "
+        f"no node comes within {run_times.span(wait_s)}; no action is needed"
     )
 
 

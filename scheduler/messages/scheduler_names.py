@@ -11,7 +11,7 @@ NOT_BINDING = (
 
 
 def absent(scheduler: str) -> str:
-    return f"schedulerName: {scheduler} has not bound or refused a pod lately; unless it runs, pods stay Pending"
+    return f"schedulerName: {scheduler} has not bound or refused a pod lately; unless it is running, pods stay Pending"
 
 
 def ignored(scheduler: str) -> str:

@@ -50,7 +50,7 @@ def _cause(service: services.Service, refusal: reasons.Rejection) -> Cause:
 def beyond_quota(tenant: str, ledger: quotas.Ledger) -> str:
     """Format the warning for a pod that has started without Muster, and takes its tenant above its quota."""
     return (
-        f"this pod started without Muster, and takes tenant {tenant} to {ledger.used[tenant] / quotas.WHOLE:g} GPUs, "
-        "which is above its quota; it keeps running, and the tenant's gangs wait: raise the quota, or delete some of "
-        "the tenant's pods"
+        f"this pod started without Muster, and tenant {tenant} is now using {ledger.used[tenant] / quotas.WHOLE:g} "
+        "GPUs, which is above its quota; the pod keeps running, and the tenant's other workloads have to wait: raise "
+        "the quota, or delete some of the tenant's pods"
     )

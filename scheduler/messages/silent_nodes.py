@@ -30,7 +30,7 @@ wording.define(
         f"{reasons.first(nodes, NAMED)}"
     ),
     InstanceTypeWithGPUs=lambda nodes: (
-        "nodes of an instance type with GPUs publish none; check that their driver is running: "
+        "some nodes publish no GPUs, although their instance type has GPUs; check that their driver is running: "
         f"{reasons.first(nodes, NAMED)}"
     ),
     DevicePluginNodes=lambda resource, nodes: (

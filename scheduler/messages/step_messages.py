@@ -44,13 +44,13 @@ def _exceeded(limit_s: float, where: str, tenant: str | None) -> str:
     how = f"raise the limit of tenant {tenant}" if tenant else f"raise its annotation {names.TIME_LIMIT}"
     if tenant is None:  # Without its pods, it is not known whose limit that was.
         how += " or its tenant's timeLimit, whichever is lower"
-    stopped = f"{where} was evicted at its limit of {time_limits.duration(limit_s)} and does not start again"
+    stopped = f"{where} was evicted at its time limit of {time_limits.duration(limit_s)} and will not start again"
     return f"{stopped}; {how}, and recreate it if it has failed"
 
 
 def _not_tried(by_kubelet: bool, until: Iterable[tuple[str, str]]) -> str:
-    why = "the kubelet refused a pod" if by_kubelet else "a pod was not bound there"
-    return f"not tried, since {why}: {', '.join(f'{node} until {time}' for node, time in until)}"
+    why = "the kubelet refused a pod" if by_kubelet else "a pod could not be bound"
+    return f"Muster is avoiding nodes on which {why}: {', '.join(f'{node} until {time}' for node, time in until)}"
 
 
 # Conditions that a held gang or pod waits for.
@@ -67,7 +67,7 @@ wording.define(
     NamespaceQuarantined="another attempt after many gangs of its namespace met an internal error of Muster ({site})",
     KindUnavailable="the API server to list {kind} for Muster; the scheduler's log has the error",
     ObjectLeftOut="{kind}/{name}, which Muster cannot handle; the scheduler's log has the error",
-    JobStopped="{where} was evicted with the reason {code} and does not start again; recreate it",
+    JobStopped="{where} was evicted with the reason {code} and will not start again; recreate it",
     LargerFleet="a larger cluster",
     GroupLacksCapacity=_other_gangs,
     ReservedForGroup=lambda count, group: f"{_other_gangs(count, group)}; its own devices are reserved",
@@ -86,7 +86,7 @@ wording.define(
         "gang {victim} for it, since their pod priority is lower"
     ),
     NodeLabelsPending="the labels of the nodes for pod {pod}",
-    PodHeld=lambda causes: f"It waits for {wording.describe(causes)}",
+    PodHeld=lambda causes: f"It is waiting for {wording.describe(causes)}",
 )
 
 # Consequences of earlier failures to bind or start the gang's pods.
@@ -97,17 +97,19 @@ wording.define(
         "its StorageClass triggers a retry"
     ),
     PodsKeptApart="its pods are placed on separate nodes until {until}, since some could not be bound to the same node",
-    NoPreemptionBeforeRetry="it preempts no gang until it has had time to retry the nodes whose kubelets rejected it",
-    NoPreemptionWhileStalled="it preempts no gang while pod {pod} can't start: {state}",
+    NoPreemptionBeforeRetry=(
+        "it will not preempt other workloads until it has had time to retry the nodes whose kubelets rejected it"
+    ),
+    NoPreemptionWhileStalled="it will not preempt other workloads while pod {pod} can't start: {state}",
 )
 
 # Why reserved devices are not given to its pods, or are taken back.
 wording.define(
     PodsNotRecreated="its pods have not been recreated yet",
     PodTerminating="pod {pod} is being deleted",
-    PodBoundElsewhere="pod {pod} runs on {node} without devices of this gang; delete it",
+    PodBoundElsewhere="pod {pod} is running on {node} without devices of this gang; delete it",
     PodStranded="pod {pod} was ungated for {node}, where it can't start any more; delete it",
-    PlacementOutdated="its placement depends on a pod that was planned since",
+    PlacementOutdated="its placement depends on a pod that has been placed in the meantime",
     CompanionsDisplaced="its placement leaves no nodes for its pods without devices",
     ReservedNodeChanged="the labels or taints of node {node} have changed",
     ReservedNodeClosed="node {node} {state}",

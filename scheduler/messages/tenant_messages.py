@@ -13,8 +13,8 @@ NAMED = 8
 
 
 FIRST_TENANT = (
-    "once a Tenant exists, a higher priority no longer preempts gangs of other tenants, including tenants without a "
-    "Tenant object: give a nominal quota to each tenant whose gangs must not wait"
+    "once a Tenant exists, a higher priority no longer preempts workloads of other tenants, including tenants "
+    "without a Tenant object: give a nominal quota to each tenant whose workloads must not wait"
 )
 
 
@@ -28,24 +28,32 @@ def _who(tenant: str) -> str:
 
 WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the arguments of `wording.define`
     LimitReached=lambda tenant, model, used, most, need: (
-        f"{_who(tenant)} uses {used / 1000:g} of at most {most} {_gpus(model)}, and the gang asks for {need / 1000:g} more"
+        f"{_who(tenant)} is using {used / 1000:g} of at most {most} {_gpus(model)}, and this workload needs "
+        f"{need / 1000:g} more"
     ),
     NoQuota=lambda tenant, model: f"tenant {tenant} has no quota for {_gpus(model)}: add one to its spec.quotas",
-    NotLent=lambda model: f"the idle {_gpus(model)} belong to tenants whose lendingLimit does not lend them",
-    OwnerWaits=lambda gang, tenant, nodes: (
-        f"the gang has to borrow, and the idle GPUs of {counted(len(nodes), 'node')} are not lent while "
-        f"{wording.gang(gang)} waits for them within the nominal quota of tenant {tenant}"
+    NotLent=lambda model: (
+        f"the idle {_gpus(model)} belong to tenants whose lendingLimit does not allow others to borrow them"
     ),
-    TenantHasChildren="tenant {tenant} is a parent, and only its children run gangs: name one with the label "
-    + names.TENANT,
-    ModelsWithQuota=lambda tenant, models: f"tenant {tenant} has quota for it only on {some(models, NAMED)} now",
+    OwnerWaits=lambda gang, tenant, nodes: (
+        f"it has to borrow GPUs, but the idle GPUs of {counted(len(nodes), 'node')} are reserved for "
+        f"{wording.gang(gang)}, which is waiting within the quota of tenant {tenant}"
+    ),
+    TenantHasChildren="tenant {tenant} is a parent tenant, and only its children can run workloads: choose a child "
+    f"with the label {names.TENANT}",
+    ModelsWithQuota=lambda tenant, models: (
+        f"tenant {tenant} has enough unused quota for it only on {some(models, NAMED)}"
+    ),
     OverFairShare=lambda tenant: (
-        f"{_who(tenant)} has borrowed more for its weight than other tenants that wait, so their gangs go first; "
-        "kubectl muster top shows how much"
+        f"it has to borrow GPUs, and another waiting tenant goes first, because {_who(tenant)} has recently borrowed "
+        "more than that tenant, relative to their weights; kubectl muster top shows the shares"
+    ),
+    BehindUnusedQuota=(
+        "it has to borrow GPUs, and another waiting tenant goes first, because that tenant's parent has unused quota"
     ),
     TenantLabelIgnored=lambda label, namespace, tenant: (
-        f"the gang counts for tenant {tenant}, because no Tenant {label} lists the namespace {namespace}: add it to "
-        f"spec.namespaces there, or remove the label {names.TENANT}"
+        f"it counts against tenant {tenant}, because no Tenant {label} lists the namespace {namespace}: add the "
+        f"namespace to that Tenant's spec.namespaces, or remove the label {names.TENANT}"
     ),
     UnknownParent="the parent {parent} of tenant {tenant} is not a Tenant object: create it, or change spec.parent",
     ParentCycle=lambda names: f"the parents form a cycle, {' -> '.join(names)}: change one spec.parent",
@@ -59,8 +67,8 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
     PercentOfPresentNodes="percentages refer to the present nodes, so the tenant's limit may keep the autoscaler from "
     "adding any: write spec.quotas as numbers of GPUs",
     OverPromised=lambda parent, model, has, promised: (
-        f"the children of {parent} have nominal quotas of {promised} {_gpus(model)} and it has {has}, so theirs are "
-        "lowered in proportion: raise the parent's, or lower the children's"
+        f"the nominal quotas of the children of {parent} add up to {promised} {_gpus(model)}, but it has only {has}, "
+        "so their quotas are lowered in proportion: raise the parent's quota, or lower those of the children"
     ),
 )
 

@@ -33,10 +33,10 @@ wording.define(
     PodsStuck="{pods}",
     AwaitedPodsStuck="{pods}",
     ReservedForGang=lambda gang, nodes: (
-        f"nodes are reserved for {wording.gang(gang)}, which is past its starvation deadline: "
+        f"nodes are reserved for {wording.gang(gang)}, so that other jobs stop overtaking it: "
         f"{reasons.some(nodes, NAMED)}"
     ),
-    ReservedForPreemptor="capacity is reserved for {gang}, whose victims have notice of eviction",
+    ReservedForPreemptor="capacity is reserved for {gang}, which is waiting for the workloads that it preempts to stop",
     ReservedForMissingPods=lambda gangs: (
         f"capacity is reserved for the missing pods of {reasons.some(gangs, reserved_capacity.NAMED)}"
     ),

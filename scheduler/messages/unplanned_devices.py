@@ -36,7 +36,7 @@ def _why(request: claims.Request, cache: caches.ClusterCache) -> str:
     groups = claim_drivers.supply(claim_drivers.kind_of(request), cache.device_classes(), cache.live.catalog()).groups
     driver = min((device.driver for group in groups[:1] for device in group.devices), default="")
     if not driver:
-        return "no driver that Muster plans publishes such devices"
+        return "no driver that Muster supports publishes such devices"
     if driver in vendors.NICS:
         return f"Muster plans the NICs of {driver} only in one claim with GPUs"
     if driver == nvidia_reader.DRIVER:

@@ -16,8 +16,8 @@ SPARE_CLAIMS = 256
 """How many more claims are examined than the gang needs GPUs. It bounds the cost in a large cluster."""
 
 OBSTACLES = {
-    "claims": "kube-scheduler preempts no pod for its ResourceClaims, so delete them",
-    "policy": "its preemptionPolicy or preemption delay spares them, so wait for them to end",
+    "claims": "kube-scheduler does not preempt pods to free their ResourceClaims, so delete these pods",
+    "policy": "its preemptionPolicy or preemption delay prevents their preemption, so wait for them to end",
     "binder": "to preempt them, recreate it without schedulerName: muster",
     "priority": "to preempt them, set a priorityClassName on its pods too",
     "tenant": "they count against another tenant, so wait for them to end",
@@ -32,7 +32,7 @@ wording.define(
     ),
     QuotaOfUnplannedPods=lambda pods: (
         f"lower-priority pods that Muster did not place hold the quota: {reasons.some(pods, NAMED)}; "
-        "they are not preempted for quota, so delete them or raise it"
+        "they are not preempted for quota, so delete them or raise the quota"
     ),
 )
 

@@ -37,7 +37,7 @@ REMEDIES = {
 }
 
 
-STARTING = "new nodes take some minutes to start, so wait for that"
+STARTING = "new nodes take a few minutes to start, so no action is needed"
 
 
 def are_starting(wait: waits.Wait, nodes: Iterable[str]) -> bool:

@@ -41,7 +41,7 @@ def _do_not_lend(names: Sequence[str]) -> str:
 
 def _over_limit(tenant: str, child: str, model: str, used: int, most: int, need: int) -> str:
     who = f"tenant {tenant}, to which {child} belongs," if child else f"tenant {tenant}"
-    uses = f"already uses {_number(used)} of" if used else "may use"
+    uses = f"is already using {_number(used)} of" if used else "may use"
     return f"it needs {_gpus(need, model)}, and {who} {uses} at most {_gpus(most, model)}"
 
 
@@ -57,11 +57,13 @@ def _not_lent(tenants: Sequence[str], model: str, need: int, left: int, ever: bo
 def _must_borrow(tenant: str, used: int, nominal: int, need: int, gangs: Sequence[str]) -> str:
     if not used:
         return (
-            f"it has to borrow, because it needs {_gpus(need)} and the quota of tenant {tenant} is {_number(nominal)}"
+            f"it has to borrow GPUs, because it needs {_gpus(need)} and the quota of tenant {tenant} is "
+            f"{_number(nominal)}"
         )
     holders = f" for {some(gangs, NAMED)}" if gangs else ""
     return (
-        f"it has to borrow, because tenant {tenant} has a quota of {_gpus(nominal)} and uses {_number(used)}{holders}"
+        f"it has to borrow GPUs, because tenant {tenant} has a quota of {_gpus(nominal)} and is using "
+        f"{_number(used)}{holders}"
     )
 
 
@@ -69,8 +71,8 @@ def _blocked_by_requests(tenants: Sequence[str], resources: Sequence[str], is_ch
     what = " and ".join("CPU" if each == "cpu" else each for each in resources)
     remedy = "have them request less" if is_charged else "have an administrator set --charge=blocked"
     return (
-        f"pods of {_tenants(tenants)} block free GPUs, because they request more {what} than their GPUs' share of a "
-        f"node; wait for them to end, or {remedy}"
+        f"pods of {_tenants(tenants)} make free GPUs unusable, because they request more {what} per GPU than the "
+        f"nodes have; wait for them to end, or {remedy}"
     )
 
 
@@ -86,23 +88,26 @@ wording.define(
 
 def _covered_in_the_way(tenant: str, borrowers: Sequence[str]) -> str:
     if not borrowers:
-        return f"tenant {tenant} has the quota for it, but other tenants' workloads run on the nodes within their own quotas"
+        return (
+            f"tenant {tenant} has enough quota for it, but the nodes are used by other tenants' workloads that are "
+            "within their own quotas"
+        )
     return (
-        f"tenant {tenant} has the quota for it, but evicting the borrowers of {_tenants(borrowers)} would not free "
-        "enough; the other workloads on the nodes are within a quota, and are too large, too many, protected or of a "
-        "higher priority than those borrowers"
+        f"tenant {tenant} has enough quota for it, but taking back the GPUs borrowed by {_tenants(borrowers)} would "
+        "not free enough; the other workloads on those nodes are within their quotas, and Muster may not evict "
+        "enough of them"
     )
 
 
 wording.define(
     MustBorrow=_must_borrow,
     QuotaLent=lambda tenant, borrowers: (
-        f"tenant {tenant} has the quota for it, but {_tenants(borrowers)} {'have' if borrowers[1:] else 'has'} "
+        f"tenant {tenant} has enough quota for it, but {_tenants(borrowers)} {'have' if borrowers[1:] else 'has'} "
         "borrowed GPUs"
     ),
     CoveredInTheWay=_covered_in_the_way,
     BlockedByRequests=_blocked_by_requests,
-    QuotaAndCapacity="more quota alone would not start it: it does not fit on the free capacity either",
+    QuotaAndCapacity="more quota alone would not start it, because the nodes do not have enough free capacity for it either",
     WaitForEnds="wait for running workloads to end",
     WaitForGangs=lambda gangs: f"wait for {some(gangs, NAMED)} to end",
     RequestLess="request less",

@@ -74,7 +74,7 @@ def summarize(
         cause = headline(refusal)
     elif RULES[deciding.reason].alone and not outlook:
         rules = (each for each in causes.walk(named) if each.reason == "NodeRule" and each.source != deciding.source)
-        further += dict.fromkeys(f"excluded for it: {wording.describe([each])}" for each in rules)
+        further += dict.fromkeys(f"some nodes are excluded: {wording.describe([each])}" for each in rules)
         if deciding.source is causes.Source.TOPOLOGY_SPREAD:  # The spread blocks it only together with its selector.
             further += (wording.describe([each]) for each in named if each.reason == "AllExcluded")
         later = wording.describe(each for each in named if each.reason in ("LaterStages", "Followers"))
@@ -93,7 +93,7 @@ def summarize(
 
 
 def _counted(further: int) -> str:
-    return f" ({reasons.counted(further, 'more cause')}: kubectl muster explain)" if further else ""
+    return f" (kubectl muster explain shows {reasons.counted(further, 'more cause')})" if further else ""
 
 
 def _split(wait: waits.Wait) -> tuple[list[Cause], list[Cause]]:

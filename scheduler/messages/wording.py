@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterable
 
+from scheduler.model import reasons
 from scheduler.model.causes import Cause
 
 Template = str | Callable[..., str]
@@ -20,6 +21,11 @@ class Named(str):
 def gang(name: str) -> str:
     """Format a gang, given its key or its `Named` workload."""
     return name if isinstance(name, Named) else f"gang {name}"
+
+
+def cpu_and_memory(cpu_milli: int, memory_mib: int, separator: str = " and ") -> str:
+    """Format a request for CPU and memory."""
+    return reasons.amount(cpu_milli, "milli-CPU") + separator + reasons.amount(memory_mib, "MiB of memory")
 
 
 def links(assumed: bool) -> str:

@@ -289,6 +289,8 @@ def amount(number: int, resource: str) -> str:
     """
     if resource == "milli-CPU":
         return f"{number / 1000:.12g} CPU{'s' * (number != 1000)}"
+    if resource == "GPU milli":
+        return f"{number / 1000:.12g} GPU{'s' * (number != 1000)}"
     if resource == "MiB of memory":
         return f"{memory(number)} of memory"
     if resource.endswith(PARTITION_SETS):
@@ -332,8 +334,8 @@ def called(resource: str) -> str:
     >>> called("addresses for port 80/TCP"), called("milli-CPU"), called("1g.10gb,4g.40gb partition sets")
     ('a free port 80/TCP', 'CPU', 'GPUs with capacity for the partitions 1g.10gb + 4g.40gb')
     """
-    if resource == "milli-CPU":
-        return "CPU"
+    if plain := {"milli-CPU": "CPU", "MiB of memory": "memory", "GPU milli": "GPU capacity"}.get(resource):
+        return plain
     what = requests.decoded(resource)
     if what.kind in CALLED:
         return CALLED[what.kind] + what.subject

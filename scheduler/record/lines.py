@@ -205,6 +205,8 @@ def _effect(effect: effects.Effect) -> dict[str, Any]:
             value = effect.gang.name
         elif isinstance(value, placements.Placement):
             value = _placement(value)
+        elif isinstance(value, effects.Claimant):
+            value = {"gang": value.gang, "tenant": value.tenant}
         elif isinstance(value, enum.Enum):
             value = value.value
         content[field.name] = value

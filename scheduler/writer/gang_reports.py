@@ -52,7 +52,7 @@ QUIET_S = 60.0
 NUMBERS = re.compile(r"the only node|(none of |all )?\d+( \w+)?|\b(does not have|has|have|is|are|match(es)?)\b")
 """Matches counts and the words that differ between singular and plural, so that messages can be compared without them."""
 
-RESUMED = "not planned yet: waiting for its replacement pods"
+RESUMED = "not scheduled yet: waiting for its replacement pods"
 
 KEPT = "devices are reserved for it, but "
 

@@ -81,7 +81,7 @@ def test_two_shares_take_two_gpus_where_none_has_capacity_for_both() -> None:
     assert gpus(two, [0, 300, 0, 500, 0, 0, 0, 0]) == [1, 3]
     refusal = allocated(spec(share("a", 300, 2)), [0, 0, 0, 1000, 0, 0, 0, 0])
     assert isinstance(refusal, reasons.Rejection) and not refusal.permanent
-    assert "300 GPU milli of each of 2 GPUs" in refusal_messages.detail(refusal)
+    assert "0.3 of each of 2 GPUs" in refusal_messages.detail(refusal)
 
 
 def test_shares_that_fill_a_gpu_get_none_that_can_not_be_divided() -> None:

@@ -199,8 +199,10 @@ def test_an_heir_counts_for_its_tenant_and_is_notified_if_that_exceeds_the_quota
         warnings = [each for each in cluster.of("events") if each["reason"] == "QuotaExceeded"]
         assert [each["involvedObject"]["name"] for each in warnings] == ["heir"] * (uses > quota)
         for each in warnings:
-            assert f"ResourceClaim default/x counts for tenant {tenant}" in each["message"]
-            assert f"uses {uses} of {quota}+0 GPUs" in each["message"] and not each.get("series")
+            assert f"ResourceClaim default/x counts against tenant {tenant}" in each["message"]
+            assert f"is using {uses} GPUs, has a quota of {quota} and may borrow 0" in each["message"] and not each.get(
+                "series"
+            )
 
     monkeypatch.setattr(episodes, "QUOTAS", {"a": 4, "b": quota})
     scenarios.run(tmp_path, monkeypatch, play, quotas=True)

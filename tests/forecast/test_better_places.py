@@ -41,7 +41,9 @@ def test_it_waits_for_a_better_place_and_reports_it(mode: str) -> None:
     machine = scattered(mode=mode)
     [wait] = machine.handle(events.GangSubmitted(PAIR), 1)
     assert isinstance(wait, effects.Wait) and wait.rejection.reason is reasons.Reason.SLOW
-    assert "waits up to 3 h for 24 GB/s; 1 GB/s is free now" in refusal_messages.detail(wait.rejection)
+    assert "it will wait up to 3 h for 24 GB/s between its GPUs; it would get 1 GB/s now" in refusal_messages.detail(
+        wait.rejection
+    )
     [start] = machine.handle(events.GangFinished(neighbour(machine)), 2)
     assert isinstance(start, effects.Start) and start.placement.level == "rack"
 

@@ -121,8 +121,8 @@ def test_who_asks_hears_of_no_nodes_that_are_kept_no_more():
     before = machine.why("waits")
     machine.handle(events.GangCancelled("due"), HOUR + 2)
     after = machine.why("waits")
-    assert before is not None and "excluded for it" in refusal_messages.detail(before)
-    assert after is not None and "excluded for it" not in refusal_messages.detail(after)
+    assert before is not None and "excluded: " in refusal_messages.detail(before)
+    assert after is not None and "excluded: " not in refusal_messages.detail(after)
 
 
 def test_a_waiting_gang_reports_what_is_kept_for_it():
@@ -345,7 +345,7 @@ def test_other_tenants_use_what_is_kept_and_all_are_told_why_they_wait():
     big, behind = machine.why("big"), machine.why("late")
     assert (
         big is not None
-        and "asks for 8 more; quota that becomes free is reserved for this gang" in refusal_messages.detail(big)
+        and "requests 8 more; quota that becomes free is reserved for this workload" in refusal_messages.detail(big)
     )
     assert behind is not None and behind.reason is reasons.Reason.QUEUED
     assert refusal_messages.detail(behind).startswith("behind gang big, for which the quota of tenant ml is reserved")

@@ -199,7 +199,7 @@ def test_a_booking_takes_the_nodes_that_cost_least_and_warns_of_the_others(turn,
     [state] = calendar_states.every(days.machine, days.now)
     assert set(state.nodes) == set(order[:count])
     assert {node for node in NAMES if node in state.message} == set(order[2:count])
-    assert ("are not evicted" in state.message) == (count == 6)
+    assert ("will not be evicted" in state.message) == (count == 6)
 
 
 def test_a_tenant_gets_its_nodes_first_and_idle_ones_are_chosen():
@@ -218,7 +218,7 @@ def test_a_tenant_gets_its_nodes_first_and_idle_ones_are_chosen():
         ({"gpus": 16}, "no rack has more than 12 of the 16 GPUs"),
         (
             {"gpus": 16, "level": ""},
-            "only 12 of the 16 GPUs on schedulable nodes that match outside Reservation service",
+            "only 12 of the 16 GPUs on matching schedulable nodes outside Reservation service",
         ),
         ({"gpus": 0}, "Reservation service already holds some of the nodes at that time"),
         ({"domains": ("r9",)}, "no node or domain r9"),

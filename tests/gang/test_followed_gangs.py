@@ -238,9 +238,9 @@ def test_leaders_of_several_roles_are_rejected_if_their_nodes_are_too_few_for_th
     request = replace(asked.roles[0].request, nodes=node_constraints.NodeConstraints((near,)))
     roles = tuple(replace(asked.roles[0], name=name, request=request) for name in "ab")
     [effect] = machine.handle(events.GangSubmitted(replace(asked, roles=roles)), 0)
-    assert isinstance(effect, effects.Reject) and "with the pods that follow its leaders" in refusal_messages.summary(
-        effect.rejection
-    )
+    assert isinstance(
+        effect, effects.Reject
+    ) and "including the worker pods that are created after its leaders" in refusal_messages.summary(effect.rejection)
 
 
 def test_an_old_log_says_by_another_name_that_a_restart_is_futile() -> None:

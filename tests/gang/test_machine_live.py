@@ -384,7 +384,10 @@ def test_a_gang_that_runs_grows_only_within_the_quota_of_its_tenant() -> None:
     larger = events.GangChanged(gang("g", 3, tenant="ml"), (0, -1, -1))
     refused = only(machine.handle(larger, 1), effects.Wait).rejection
     assert (refused.reason, refused.missing) == (reasons.Reason.QUOTA, 4)
-    assert refusal_messages.detail(refused) == "uses 4 of 8+0 GPUs and asks for 8 more"
+    assert (
+        refusal_messages.detail(refused)
+        == "the tenant is using 4 GPUs, has a quota of 8 and may borrow 0; it requests 8 more"
+    )
     only(machine.handle(events.GangChanged(gang("g", 2, tenant="ml"), (0, -1)), 2), effects.Refill)
     machine.handle(events.QuotasChanged((replace(quota, nominal=4),)), 3)
     again = events.GangChanged(gang("g", 2, tenant="ml"), (0, -1))
@@ -402,12 +405,16 @@ def test_an_elastic_gang_starts_with_as_many_pods_as_its_quota_allows_and_counts
     assert started.gang.size == started.placement.gang.size == 5
     waits = only(machine.handle(events.GangSubmitted(elastic("next", 5)), 1), effects.Wait)
     assert (waits.rejection.reason, waits.rejection.missing) == (reasons.Reason.QUOTA, 4)
-    assert refusal_messages.detail(waits.rejection) == "uses 8 of 8+0 GPUs and asks for 4 more for its minimum of 1 pod"
+    assert (
+        refusal_messages.detail(waits.rejection)
+        == "the tenant is using 8 GPUs, has a quota of 8 and may borrow 0; it requests 4 more for its minimum of 1 pod"
+    )
     never = only(machine.handle(events.GangSubmitted(elastic("large", 5, 3)), 1), effects.Reject)
     assert (never.rejection.reason, never.rejection.missing) == (reasons.Reason.QUOTA, 4)
     larger = only(machine.handle(events.GangChanged(elastic("g", 5), (0, 1, -1, -1, -1)), 2), effects.Wait)
     assert (
-        refusal_messages.detail(larger.rejection) == "uses 8 of 8+0 GPUs and asks for 12 more"
+        refusal_messages.detail(larger.rejection)
+        == "the tenant is using 8 GPUs, has a quota of 8 and may borrow 0; it requests 12 more"
         and not larger.rejection.permanent
     )
     grown = machine.handle(events.QuotasChanged((replace(quota, nominal=16),)), 3)

@@ -61,12 +61,16 @@ def test_a_refusal_counts_the_gpus_beyond_the_ceiling_and_reports_whose_it_is() 
     assert refused is not None
     assert (refused.reason, refused.nearest, refused.missing) == (reasons.Reason.QUOTA, "tenant ml", 2)
     assert not refused.permanent
-    assert refusal_messages.detail(refused) == "uses 5 of 4+2 GPUs and asks for 3 more"
+    assert (
+        refusal_messages.detail(refused)
+        == "the tenant is using 5 GPUs, has a quota of 4 and may borrow 2; it requests 3 more"
+    )
     shared = ledger(ml=4, web=3).refusal(gang("a", "ml", gpus=2))
     assert shared is not None
     assert (shared.missing, refusal_messages.detail(shared)) == (
         1,
-        "uses 4 of 4+2 GPUs and asks for 2 more; other tenants have too little unused quota",
+        "the tenant is using 4 GPUs, has a quota of 4 and may borrow 2; it requests 2 more; other tenants have too "
+        "little unused quota",
     )
     part = ledger(ml=6).refusal(gang("a", "ml", gpu_milli=100))
     assert part is not None and part.missing == 1, "a part of a GPU that is missing is told as one"

@@ -58,11 +58,11 @@ def racks(machine, name="train"):
 @pytest.mark.parametrize(
     ("kinds", "percent", "words"),
     [
-        (LEAVES, {"rack": 10}, "10 % longer, and waits up to 34 h"),
+        (LEAVES, {"rack": 10}, "10 % longer, so it will wait up to 34 h"),
         (LEAVES, {"example.com/rack": 10}, "10 % longer"),
         (TRAYS, {}, "30 % longer"),
         (TRAYS, {"nvidia.com/gpu.clique": 50}, "50 % longer"),
-        (MODELS, {}, "on different GPU models"),
+        (MODELS, {}, "only on a mix of GPU models"),
     ],
 )
 def test_a_day_long_gang_waits_ten_minutes(kinds, percent, words, counts):

@@ -459,7 +459,7 @@ def test_an_admitted_job_that_is_asked_about_anew_names_no_devices_that_it_has_n
 def test_a_repeated_retry_reports_that_the_quota_is_kept_from_others(desk: admission_check.CheckedWorkloads) -> None:
     desk.changed(workload(checks=(kueue.Check("place", PENDING, retries=1), kueue.Check("foreign", READY))), 0)
     [entry] = entries(desk.answered("u", reservation_answer.Wait("lacks 2" + "." * 2000), 1))
-    assert entry["message"].startswith("lacks 2") and entry["message"].endswith("to let them pass")
+    assert entry["message"].startswith("lacks 2") and entry["message"].endswith("to let them start")
     assert len(entry["message"]) == reservation_answer.MESSAGE_LENGTH
 
 

@@ -213,7 +213,7 @@ async def test_a_gate_does_not_hide_the_answer(
     await home.api.patch(paths.of("v1", "pods", "default", "ring-0"), changed, client.MERGE)
     tracked = shell(home).tracked
     await until(lambda: any("seen" in each.pod.labels for gang in tracked.values() for each in gang.workload.members))
-    assert "not planned yet" not in tracked["default/job-ring"].status.message
+    assert "not scheduled yet" not in tracked["default/job-ring"].status.message
 
 
 @pytest.mark.parametrize("late", [False, True])
@@ -327,7 +327,7 @@ async def test_a_gang_that_waits_reads_for_whom_devices_are_kept_and_until_when(
     began = time.time()
     owner = await kept(home, 3)
     await home.create(*(live.pod(f"next-{rank}", "next", 2) for rank in range(2)))
-    words = "24 GPUs are reserved for Job default/ring, which loses them unless its pods start by "
+    words = "24 GPUs are reserved for Job default/ring, which will lose them unless its pods start by "
     message = (await home.until(status(home, "gang-next", words)))["message"]
     until_s = timestamps.seconds(message.partition(words)[2][:20])
     assert began + reservation_answer.HOLD_S <= until_s <= time.time() + reservation_answer.HOLD_S + 1

@@ -80,7 +80,7 @@ async def test_the_checks_are_named_for_which_devices_are_kept(
     for data, pending in (("Pending", "budget, data"), ("Ready", "budget")):
         checks = [own, {"name": "budget", "state": "Pending"}, {"name": "data", "state": data}]
         await home.api.patch(workload_path("ring", "status"), {"status": {"admissionChecks": checks}}, client.MERGE)
-        said = f"{KEPT}: the Workload has quota, and waits for its admission checks: {pending}"
+        said = f"{KEPT}: the Workload has quota, and is waiting for its admission checks: {pending}"
 
         async def names_them(said: str = said) -> bool:
             record = await home.placement("job-ring")
@@ -232,13 +232,13 @@ async def test_an_important_workload_without_capacity_is_told_who_would_have_to_
     await admit(home, "ring", 4)
     message = (await state(home, "ring", "Retry"))["message"]
     assert "Pod default/other (priority 0)" in message
-    assert "--preempt execute does that" in message
-    await home.until(status(home, "job-ring", "--preempt execute does that"))
+    assert "can allow that with --preempt execute" in message
+    await home.until(status(home, "job-ring", "can allow that with --preempt execute"))
     await forgotten(home, "ring")
     await evict(home, "ring")
     await admit(home, "ring", 4)
-    assert await says(home, "ring", "--preempt execute does that") == "Pending"
-    await home.until(status(home, "job-ring", "--preempt execute does that"))
+    assert await says(home, "ring", "can allow that with --preempt execute") == "Pending"
+    await home.until(status(home, "job-ring", "can allow that with --preempt execute"))
     await shell(home).executor.recorder.flush(live.LONG_S)
     events, _ = await home.api.list(paths.of("events.k8s.io/v1", "events", "default"))
     assert [event.get("series") for event in events if event["reason"] == "RoomOffered"] == [None], "one for each offer"

@@ -198,7 +198,11 @@ async def test_a_job_that_grows_is_admitted_if_the_new_pods_have_capacity(home: 
     }
     await home.api.create(paths.of(VERSION, "workloads", "default"), body)
     await admit(home, "larger", pods)
-    text = "3 pods run, and 1 more can be added" if pods == 4 else "3 pods run, and there is no capacity for 2 more"
+    text = (
+        "3 pods are running, and 1 more can be added"
+        if pods == 4
+        else "3 pods are running, and there is no capacity for 2 more"
+    )
     assert await says(home, "larger", text) == ("Ready" if pods == 4 else "Pending")
     assert len(await home.pods()) == 3
 

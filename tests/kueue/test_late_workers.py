@@ -188,7 +188,7 @@ async def test_nothing_is_kept_for_a_replica_that_kueue_has_evicted(home: live.C
     other["spec"]["nodeSelector"] = {HOST: host}
     await home.create(successor, other)
     await home.bound("other")
-    await home.until(status(home, "lws-first-0", "not planned yet: waiting for"))
+    await home.until(status(home, "lws-first-0", "not scheduled yet: waiting for"))
 
 
 @pytest.mark.parametrize("end", ["removed", "failed", "failed before the eviction"])
@@ -246,7 +246,7 @@ async def test_a_leader_gets_the_node_that_was_kept_for_it(home: live.Cluster) -
     for group, name in enumerate(("first", "second")):
         await queued(home, owner, [{"name": "main", "count": 2}], group)
         entry = await state(home, name, "Ready")
-        assert entry["message"].endswith("; 1 more pod follows")
+        assert entry["message"].endswith("; 1 more pod will follow")
         [update] = entry["podSetUpdates"]
         assert names.DOMAIN not in update["annotations"]  # the workers would get the leader's node as their domain
     [grant] = shell(home).machine.held["default/lws-first-1"].placement.grants

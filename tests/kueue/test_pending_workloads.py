@@ -23,7 +23,7 @@ from tests.support.owner_objects import indexed
 
 pytestmark = pytest.mark.regression
 
-WAITS, YIELDS = "waits in Muster's queue", "lets others have its quota"
+WAITS, YIELDS = "waits in Muster's queue", "releases its quota"
 POOL = {"example.com/pool": "on-demand"}
 REVIEW_S = waiting_workloads.REVIEW_S + 3
 

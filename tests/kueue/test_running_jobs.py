@@ -266,7 +266,9 @@ async def test_the_next_pods_of_a_job_that_outgrew_its_quota_start_together_with
         podset = {"name": "main", "count": 2, "template": fake_kueue.template()}
         await home.api.patch(fake_kueue.workload_path("second"), {"spec": {"podSets": [podset]}})
     await home.bound(*started)
-    await home.until(status(home, "job-ring", f"the gang runs, and waits for the gate {well_known.KUEUE_ELASTIC}"))
+    await home.until(
+        status(home, "job-ring", f"the gang is running, and is waiting for the gate {well_known.KUEUE_ELASTIC}")
+    )
     assert set(await home.claims()) == started
     for name in sorted({"ring-0", "ring-1"} - started):
         await home.api.patch(paths.of("v1", "pods", "default", name), let_in, client.MERGE)
@@ -289,7 +291,7 @@ async def test_the_check_of_a_job_that_could_not_grow_is_answered_when_no_pod_ru
     await fake_kueue.admit(home, "larger", size)
     ended = {"conditions": [*ADMITTED, {"type": "Finished", "status": "True"}]}
     await home.api.patch(fake_kueue.workload_path("ring", "status"), {"status": ended})
-    assert await fake_kueue.says(home, "larger", "2 pods run") == "Pending"
+    assert await fake_kueue.says(home, "larger", "2 pods are running") == "Pending"
     await asyncio.sleep(after_s)  # after 20 s, the next question finds the devices still kept
     for index in range(2):
         pod_status = paths.of("v1", "pods", "default", f"ring-{index}", "status")

@@ -21,10 +21,10 @@ def member(rank: int, uid: str, phase: str = "Running") -> observed_gangs.Member
 @pytest.mark.parametrize(
     ("uids", "text"),
     [
-        (("new", "newer"), "2 pods wait: "),
-        (("a", "new"), "1 pod runs, 1 more waits: "),
-        (("a", "b", "new"), "2 pods run, 1 more waits: "),
-        (("a", "b", "new", "newer"), "2 pods run, 2 more wait: "),
+        (("new", "newer"), "2 pods are waiting: "),
+        (("a", "new"), "1 pod is running, 1 more is waiting: "),
+        (("a", "b", "new"), "2 pods are running, 1 more is waiting: "),
+        (("a", "b", "new", "newer"), "2 pods are running, 2 more are waiting: "),
     ],
 )
 def test_a_lost_pod_does_not_run(uids: tuple[str, ...], text: str) -> None:
@@ -39,7 +39,9 @@ def test_a_lost_pod_does_not_run(uids: tuple[str, ...], text: str) -> None:
     assert gang_messages.running(gang) == text
 
 
-@pytest.mark.parametrize(("deleting", "text"), [(False, "the gang runs, and waits for"), (True, "the gang waits for")])
+@pytest.mark.parametrize(
+    ("deleting", "text"), [(False, "the gang is running, and is waiting for"), (True, "the gang is waiting for")]
+)
 def test_a_gang_whose_last_pod_is_being_deleted_does_not_run(deleting: bool, text: str) -> None:
     """The group of a LeaderWorkerSet is recreated as a whole: the next leader comes while the old worker still ends."""
     old, leader = member(1, "b"), member(0, "new")
@@ -56,13 +58,13 @@ def test_a_gang_whose_last_pod_is_being_deleted_does_not_run(deleting: bool, tex
 @pytest.mark.parametrize(
     ("uids", "lost", "text"),
     [
-        ("ab", (), "the gang runs with 2 of 3 pods; more join it when they are created"),
-        ("ac", (), "the gang runs, and waits for 1 of 3 pods"),
+        ("ab", (), "the gang is running with 2 of 3 pods; more will join it when they are created"),
+        ("ac", (), "the gang is running, and is waiting for 1 of 3 pods"),
         (
             "a",
             ("w-1",),
-            "the gang runs, and waits for 1 of 3 pods; the devices of w-1 are reserved for a replacement for up to "
-            "60 s",
+            "the gang is running, and is waiting for 1 of 3 pods; the devices of w-1 are reserved for a replacement "
+            "for up to 60 s",
         ),
     ],
 )

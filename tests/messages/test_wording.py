@@ -11,7 +11,7 @@ ROLE = Cause.of("Role", role="worker")
 
 def test_each_cause_follows_its_own_separator() -> None:
     several = ROLE, causes.UNPROVEN, causes.PODS_TERMINATING
-    words = "role worker, every role fits by itself; enough capacity for it is still held by terminating pods"
+    words = "for role worker, every role fits by itself; enough capacity for it is still held by terminating pods"
     assert (wording.describe(several), wording.suffix(several), wording.describe(())) == (words, f", {words}", "")
 
 
@@ -19,7 +19,7 @@ def test_a_refusal_has_its_causes_in_brackets() -> None:
     refusal = reasons.Rejection("g", reasons.Reason.GPUS, "", "cluster", 4, "GPUs", causes=(ROLE,))
     assert (
         refusal_messages.text(refusal)
-        == "InsufficientGPUs: gang g lacks 4 GPUs on the nodes that it may use (role worker)"
+        == "InsufficientGPUs: gang g lacks 4 GPUs on the nodes that it may use (for role worker)"
     )
 
 

@@ -147,7 +147,7 @@ async def test_tainted_nodes_are_for_pods_that_tolerate_the_taint(home: live.Clu
     assert await home.bound("a") == {"a": last}
     await home.create(wanting("b", "barred", 1))
     text = await reason(home, "gang-barred", "TaintsNotTolerated")
-    assert "untolerated taints exclude 1: dedicated=ml:NoSchedule (1 node)" in text
+    assert "untolerated taints exclude 1 node: dedicated=ml:NoSchedule (1 node)" in text
     assert "and 1 more has taint team=ml:NoSchedule" in home.further_causes("gang-barred")[0]
     for name in "cde":
         await home.create(wanting(name, "gpus", 3, tolerations=[{"key": "team", "operator": "Exists"}]))

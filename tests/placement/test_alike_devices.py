@@ -44,7 +44,11 @@ def test_a_gang_keeps_to_one_version_of_the_driver(pods: int, fits: bool) -> Non
 def test_what_no_device_has_is_refused_for_good() -> None:
     fleet = mixed()
     answer = engine.permanent_rejection(alike(fleets.workers(1, gpus=1), "nvlinkDomain"), fleets.compiled(fleet))
-    assert answer is not None and answer.permanent and "which no device here has" in refusal_messages.summary(answer)
+    assert (
+        answer is not None
+        and answer.permanent
+        and "which no device in the cluster has" in refusal_messages.summary(answer)
+    )
 
 
 @settings(max_examples=60, deadline=None)

@@ -274,7 +274,7 @@ def test_a_pod_that_is_larger_than_any_node_is_refused_with_the_largest() -> Non
     answer = engine.place(snapshots.empty(fleet), fleets.workers(1, gpus=8), fleets.compiled(fleet))
     assert isinstance(answer, reasons.Rejection) and answer.permanent
     assert (answer.reason, answer.nearest, answer.missing) == (reasons.Reason.POD_TOO_LARGE, "z", 4)
-    assert refusal_messages.detail(answer) == "one pod asks for 8 GPUs, and the largest node has 4"
+    assert refusal_messages.detail(answer) == "one pod requests 8 GPUs, and the largest node has 4 GPUs"
 
 
 def test_single_nics_can_be_closed_to_a_pod() -> None:
@@ -297,7 +297,10 @@ def test_two_resources_that_block_together_are_both_named() -> None:
     answer = engine.place(snapshot, fleets.workers(4, gpus=1, cpu_milli=8_000), fleets.compiled(fleet))
     assert isinstance(answer, reasons.Rejection)
     assert (answer.reason, answer.missing, answer.resource) == (reasons.Reason.GPUS, 4, "pods")
-    assert refusal_messages.detail(answer) == "enough GPUs in all, but not on nodes with enough milli-CPU"
+    assert (
+        refusal_messages.detail(answer)
+        == "the nodes together have enough GPUs, but each pod also needs CPU on the same node"
+    )
 
 
 def test_as_many_pods_as_fit_above_the_minimum() -> None:
@@ -554,4 +557,4 @@ def test_a_share_that_fits_on_no_gpu_is_reported_in_parts_of_one() -> None:
         snapshot.take(snapshots.Grant(row, int(fleet.all_gpus[row]), 900))
     answer = engine.place(snapshot, fleets.workers(1, gpus=1, gpu_milli=300), fleets.compiled(fleet))
     assert isinstance(answer, reasons.Rejection)
-    assert refusal_messages.detail(answer) == "a pod needs 300 GPU milli of one GPU, and no GPU has that much free"
+    assert refusal_messages.detail(answer) == "a pod needs 0.3 of one GPU, and no GPU has that much free"

@@ -50,7 +50,7 @@ def test_the_true_reasons_are_the_diagnosis() -> None:
 def test_other_values_have_their_words() -> None:
     assert (
         better_placements.Better(0, 2400, 384_000, 12_000).in_words()
-        == "waits up to 40 min for 384 GB/s; 12 GB/s is free now"
+        == "it will wait up to 40 min for 384 GB/s between its GPUs; it would get 12 GB/s now"
     )
     assert str(gangs.LabelRule("pool", "apart", ("a",))).endswith("more values of pool")
     fleet = fleets.racks(1)

@@ -24,7 +24,7 @@ def test_avoided_nodes_are_named_after_a_semicolon() -> None:
     known = SimpleNamespace(stalled={}, indexed=SimpleNamespace(on_node=lambda _: []))
     refused = refused_nodes.RefusedNodes(known, wall_clock=lambda: 0.0)
     refused.learn(SimpleNamespace(workload=workload, plan=plan), ["w"], 0.0, refused_nodes.REJECTED_S)
-    text = "; not tried, since the kubelet refused a pod: n until 1970-01-01T00:01:00Z"
+    text = "; Muster is avoiding nodes on which the kubelet refused a pod: n until 1970-01-01T00:01:00Z"
     assert refused.avoided(workload, 0.0) == (text, 60.0)
 
 

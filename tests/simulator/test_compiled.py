@@ -203,7 +203,7 @@ def test_a_mixed_fleet_is_the_same_replay_unless_jobs_starve_in_several_pools() 
         scored = scorings.compile_scoring(policies.load("muster"), fleet)
         try:
             log = same_replay(with_owners(trace, seed), scored, replace(defaults.INSTALLED, patience_s=40.0), 50)
-            reserved += "excluded for it" in "".join(log)
+            reserved += "excluded: " in "".join(log)
         except compiled.NeedsEngineError:
             refused += 1
     assert refused and reserved
@@ -217,7 +217,7 @@ def test_priorities_without_run_times_and_many_tenants_are_the_same_replay(seed:
     trace = with_owners(plain_trace(seed, 120), seed)
     trace = replace(trace, submit_s=trace.submit_s * 900, duration_s=trace.duration_s * 900, expected_s=np.zeros(120))
     scored = scorings.compile_scoring(policies.load("muster"), mixed_fleet())
-    assert "excluded for it" in "".join(same_replay(trace, scored, queue_config.QueueConfig("quick"), 50))
+    assert "excluded: " in "".join(same_replay(trace, scored, queue_config.QueueConfig("quick"), 50))
 
 
 @pytest.mark.parametrize("seed", [0, 1, 3, 4])
@@ -263,7 +263,9 @@ def test_the_queue_quick_is_the_same_replay(name: str) -> None:
         scored = scorings.compile_scoring(policies.load(name), fleet, targets.from_requests(trace.requests()))
         queue = queue_config.QueueConfig("quick", least_bandwidth=60 if seed else 0, patience_s=200.0 * (seed % 2))
         said += "".join(same_replay(trace, scored, queue, 1 + 50 * seed))
-    assert "waits up to" in said and "excluded for it" in said, "gangs should wait for better places, and nodes be kept"
+    assert "it will wait up to" in said and "excluded: " in said, (
+        "gangs should wait for better places, and nodes be kept"
+    )
 
 
 @pytest.mark.usefixtures("one_pool")

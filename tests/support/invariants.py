@@ -15,7 +15,7 @@ SLICES = "resourceslices.resource.k8s.io"
 
 LACKING = ("InsufficientGPUs", "GPUsTooScattered", "NodesClosed")
 
-COUNT = r" \(\d+ more causes?: kubectl muster explain\)$"
+COUNT = r" \(kubectl muster explain shows \d+ more causes?\)$"
 """The end of a message that has further causes."""
 
 Record = tuple[str, str, str]
@@ -97,7 +97,7 @@ def explained(cluster: mock_clusters.MockCluster) -> dict[str, str]:
 def kept_nodes(cluster: mock_clusters.MockCluster) -> set[str]:
     """Return the nodes that are said to be kept for a gang which has waited too long."""
     said = " ".join(f"{message};" for message in explained(cluster).values())
-    before = "reserved for it as they become free|which is past its starvation deadline|has raised"
+    before = "reserved for it as they become free|so that other jobs stop overtaking it|has raised"
     lists = re.findall(rf"(?:{before}): ([^;)]*)", said)
     return {node for each in lists for node in each.split(", ")}
 
@@ -111,7 +111,7 @@ def keeper(cluster: mock_clusters.MockCluster) -> str:
 
 def quota_keepers(cluster: mock_clusters.MockCluster) -> set[str]:
     """Return the records that say that quota is kept for their gang."""
-    return {name for name, message in explained(cluster).items() if "is reserved for this gang" in message}
+    return {name for name, message in explained(cluster).items() if "is reserved for this workload" in message}
 
 
 def lost_quota(cluster: mock_clusters.MockCluster, before: set[str]) -> Iterator[str]:
@@ -331,7 +331,7 @@ def _untrue(cluster: mock_clusters.MockCluster, gang: mock_clusters.Gang, record
     truly = (gang.least or gang.size) * gang.gpus - sum(rooms)
     every = explained(cluster).get(record_of(cluster, gang), message)
     excluded = re.search(
-        "excluded for it|(nodes are|capacity is) reserved for (?!it )|are not lent|Reservation ", every
+        "(is|are) excluded: |(nodes are|capacity is) reserved for (?!it )|waiting within the quota|Reservation ", every
     )
     if lacks and phase == "Waiting" and not excluded and int(lacks[1]) != truly:
         yield f"it lacks {truly} GPUs"

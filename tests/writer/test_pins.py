@@ -101,7 +101,7 @@ async def test_a_pinned_bare_pod_is_deleted_when_its_node_stays_closed(tmp_path:
         for closed, seconds in ((True, 200), (False, 200), (True, 290)):
             node = await close(home, "p", closed)
             await asyncio.sleep(seconds)
-        assert "p" in await home.pods() and "is deleted if its node stays unschedulable for 300 s" in await told(
+        assert "p" in await home.pods() and "will be deleted if its node stays unschedulable for 300 s" in await told(
             home, "p"
         )
         await asyncio.sleep(20)
@@ -184,7 +184,7 @@ async def test_a_pinned_bare_pod_that_stays_refused_leaves_once_another_waits(tm
         pod = await ungated(home, live.pod("p", gang, 1))
         await fail_binding(home, nominatedNodeName=pods.read(pod).pinned)
         await asyncio.sleep(700)
-        assert "p" in await home.pods() and "while another gang waits for its node" in await told(home, "p")
+        assert "p" in await home.pods() and "if another gang is waiting for its node" in await told(home, "p")
         await home.create(live.pod("next"))
         await asyncio.sleep(200)
         await fail_binding(home)

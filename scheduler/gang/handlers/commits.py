@@ -5,7 +5,7 @@ from dataclasses import replace
 from scheduler.gang import effects, machine_state
 from scheduler.gang.constraints import followed_gangs
 from scheduler.gang.handlers import gang_starts, notice_periods, withdrawn_starts
-from scheduler.gang.preemption import eviction_search, standings
+from scheduler.gang.preemption import eviction_search, rights
 from scheduler.gang.queries import demands
 from scheduler.gang.ways.proposals import Proposal, Way
 
@@ -53,12 +53,15 @@ def _preempt(state: machine_state.MachineState, proposal: Proposal) -> list[str]
     left, inherited = {each.gang.name: each.keeps for each in proposal.victims}, []
     rivals = eviction_search.in_the_way(state.snapshot.topology, gang, proposal.candidates)
     why = {name: eviction_search.spared(name, left, rivals, holders) for name in left}
-    displaces = reason is effects.Eviction.RECLAIMED and standings.Standing(gang, holders).displaces_higher
+    reclaim = rights.Rights(gang, holders) if reason is effects.Eviction.RECLAIMED else None
+    displaces = reclaim is not None and reclaim.standing.displaces_higher
+    exchanged = reclaim.exchanged(proposal.victims) if reclaim else set()
     if reason is effects.Eviction.FAIR_SHARE or displaces:
         state.records.set_claimed_share(gang.name)
     for name, keeps in left.items():
         holding = state.held[name]
-        eviction, by = holders.reason_for(holding.gang, gang, reason), effects.Claimant.of(gang)
+        eviction = holders.reason_for(holding.gang, gang, reason)
+        by = effects.Claimant(gang.name, gang.tenant, in_exchange=name in exchanged)
         if name in state.outbox.started:
             inherited += withdrawn_starts.withdraw(state, name, eviction, by)
             continue

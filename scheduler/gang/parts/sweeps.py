@@ -47,6 +47,10 @@ class Sweeps:
         else:
             self._numerous.discard(key)
 
+    def is_waiting_sweep(self, gang: gangs.Gang) -> bool:
+        """Return whether enough jobs of a gang's template are waiting that jobs with other names go before them."""
+        return _key(gang) in self._numerous
+
     def deadline_percent(self, gang: gangs.Gang, round_milli: int, has_quotas: bool) -> int:
         """Return the delay until the starvation deadline of a gang that is submitted now, in percent of the usual delay.
 

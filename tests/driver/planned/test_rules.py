@@ -67,7 +67,9 @@ async def test_only_shares_of_one_mode_meet_also_under_a_new_leader(tmp_path: Pa
         await site.home.stop()
         await site.home.start()
         await site.submit("long", share(100, sliced("Long")))
-        assert "2 GPUs have enough left, but other sharing than Long time slices" in await site.why("long")
+        assert "2 GPUs have enough free capacity, but a sharing mode other than Long time slices" in await site.why(
+            "long"
+        )
         await site.submit("default", share(100, sliced("Default")))
         await site.submit("gib", share(1, mps(), memory="8Gi"))
         await site.submit(

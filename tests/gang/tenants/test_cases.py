@@ -97,7 +97,7 @@ def test_a_gang_goes_to_its_own_model_then_borrows_and_is_charged_for_what_it_ge
     assert (teams.used("a", B200), teams.used("a", L40S)) == (4, 0)
     name = teams.submit("a", 2)
     assert (teams.used("a", B200), teams.used("a", L40S)) == (4, 4)
-    assert f"tenant a uses 4 of at most 4 {B200} GPUs, and the gang asks for 4 more" in why(teams, name)
+    assert f"tenant a is using 4 of at most 4 {B200} GPUs, and this workload needs 4 more" in why(teams, name)
 
 
 def test_a_quota_for_a_model_goes_before_one_for_any():
@@ -154,7 +154,7 @@ def test_tenants_without_an_object_borrow_and_are_not_preempted_for_a_share():
             f"no GPU model H900, so it counts as 0 until such nodes join: its models are {B200}",
         ),
         ([tenant("b", quota(22, lend=0))], "only 2 even in an empty cluster, because tenant b does not lend"),
-        ([tenant("top", quota(2, borrow=0)), tenant("a", parent="top")], "tenant top uses 0 of at most 2 GPUs"),
+        ([tenant("top", quota(2, borrow=0)), tenant("a", parent="top")], "tenant top is using 0 of at most 2 GPUs"),
     ],
 )
 def test_a_refusal_names_the_mistake_or_the_limit(tenants, words):
@@ -166,7 +166,7 @@ def test_children_that_promise_too_much_are_lowered_in_proportion():
     children = tenant("a", quota(16), parent="top"), tenant("b", quota(8), parent="top")
     tree = Teams.of(tenant("top", quota(12)), *children).machine.ledger.tree
     assert [tree.quotas()[name].nominal for name in "ab"] == [8, 4]
-    assert "have nominal quotas of 24 GPUs and it has 12" in tenant_messages.describe(tree.problems["a"])
+    assert "add up to 24 GPUs, but it has only 12" in tenant_messages.describe(tree.problems["a"])
 
 
 def test_a_parent_that_states_only_a_limit_has_the_quotas_of_its_children():

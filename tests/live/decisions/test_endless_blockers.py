@@ -87,7 +87,7 @@ async def test_an_owners_gpus_are_lent_while_a_service_blocks_it(owner: teams.Te
 
     await owner.until(chat_is_gone)
     await guest.apply(job("late", 2))
-    await status_names(guest, "job-late", f"not lent while a workload of tenant {owner.name} waits")
+    await status_names(guest, "job-late", f"are reserved for a workload of tenant {owner.name}, which is waiting")
     await guest.delete(work.BATCH, "jobs", "more")
     await owner.bound(8)
 

@@ -56,7 +56,7 @@ async def test_a_moved_program_continues_and_the_waiting_gang_starts(real_team: 
         _, line = await started(team, "counter", but_on=first)
         assert line["from"] == int((tmp_path / "step").read_text()) > 0
         note = await team.event_note("Job/counter", "GangEvicted")
-        assert re.search(f"moved to free its nodes for .*large.* restarts on {other}", note)
+        assert re.search(f"moved to free its nodes for .*large.* will restart on {other}", note)
     finally:
         team.kubectl("delete", "jobs,pods", "--all")
         team.site.stop_muster()

@@ -34,7 +34,10 @@ STOCK, GANGS = 24, 10
 async def test_gangs_without_capacity_read_why_within_a_second_and_start_when_there_is(team: teams.Team) -> None:
     def why(kind: str, name: str) -> str:
         cause = three_cordoned(node, *others)
-        return f"NoDomainLargeEnough: {kind} {team.name}/{name} waits: {cause} (1 more cause: kubectl muster explain)"
+        return (
+            f"NoDomainLargeEnough: {kind} {team.name}/{name} is waiting: {cause} (kubectl muster explain shows 1 more "
+            "cause)"
+        )
 
     took = {}
     async with cordoned(team, "e2e-b00-r00", 1) as [node], cordoned(team, "e2e-b00-r01", 2) as others:
@@ -86,7 +89,7 @@ async def test_a_gang_goes_elsewhere_when_a_device_cannot_be_attached(team: team
         pytest.skip("the API server drops binding conditions")
     async with attachable(team):
         await team.apply(work.jobset("set", {"workers": work.job_spec(2)}))
-        text = "kube-scheduler waits for the driver to attach"
+        text = "kube-scheduler is waiting for the driver to attach"
         await team.event_note("JobSet/set", "GangNotBound", text)
         first, second = await team.list(paths.RESOURCE, "resourceclaims")
         await report(team, first, "attached")

@@ -53,7 +53,7 @@ async def test_a_jobset_without_capacity_is_told_what_is_missing_and_runs_later(
     async with racks.cordoned(team, "e2e-b00-r00", 1) as [node], racks.cordoned(team, "e2e-b00-r01", 2) as others:
         await submit(team, 4, await queues.retrying_check(team))
         entry, _ = await check(team, "Retry")
-        text = f"NoDomainLargeEnough: JobSet {team.name}/train waits: {racks.three_cordoned(node, *others)}"
+        text = f"NoDomainLargeEnough: JobSet {team.name}/train is waiting: {racks.three_cordoned(node, *others)}"
         assert entry["message"].startswith(text)
         status = (await team.phase("jobset-train", "Waiting"))["status"]
         assert f"{status['reason']}: {status['message']}".startswith(text)

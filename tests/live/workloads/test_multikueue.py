@@ -196,7 +196,7 @@ async def test_jobs_go_where_they_can_start_and_a_lost_worker_strands_nothing(th
         cordon(each)
     three.submit(job("hopeless"))
     for each in (one, two):
-        await copy_says(each, "hopeless", "lets others have its quota", has_quota=False)
+        await copy_says(each, "hopeless", "releases its quota", has_quota=False)
     cordon(one, "uncordon")
     await three.runs_on(one, "hopeless", 60)
 

@@ -45,7 +45,7 @@ async def test_a_jobset_of_trays_is_on_one_nvlink_domain(team: teams.Team) -> No
         await team.apply(work.jobset("wide", {"workers": workers}))
         placement = await team.phase("jobset-wide", "Waiting")
         assert placement["status"]["reason"] == "NoDomainLargeEnough"
-        assert f"wide waits: node {tray} is cordoned" in placement["status"]["message"]
+        assert f"wide is waiting: node {tray} is cordoned" in placement["status"]["message"]
         assert await team.devices() == {}
         await racks.cordon(team, tray, False)
         pods = await team.planned("jobset-wide", 4)

@@ -55,7 +55,9 @@ def test_no_moves_without_capacity_elsewhere() -> None:
         start(snapshot, score, fleets.workers(3, f"g{i}", gpus=1), within=int(fleet.tree.vertex[i])) for i in range(2)
     ]
     answer = defragmentation.find_moves(searches.Search(snapshot, score), fleets.workers(1, "new", gpus=4), running)
-    assert isinstance(answer, reasons.Rejection) and "no moves" in refusal_messages.detail(answer)
+    assert isinstance(
+        answer, reasons.Rejection
+    ) and "no running workloads that it could move" in refusal_messages.detail(answer)
 
 
 def cheapest(fleet: topologies.Topology, new: gangs.Gang, running: Sequence[victim_search.Running]) -> int | None:

@@ -85,8 +85,9 @@ def test_equal_or_higher_priority_and_protected_gangs_stay() -> None:
     ]
     answer = preemption.preempt(snapshot, fleets.workers(1, "new", gpus=4, priority=5), score, running)
     assert isinstance(answer, reasons.Rejection)
-    assert answer.reason is reasons.Reason.GPUS and "no lower-priority gang to preempt" in refusal_messages.detail(
-        answer
+    assert (
+        answer.reason is reasons.Reason.GPUS
+        and "there is no lower-priority workload that it could preempt" in refusal_messages.detail(answer)
     )
 
 

@@ -127,9 +127,7 @@ def test_taints_are_named_and_never_permanent() -> None:
 def test_closed_nodes_are_named_only_where_the_selector_leaves_them(pods: int, wanted: NodeConstraints) -> None:
     """Of the second gang some nodes are open, but too few."""
     refusal = refused(place(pools(), gang(pods, replace(wanted, closed=("r0n0", "r1n1")))))
-    assert "excluded for it: r1n1" in refusal_messages.summary(refusal) and "r0n0" not in refusal_messages.summary(
-        refusal
-    )
+    assert "excluded: r1n1" in refusal_messages.summary(refusal) and "r0n0" not in refusal_messages.summary(refusal)
 
 
 def test_what_the_selector_and_taints_leave_is_told_beside_the_reason() -> None:
@@ -139,7 +137,7 @@ def test_what_the_selector_and_taints_leave_is_told_beside_the_reason() -> None:
     assert refusal.reason is reasons.Reason.GPUS and refusal.missing == 4 and not refusal.permanent
     assert "4 of 6 nodes have pool=b" in refusal_messages.detail(
         refusal
-    ) and "untolerated taints exclude 1: dedicated=ml:NoSchedule" in refusal_messages.detail(refusal)
+    ) and "untolerated taints exclude 1 node: dedicated=ml:NoSchedule" in refusal_messages.detail(refusal)
     assert len(names(place(fleet, replace(asked, roles=(_tolerant(asked.roles[0]),))), fleet)) == 4
 
 

@@ -73,9 +73,10 @@ def test_a_full_place_is_named_although_others_are_free() -> None:
     answer = place(gang(("n00", 1), ("n01", 1)), busy("n01"))
     assert isinstance(answer, reasons.Rejection) and not answer.permanent
     assert (answer.reason, answer.level, answer.nearest) == (reasons.Reason.GPUS, "node", "n01")
-    assert (answer.missing, answer.resource) == (1, "GPUs") and "it was assigned for 1 pod" in refusal_messages.detail(
-        answer
-    )
+    assert (answer.missing, answer.resource) == (
+        1,
+        "GPUs",
+    ) and "that domain was assigned for 1 pod" in refusal_messages.detail(answer)
     answer = place(gang(("b0/r1", 3), ("b0/r0", 1)), busy("n10", "n11"))
     assert isinstance(answer, reasons.Rejection)
     assert (answer.reason, answer.level, answer.nearest, answer.missing) == (reasons.Reason.GPUS, "rack", "b0/r1", 2)

@@ -228,7 +228,7 @@ def test_a_warning_ends_when_the_healthy_gpus_suffice_again(tmp_path, monkeypatc
         await asyncio.sleep(10)
         cluster.advertise(node, 7)
         await asyncio.sleep(10)
-        assert "only 7 healthy" in message(cluster, "job-stays")
+        assert "only 7 of these devices are healthy" in message(cluster, "job-stays")
         cluster.end("ends")
         await asyncio.sleep(30)
         assert not message(cluster, "job-stays")
@@ -238,7 +238,7 @@ def test_a_warning_ends_when_the_healthy_gpus_suffice_again(tmp_path, monkeypatc
 
 FAULTS = {
     "GPU-1 as Unhealthy": lambda cluster, pod, node: cluster.patch("pods", pod, {"status": XID}, "status"),
-    "only 7 healthy": lambda cluster, pod, node: cluster.advertise(node, 7),
+    "only 7 of these devices are healthy": lambda cluster, pod, node: cluster.advertise(node, 7),
     "GPUMissing": lambda cluster, pod, node: set_condition(cluster, node, "GPUMissing", "True"),
     "StartError": lambda cluster, pod, node: cluster.patch("pods", pod, {"status": CRASHING}, "status"),
     "is not ready": lambda cluster, pod, node: cluster.ready(node, False),

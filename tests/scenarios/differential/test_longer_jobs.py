@@ -71,6 +71,6 @@ def test_the_status_names_the_first_hour_only_if_its_end_lets_the_short_job_star
         await site.train("fixed", 1, 8)
         await site.train("short", pods, 8, annotations=SHORT)
         message = site.cluster.get("gangplacements.muster.dev", "job-short")["status"]["message"]
-        assert ("if they are much larger: Job default/long at " in message) == (pods == 1), message
+        assert ("for at least an hour: Job default/long at " in message) == (pods == 1), message
 
     sites.run(play, "aa", preempt="execute")

@@ -113,7 +113,7 @@ def test_a_moved_job_keeps_its_cover_under_a_new_leader():
 def test_the_event_of_a_move_says_why_and_where():
     started, [message] = play(move)
     assert started and "is being moved to free its nodes for Job default/large" in message
-    assert message.endswith(" restarts on a1.")
+    assert message.endswith(" will restart on a1.")
 
 
 @pytest.mark.proof

@@ -87,7 +87,9 @@ def test_gpus_that_come_back_are_kept_for_their_owner_across_a_restart(tmp_path,
         cluster.end("first")
         await asyncio.sleep(60)
         assert "may start before it" not in scenarios.further(cluster, "job-train")
-        assert "not lent while Job default/train waits" in scenarios.message(cluster, "job-third")
+        assert "are reserved for Job default/train, which is waiting within the quota" in scenarios.message(
+            cluster, "job-third"
+        )
         await cluster.restart()
         await asyncio.sleep(60)
         assert scenarios.running(cluster) == {"second"}
@@ -110,7 +112,7 @@ def test_past_use_decides_after_a_restart_and_the_status_reports_it(tmp_path, mo
         await submit(cluster, "a", 1)
         await submit(cluster, "b", 1)
         await asyncio.sleep(20)
-        assert "tenant a has borrowed more for its weight" in scenarios.further(
+        assert "tenant a has recently borrowed more than that tenant" in scenarios.further(
             cluster, placement(cluster, "a2")["metadata"]["name"]
         )
         assert "borrowed more" not in scenarios.further(cluster, placement(cluster, "b3")["metadata"]["name"])

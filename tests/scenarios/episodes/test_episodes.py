@@ -389,7 +389,7 @@ async def test_a_pod_that_comes_back_with_its_node_is_adopted_again(
         cluster.bring_back(N1)
         await asyncio.sleep(30)
         assert (invariants.seen(cluster), invariants.places(cluster)) == (pods, places)
-        assert "waits" not in invariants.records(cluster)["job-job"][2]
+        assert "waiting" not in invariants.records(cluster)["job-job"][2]
         cluster.taint(N2, mock_clusters.CORDONED, False)
         cluster.submit(Gang("more", "job", 1, 8, tenant="a"))
         await asyncio.sleep(30)

@@ -172,7 +172,7 @@ def test_a_further_pod_reads_which_rule_closes_the_nodes(tmp_path: Path, monkeyp
         for name in "abc":
             make_owned_pod(cluster, name, 2, 1, ONE_PER_NODE)
             await asyncio.sleep(10)
-        assert "its podAntiAffinity allows one of its pods for each kubernetes.io/hostname" in message(
+        assert "its podAntiAffinity allows only one of its pods for each value of kubernetes.io/hostname" in message(
             cluster, "gang-web"
         )
 

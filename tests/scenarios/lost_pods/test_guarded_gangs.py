@@ -58,7 +58,7 @@ def test_a_gang_that_fits_nowhere_does_not_blame_its_budget(tmp_path: Path, monk
         await start(cluster, "x", "x", 0)
         drain(cluster, "x")
         await asyncio.sleep(60)
-        assert message(cluster, "gang-x").startswith("1 pod runs, 1 more waits")
+        assert message(cluster, "gang-x").startswith("1 pod is running, 1 more is waiting")
         assert "PodDisruptionBudget" not in message(cluster, "gang-x")
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")

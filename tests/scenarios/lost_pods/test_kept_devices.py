@@ -194,7 +194,7 @@ async def test_a_jobset_that_restarts_names_the_old_pods_for_which_it_waits(
             message = (await home.placement("jobset-first") or {}).get("status", {}).get("message", "")
             return words in message and "FailedCreate" not in message
 
-        await home.until(lambda: says("1 pod from before the restart has not terminated, job-1-attempt-0: the JobSet"))
+        await home.until(lambda: says("1 pod from before the restart has not terminated (job-1-attempt-0): the JobSet"))
         await home.until(lambda: says("pod default/job-1-attempt-0 should have terminated at"), wait_s=120)
         await home.api.patch(f"{PODS}/job-1-attempt-0/status", {"status": {"phase": "Failed"}})
         await home.until(lambda: says("its old pods are gone: the kubelet has not yet removed job-1-attempt-0"))

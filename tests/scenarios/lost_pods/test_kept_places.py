@@ -80,7 +80,7 @@ def test_a_slow_restart_gets_an_event_a_minute(tmp_path: Path, monkeypatch: pyte
             group.delete(pod)
         await asyncio.sleep(6)
         said = group.status()["message"]
-        assert "waits for 5 of 6 pods" in said and len(notes(cluster, stays)) == 1
+        assert "is waiting for 5 of 6 pods" in said and len(notes(cluster, stays)) == 1
         await asyncio.sleep(60)
         assert notes(cluster, stays)[1:] == [said]
 
@@ -110,6 +110,6 @@ def test_devices_of_a_node_that_is_gone_are_not_reported_to_be_kept(
         await asyncio.sleep(5)
         cluster.delete("persistentvolumeclaims", "d")
         await asyncio.sleep(20)
-        assert "waits for" in group.status()["message"] and "are reserved" not in group.status()["message"]
+        assert "is waiting for" in group.status()["message"] and "are reserved" not in group.status()["message"]
 
     groups.run(tmp_path, monkeypatch, play, 3)

@@ -45,7 +45,9 @@ def test_devices_are_kept_for_the_next_pods(tmp_path: Path, monkeypatch: pytest.
         [record] = [
             item for item in cluster.of(invariants.RECORDS) if item["metadata"]["name"] == "sigs-podgroup-group"
         ]
-        short = "the gang runs with 1 of 3 pods; more join it when they are created" if then == "nothing" else ""
+        short = (
+            "the gang is running with 1 of 3 pods; more will join it when they are created" if then == "nothing" else ""
+        )
         assert (record["status"]["phase"], record["status"].get("message", "")) == ("Running", short)
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
@@ -62,7 +64,9 @@ def test_pods_that_wait_for_a_stale_minimum_are_told_so(tmp_path: Path, monkeypa
         cluster._make(group)
         await asyncio.sleep(15)
         text = invariants.records(cluster)["sigs-podgroup-group"][2]
-        assert "1 new pod starts when the others exist, or after that time" in text and "lower spec.minMember" in text
+        assert (
+            "1 new pod will start when the others exist, or after that time" in text and "lower spec.minMember" in text
+        )
         await asyncio.sleep(110)
         assert running(cluster, "group") == 2
         cluster.delete("pods", cluster.pods("group")[1]["metadata"]["name"])
@@ -111,13 +115,13 @@ def test_a_late_event_says_only_of_a_group_with_pods_that_it_runs(
         await asyncio.sleep(30)
         cluster.delete("pods", cluster.pods("group")[0]["metadata"]["name"])
         await asyncio.sleep(95)
-        assert "runs with 1 of 3" in invariants.records(cluster)["sigs-podgroup-group"][2]
-        assert "runs with" not in last_event(cluster, "group", "GangIncomplete")
+        assert "is running with 1 of 3" in invariants.records(cluster)["sigs-podgroup-group"][2]
+        assert "is running with" not in last_event(cluster, "group", "GangIncomplete")
         if stops:
             cluster.delete("pods", cluster.pods("group")[0]["metadata"]["name"])
             cluster._make(group)
         await asyncio.sleep(8)
-        assert ("runs with 1 of 3" in last_event(cluster, "group", "GangIncomplete")) != stops
+        assert ("is running with 1 of 3" in last_event(cluster, "group", "GangIncomplete")) != stops
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 

@@ -96,7 +96,7 @@ async def test_a_gang_that_outlives_its_group_keeps_a_record(
 
     async def said() -> dict[str, Any] | None:
         record = await home.placement(RECORD) or {}
-        return record if "waits for PodGroup" in record.get("status", {}).get("message", "") else None
+        return record if "is waiting for PodGroup" in record.get("status", {}).get("message", "") else None
 
     record = await home.until(said)
     assert (record["status"]["phase"], len(record["spec"]["plan"]["pods"])) == ("Running", 2)

@@ -59,7 +59,7 @@ def test_a_job_without_retries_runs_again_and_completes(has_policy):
         node = kill(site, lost)
         await site.wait(26)
         assert exists(site, lost)
-        assert "unless the node returns, Muster removes the pod at" in status(site)["message"]
+        assert "unless the node returns, Muster will remove the pod at" in status(site)["message"]
         await recovers(site, job, lost)
         assert exists(site, stays) and status(site).get("reason") != "Unhealthy"
         [message] = set(site.events("PodsReplaced", "train"))

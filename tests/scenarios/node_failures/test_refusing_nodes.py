@@ -69,7 +69,7 @@ def test_a_pod_that_no_kubelet_admits_does_not_empty_the_cluster(tmp_path, monke
                 if pod["status"]["phase"] == "Running":
                     _reject(cluster, pod)
         assert sum(count_running(cluster, name) for name in "abcd") == 2
-        assert any("it preempts no gang until" in str(pod["status"]) for pod in cluster.pods("high"))
+        assert any("it will not preempt other workloads until" in str(pod["status"]) for pod in cluster.pods("high"))
 
     run_preempting(tmp_path, monkeypatch, 4, play)
 

@@ -980,7 +980,7 @@ def test_a_pod_group_that_was_satisfied_once_starts_its_last_pods_one_by_one(
         await asyncio.sleep(20)
         assert started(cluster) == starts
         await asyncio.sleep(60)
-        assert not starts or "the gang runs with" not in said(cluster)
+        assert not starts or "the gang is running with" not in said(cluster)
         await cluster.restart()
         make(cluster, "e", member)
         await asyncio.sleep(20)

@@ -47,7 +47,7 @@ def test_a_gang_stays_until_its_cooldown_ends(
         assert started(cluster, "z") and not started(cluster, "a")
         assert "is not read" not in said(cluster)
         assert (
-            "are not preempted during their cooldown: gang default/gang-z until"
+            "cannot preempt workloads during their cooldown: gang default/gang-z until"
             in invariants.records(cluster)["gang-a"][2]
         )
         assert cluster.home.scheduler is not None and cluster.home.scheduler.loop is not None
@@ -134,6 +134,6 @@ def test_the_owner_of_a_quota_learns_which_borrower_stays(
         await asyncio.sleep(30)
         phase, _, text = invariants.records(cluster)["job-owner"]
         assert phase == "Waiting"
-        assert ("not preempted during their minimum runtime: Job default/" in text) == named
+        assert ("cannot preempt workloads during their minimum runtime: Job default/" in text) == named
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", preempt="execute", min_runtime="1h")

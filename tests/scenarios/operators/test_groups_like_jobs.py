@@ -102,7 +102,7 @@ def test_a_group_below_its_minimum_reports_it_and_has_no_pods_to_spare(
         group.delete(lost)
         for _ in range(2):
             await asyncio.sleep(150)
-            assert group.status()["message"].startswith("the gang runs with 2 of 3 pods")
+            assert group.status()["message"].startswith("the gang is running with 2 of 3 pods")
             await cluster.restart()
         [lost] = group.make(0)
         await asyncio.sleep(15)
@@ -179,7 +179,7 @@ def test_a_driver_counts_among_the_pods_that_run(tmp_path: Path, monkeypatch: py
         await asyncio.sleep(5)
         group.delete(lost)
         await asyncio.sleep(150)
-        assert group.status()["message"].startswith("the gang runs with 2 of 3 pods")
+        assert group.status()["message"].startswith("the gang is running with 2 of 3 pods")
 
     groups.run(tmp_path, monkeypatch, play, 2)
 

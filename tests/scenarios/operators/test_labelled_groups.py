@@ -248,9 +248,7 @@ def test_executors_join_their_driver_as_it_makes_them(tmp_path: Path, monkeypatc
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3")
 
 
-@pytest.mark.parametrize(
-    ("second", "words"), [("driver", "2 drivers of Spark without"), ("executor", ""), ("ending", "")]
-)
+@pytest.mark.parametrize(("second", "words"), [("driver", "2 Spark drivers without"), ("executor", ""), ("ending", "")])
 def test_executors_are_told_of_drivers_that_have_their_cpu_and_wait_too(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, second: str, words: str
 ) -> None:

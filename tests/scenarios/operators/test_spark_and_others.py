@@ -260,9 +260,7 @@ def test_drivers_that_fill_the_pool_of_their_executors_are_counted_beside_other_
             pod["spec"]["nodeSelector"] = {levels.HOSTNAME: own}
             cluster.create("pods", pod)
             await asyncio.sleep(20)
-        assert any(
-            "2 drivers of Spark without a running executor" in event["message"] for event in cluster.of("events")
-        )
+        assert any("2 Spark drivers without a running executor" in event["message"] for event in cluster.of("events"))
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 

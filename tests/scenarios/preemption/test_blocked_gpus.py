@@ -74,14 +74,20 @@ def test_without_the_setting_the_owner_is_told_what_keeps_it_out(requests, resou
         await fill_quota(site, **requests)
         await submit_owners(site)
         message = scenarios.message(site.cluster, "gang-train-1")
-        assert f"pods of tenant genomics block free GPUs, because they request more {resource} than" in message
+        assert (
+            f"pods of tenant genomics make free GPUs unusable, because they request more {resource} per GPU than"
+            in message
+        )
         assert "--charge=blocked" in message and usage(site) == (16, 0) and not explained(site, "align-0").charge
 
     sites.run(play, "aaaa", preempt="execute")
 
 
 def test_users_see_the_charge_which_follows_the_nodes_and_survives_a_change_of_leader():
-    why = "its pod counts as 2 GPUs in the quota, because it requests 500Gi of memory, and the share of 1 GPU"
+    why = (
+        "its pod counts as 2 GPUs in the quota, because it requests 500 GiB of memory, and the proportional share of "
+        "1 GPU"
+    )
 
     async def play(site):
         await fill_quota(site, limit=0, memory="500Gi")

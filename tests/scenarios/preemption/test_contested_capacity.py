@@ -171,6 +171,8 @@ def test_a_node_is_taken_back_only_if_its_tenant_has_borrowed_that_much(live: Li
         cluster.end("half-0")
         await submit(cluster, Gang("half-4", "job", 1, 4, tenant="b"), Gang("owner", "job", 1, 8, tenant="a"))
         assert ("owner" in running(cluster), len(evictions(cluster))) == (starts, 2 * starts)
+        exchanged = [text for text in evictions(cluster).values() if "takes its place in the quota" in text]
+        assert len(exchanged) == (nominal == 8)
 
     live(play, 2, {"a": (8, 0), "b": (nominal, 8)})
 

@@ -121,7 +121,7 @@ def test_one_victim_that_hangs_causes_no_second_eviction(then, tmp_path, monkeyp
         await asyncio.sleep(50)
         said = invariants.records(cluster)["job-high"][2]
         assert count_running(cluster, "low") == 2
-        assert f"{name} should have terminated" in said and "no other pod is preempted in its place before" in said
+        assert f"{name} should have terminated" in said and "no other pod will be preempted in its place before" in said
         if then == "room appears":
             cluster.end("other")
         elif then == "node fails":

@@ -262,7 +262,7 @@ def test_a_shrink_ends_its_notice_without_a_withdrawal():
 
 @pytest.mark.parametrize(
     ("notes", "gpus", "outlook"),
-    [(ALONE, 2, "grows again"), ({}, 2, "probably cannot work"), ({}, 4, "expected to fail")],
+    [(ALONE, 2, "will grow again"), ({}, 2, "probably cannot work"), ({}, 4, "expected to fail")],
 )
 @pytest.mark.usefixtures("without_suspension")
 def test_the_event_says_what_becomes_of_the_other_pods(notes, gpus, outlook):

@@ -218,7 +218,7 @@ def test_a_gang_that_less_important_ones_overtake_is_told_for_how_long(tmp_path,
         assert "start before it" not in further(cluster, "gang-x")
         pod(cluster, "later-0", 1, 2)
         await asyncio.sleep(60)
-        assert "nodes are reserved for it after 4 h of waiting" in further(cluster, "gang-x")
+        assert "reserve nodes for it once it has waited for 4 h" in further(cluster, "gang-x")
 
     scenarios.run(tmp_path, monkeypatch, play, queue="quick")
 

@@ -42,7 +42,7 @@ def test_all_pods_get_notice_and_a_checkpoint_ends_it(tmp_path, monkeypatch, fai
     async def play(cluster):
         due = await contest(cluster, "job")
         assert "Job default/low will be evicted in 5m for Job" in scenarios.last_event(cluster, "low", "EvictionNotice")
-        assert f"the notice ends for Job default/low at {due}" in scenarios.message(cluster, "job-high")
+        assert f"the eviction notice ends for Job default/low at {due}" in scenarios.message(cluster, "job-high")
         if failover:
             await cluster.home.stop()
         annotate(cluster, "pods", cluster.pods("low")[0]["metadata"]["name"], names.CHECKPOINT, timestamps.timestamp())

@@ -13,7 +13,7 @@ from tests.support import mock_clusters, scenarios
 from tests.support.groups import job, running
 
 MARK = {volcano.PREEMPTABLE: "false"}
-WORDS = "on some pods protects their gang's minimum and all earlier ranks"
+WORDS = "on some pods protects the minimum pods of their gang and all earlier ranks"
 
 
 @pytest.fixture

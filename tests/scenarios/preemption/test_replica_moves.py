@@ -97,7 +97,7 @@ def test_replicas_of_two_services_move_and_a_borrower_is_preempted():
         assert await moves_for(teams, 2, services) == 2
         assert teams.running("finetune", "ablation", "chat", "rank") == [2, 0, 3, 3]
         [moved] = teams.site.events("GangEvicted", "chat")
-        assert "It restarts on a1" in moved and "Job default/finetune" in moved
+        assert "It will restart on a1" in moved and "Job default/finetune" in moved
 
     run(play, 4, speech=16, serving=16, vision=0)
 

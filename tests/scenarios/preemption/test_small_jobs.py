@@ -44,7 +44,10 @@ def test_the_owner_is_told_that_covered_jobs_are_in_its_way():
         await teams.job("owner", "vision", 1)
         assert not await teams.lost()
         message = scenarios.message(teams.cluster, "job-owner")
-        assert "tenant vision has the quota for it, but evicting the borrowers of tenant speech would not" in message
+        assert (
+            "tenant vision has enough quota for it, but taking back the GPUs borrowed by tenant speech would not"
+            in message
+        )
         assert "request less" not in message
 
     run(play, nodes=2, speech=8, vision=8)

@@ -32,12 +32,12 @@ def test_a_job_is_stopped_at_its_limit_and_stays_so_under_the_next_leader(tmp_pa
         assert scenarios.count_running(cluster, "train") == 2
         await asyncio.sleep(60)
         assert scenarios.count_running(cluster, "train") == 0
-        assert "its time limit of 5m. It does not start" in scenarios.last_event(cluster, "train", "GangEvicted")
+        assert "its time limit of 5m. It will not start" in scenarios.last_event(cluster, "train", "GangEvicted")
 
         await cluster.restart()
         await asyncio.sleep(200)
         assert not scenarios.running(cluster) and cluster.made["train"] == 4
-        assert "was evicted at its limit of 5m and does not start again" in scenarios.message(cluster, "job-train")
+        assert "was evicted at its time limit of 5m and will not start again" in scenarios.message(cluster, "job-train")
         assert cluster.of("gangplacements.muster.dev")[0]["status"]["reason"] == "TimeLimitExceeded"
 
         annotate(cluster, "train", names.TIME_LIMIT, "9h")
@@ -45,7 +45,7 @@ def test_a_job_is_stopped_at_its_limit_and_stays_so_under_the_next_leader(tmp_pa
         assert scenarios.count_running(cluster, "train") == 2
         await asyncio.sleep(620)
         assert not scenarios.running(cluster)
-        assert "limit of 10m and does not start again; raise the limit of tenant" in scenarios.message(
+        assert "limit of 10m and will not start again; raise the limit of tenant" in scenarios.message(
             cluster, "job-train"
         )
 
@@ -82,7 +82,7 @@ def test_a_higher_priority_waits_for_the_minimum_runtime_and_reports_it(tmp_path
         await cluster.restart()
         await asyncio.sleep(100)
         assert scenarios.running(cluster) == {"low"}
-        assert "gangs are not preempted during their minimum runtime: Job default/low until" in scenarios.message(
+        assert "it cannot preempt workloads during their minimum runtime: Job default/low until" in scenarios.message(
             cluster, "job-high"
         )
         holders = extender_preemption.HoldersByPod(cluster.home.scheduler.loop)

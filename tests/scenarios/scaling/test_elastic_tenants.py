@@ -66,7 +66,9 @@ def test_an_owner_gets_a_new_node_and_evicts_nobody():
         await site.run(60)
         site.submit("small", "owner")
         await site.run(30)
-        assert "reclaims its tenant's quota if none comes within 5 min" in message(site.cluster, "job-small")
+        assert "will preempt workloads that borrow its tenant's quota if no node comes within 5 min" in message(
+            site.cluster, "job-small"
+        )
         await site.run(200)
 
     site = play(scene, LENDER, boot_s=180)

@@ -146,7 +146,7 @@ def test_a_gang_reports_that_it_can_never_be_whole(
         await asyncio.sleep(10)
         cluster.submit(Gang("big", "group", size, 8, least=1))
         await asyncio.sleep(60)
-        assert message(cluster, "sigs-podgroup-big").startswith("1 pod runs")
+        assert message(cluster, "sigs-podgroup-big").startswith("1 pod is running")
         assert ("pods can never run together" in scenarios.further(cluster, "sigs-podgroup-big")) is never
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
@@ -166,7 +166,7 @@ def test_executors_read_that_drivers_have_their_gpus(
             cluster.create("pods", pod)
             await asyncio.sleep(30)
         [waits] = (event["message"] for event in cluster.of("events") if event["reason"] == "GangWaiting")
-        assert ("2 drivers of Spark without a running executor" in waits, "never" in waits) == (drivers == 2,) * 2
+        assert ("2 Spark drivers without a running executor" in waits, "never" in waits) == (drivers == 2,) * 2
 
     scenarios.run(tmp_path, monkeypatch, play)
 
@@ -181,6 +181,8 @@ def test_a_group_below_its_minimum_reports_how_many_pods_that_needs(
             cluster.taint(pod["spec"]["nodeName"], mock_clusters.CORDONED, True)
             cluster.delete("pods", pod["metadata"]["name"], 0)
         await asyncio.sleep(60)
-        assert message(cluster, "job-big").startswith("2 pods run, 2 more wait (1 for its minimum): ")
+        assert message(cluster, "job-big").startswith(
+            "2 pods are running, 2 more are waiting (it needs 1 to reach its minimum): "
+        )
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")

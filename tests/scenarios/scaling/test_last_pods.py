@@ -87,7 +87,9 @@ def test_an_ungated_pod_that_is_left_alone_keeps_only_its_own_gpus_and_not_for_e
         cluster.submit(Gang("one", "job", 1, 8, priority=-1))
         await asyncio.sleep(30)
         assert (bound(cluster, "two"), bound(cluster, "one")) == (2, 0)
-        assert "2 active pods" in message(cluster, "podgroup-e") and "gang runs" not in message(cluster, "podgroup-e")
+        assert "2 active pods" in message(cluster, "podgroup-e") and "gang is running" not in message(
+            cluster, "podgroup-e"
+        )
         await asyncio.sleep(200)
         assert cluster.store.get("pods", "default", "e-3") and not conflicts
         await asyncio.sleep(120)

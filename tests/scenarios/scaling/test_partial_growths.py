@@ -104,7 +104,7 @@ def test_segments_join_one_by_one_and_a_lost_pod_comes_back_without_them(
             cluster.end("first")
             await asyncio.sleep(30)
         assert placed(cluster) == ["ab", "cd"]
-        assert "only a segment of 2 pods needs one node" in invariants.records(cluster)["gang-ring"][2]
+        assert "each segment of 2 pods must fit in one node" in invariants.records(cluster)["gang-ring"][2]
         cluster.delete("pods", "c")
         await asyncio.sleep(10)
         make(cluster, "x", 2)

@@ -257,7 +257,7 @@ def test_pods_that_started_during_an_outage_count_but_are_not_evicted(model):
         await site.wait(90)
         assert site.cluster.store.get("tenants.muster.dev", "", "default")["status"]["used"] == 16
         assert not train.running() and list(map(name_of, chat.ready())) == pods
-        assert ["takes tenant default to 16 GPUs" in text for text in site.events("QuotaExceeded")] == [True]
+        assert ["tenant default is now using 16 GPUs" in text for text in site.events("QuotaExceeded")] == [True]
         chat.scale(0)
         await site.wait(10)
         assert train.running()

@@ -169,7 +169,7 @@ def test_stragglers_delay_all_equal_gangs_by_half_a_minute(how):
         await site.wait(20)
         assert not any(job.running() for job in waiting)
         [status] = (each["status"] for each in site.cluster.of(mock_clusters.RECORDS) if name_of(each) == "job-nexta")
-        assert "waits up to 35 s for pods that are ending" in status["message"]
+        assert "it will wait up to 35 s for pods that are ending" in status["message"]
         await site.wait(int(gang_endings.WAIT_S) - 20 + 10)
         assert [len(job.running()) for job in waiting] == [4, 4, 4]
 

@@ -78,7 +78,7 @@ async def test_the_status_names_a_driver_that_is_refused_late(
     await home.create(lead, live.pod("w", "train", 2))
     await home.bound("w")
     await home.refuse("lead", "Insufficient cpu")
-    said = await home.until(status(home, "gang-train", "runs without lead"))
+    said = await home.until(status(home, "gang-train", "is running without lead"))
     assert said["message"].endswith("Insufficient cpu")
     await bind(home, "lead", (await nodes(home))[3])
     await home.until(status(home, "gang-train", "", whole=True))
@@ -129,7 +129,12 @@ async def test_devices_of_a_deleted_pod_are_kept_for_a_time_and_people_can_read_
     assert said["phase"] == "Running" and said["reason"] == "Incomplete"
     await home.until(lambda: true(free_gpus(home) == 24))
     await home.until(
-        status(home, "gang-ring", "the gang runs with 1 of 2 pods; more join it when they are created", whole=True)
+        status(
+            home,
+            "gang-ring",
+            "the gang is running with 1 of 2 pods; more will join it when they are created",
+            whole=True,
+        )
     )
     placement = await home.placement("gang-ring")
     assert placement is not None
@@ -168,7 +173,7 @@ async def test_what_an_earlier_leader_remarked_of_a_gang_is_looked_at_again(home
     await home.api.delete("/api/v1/namespaces/default/pods/ring-0", grace_s=0)
     await home.start(reservation_s=1000.0)
     await home.until(status(home, "gang-whole", "", whole=True))
-    said = await home.until(status(home, "gang-ring", "runs with 1 of 2 pods"))
+    said = await home.until(status(home, "gang-ring", "is running with 1 of 2 pods"))
     assert said["phase"] == "Running"
 
 
@@ -186,7 +191,7 @@ async def test_pods_stay_while_their_scheduler_is_away(home: live.Cluster) -> No
     """Others would fare no better, and a Job counts deleted pods as failures."""
     await home.start(bind_s=0.5)
     await home.create(*[await owned(home, f"w-{i}", gang="train", size=2) for i in range(2)])
-    await home.until(status(home, "gang-train", "w-0, w-1: nobody has neither bound"))
+    await home.until(status(home, "gang-train", "(w-0, w-1): nobody has neither bound"))
     await asyncio.sleep(1.0)
     assert len(await home.pods()) == 2
     await home.refuse("w-1")
@@ -236,7 +241,7 @@ async def test_a_node_whose_kubelet_rejects_a_pod_is_left_out_for_a_while(home: 
 
     async def said() -> bool:
         return (
-            "since the kubelet refused a pod" in tracked["default/pod-w-e"].status.message
+            "nodes on which the kubelet refused a pod" in tracked["default/pod-w-e"].status.message
             if "default/pod-w-e" in tracked
             else False
         )
@@ -312,7 +317,7 @@ async def test_a_gang_runs_when_its_driver_has_attached_its_devices(home: live.C
     claims = [await allocated(home, f"w-{i}") for i in range(2)]
     [row] = claims[0]["status"]["allocation"]["devices"]["results"]
     assert (row["bindingConditions"], row["bindingFailureConditions"]) == (["fabric/attached"], ["fabric/failed"])
-    text = f"kube-scheduler waits for the driver to attach {row['pool']}/{row['device']}"
+    text = f"kube-scheduler is waiting for the driver to attach {row['pool']}/{row['device']}"
     assert "(fabric/attached)" in (await home.until(status(home, "gang-train", text)))["message"]
     await asyncio.sleep(1.0)
     for claim in claims:
@@ -327,7 +332,7 @@ async def test_a_gang_whose_devices_are_not_attached_is_planned_elsewhere(home: 
     await home.start()
     await home.create(*[await owned(home, f"w-{i}", gang="train", size=2, claim="one") for i in range(2)])
     claim = await allocated(home, "w-1")
-    await home.until(status(home, "gang-train", "waits for the driver to attach"))
+    await home.until(status(home, "gang-train", "is waiting for the driver to attach"))
     if "failed" in why:
         await report(home, claim, "fabric/failed")
     else:  # as kube-scheduler does after its bindingTimeout
@@ -363,7 +368,7 @@ async def test_no_node_is_closed_to_pods_that_wait_for_others_of_their_group(hom
 
     await home.until(ungated)
     await home.api.patch(f"{path}/g", {"spec": {"schedulingPolicy": {"gang": {"minCount": 2}}}})
-    await home.until(said_once(home, "gang-train", "w-0: they wait for 2 active pods in PodGroup default/g"))
+    await home.until(said_once(home, "gang-train", "w-0): they are waiting for 2 active pods in PodGroup default/g"))
 
     async def gone() -> bool:
         return not await home.pods()
@@ -400,7 +405,7 @@ async def test_no_gate_keeps_the_ungated_pods_of_its_group_from_their_nodes(
     if tainted:
         await home.until(ungated)
     else:
-        await home.until(said_once(home, "podgroup-g", "they wait for pod default/w-4 to be ungated"))
+        await home.until(said_once(home, "podgroup-g", "they are waiting for pod default/w-4 to be ungated"))
         assert not await ungated(), "kube-scheduler would choose its devices"
     assert set(await home.claims()) == {f"w-{i}" for i in range(4)}
 
@@ -725,7 +730,7 @@ async def test_a_pod_above_the_size_of_a_gang_waits_in_words_and_takes_the_place
     await home.create(*(live.pod(f"w-{i}", "web", 4) for i in range(4)))
     await home.bound(*(f"w-{i}" for i in range(4)))
     await home.create(live.pod("w-4", "web", 4))
-    said = await home.until(status(home, "gang-web", "4 pods run, 1 more waits: "))
+    said = await home.until(status(home, "gang-web", "4 pods are running, 1 more is waiting: "))
     assert said["reason"] == "InsufficientGPUs"
     assert said["phase"] == "Running"
     await home.api.delete("/api/v1/namespaces/default/pods/w-0", grace_s=0)
@@ -761,7 +766,7 @@ async def test_a_replacement_has_the_completion_index_as_its_rank(home: live.Clu
 async def test_a_gang_that_grows_without_capacity_reports_what_the_rest_waits_for(home: live.Cluster) -> None:
     await home.start()
     await home.create(*(live.pod(f"w-{i}", "train", 5, min_member="4") for i in range(5)))
-    said = await home.until(status(home, "gang-train", "4 pods run, 1 more waits: "))
+    said = await home.until(status(home, "gang-train", "4 pods are running, 1 more is waiting: "))
     assert said["reason"] == "InsufficientGPUs"
     assert said["phase"] == "Running"
 
@@ -772,10 +777,12 @@ async def test_a_gang_gets_more_pods_one_by_one_as_capacity_appears(home: live.C
     await home.create(*others)
     await home.bound(*(f"other-{i}" for i in range(3)))
     await home.create(*(live.pod(f"w-{i}", "train", 4, min_member="1") for i in range(4)))
-    await home.until(status(home, "gang-train", "1 pod runs, 3 more wait"))
+    await home.until(status(home, "gang-train", "1 pod is running, 3 more are waiting"))
     for i in range(2):
         await home.api.delete(f"/api/v1/namespaces/default/pods/other-{i}", grace_s=0)
-        await home.until(status(home, "gang-train", f"{i + 2} pods run, {2 - i} more wait{'s' if i else ''}"))
+        await home.until(
+            status(home, "gang-train", f"{i + 2} pods are running, {2 - i} more {'is' if i else 'are'} waiting")
+        )
 
 
 async def test_a_gang_whose_pods_may_not_be_changed_reports_why_and_gives_its_devices_back(

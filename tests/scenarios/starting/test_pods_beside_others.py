@@ -181,7 +181,7 @@ async def test_a_lower_priority_pod_with_a_claim_of_kube_scheduler_is_named(home
         await home.api.patch(f"{claims}/{node}/status", {"status": status}, client.MERGE)
     await home.start(preempt="execute")
     await home.create(live.pod("urgent"))
-    await reported(home, "kube-scheduler preempts no pod for its ResourceClaims")
+    await reported(home, "kube-scheduler does not preempt pods to free their ResourceClaims")
 
 
 async def reported(home: live.Cluster, words: str) -> None:

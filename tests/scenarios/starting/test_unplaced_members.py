@@ -202,7 +202,7 @@ async def test_a_head_on_the_only_node_of_its_worker_is_named_and_its_end_starts
         await home.create(await filling(home, head()), live.pod("w", "ray", 2))
         await asyncio.sleep(0.5)
         await bind(home, "head", only["metadata"]["name"])
-        await home.until(status(home, "gang-ray", "its own pod head uses CPU and memory on"))
+        await home.until(status(home, "gang-ray", "its own pod head is using CPU and memory on"))
         await home.api.delete("/api/v1/namespaces/default/pods/head", grace_s=0)
         await asyncio.sleep(200)
         assert await is_gated(home, "w") and free_gpus(home) == 8

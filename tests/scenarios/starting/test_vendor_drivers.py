@@ -114,7 +114,7 @@ async def test_a_gang_starts_whole_in_one_rack_and_the_next_waits_whole(tmp_path
         running, planned = await status(home, "first", "Running"), await event(home, "GangPlanned")
         if driver == NVIDIA:
             assert (running["bandwidth"], running["links"]) == ("384", "assumed")
-            assert "384 GB/s for a collective (assuming the usual links of this GPU model)" in planned
+            assert "384 GB/s for collective operations (assuming the usual links of this GPU model)" in planned
         else:
             assert not running.get("bandwidth") and "GB/s" not in planned
         await home.stop()

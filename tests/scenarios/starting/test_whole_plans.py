@@ -161,7 +161,7 @@ async def test_a_gang_whose_head_has_no_node_in_its_zone_requests_one_and_withho
     for name in ("service", "job"):
         cluster.delete("pods", name)
     await asyncio.sleep(90)
-    assert "not together with its 1 pod without devices: 4000m of CPU" in message(cluster, "gang-fullzone")
+    assert "not together with its 1 pod without devices: 4 CPUs" in message(cluster, "gang-fullzone")
     assert [pod["status"]["conditions"][0]["reason"] for pod in cluster.pods()] == ["Unschedulable"] * 3
     cluster.patch("nodes", "fullzone-1", {"status": {"allocatable": {"cpu": "18"}}}, "status")
     await asyncio.sleep(5)

@@ -132,7 +132,7 @@ def test_a_pod_that_joins_is_told_that_the_running_ones_keep_it_in_their_domain(
                 [other] = (node for node in zones if node != own and zones[node] == zones[own])
                 cluster.submit(mock_clusters.Gang("other", "job", 1, 8, node=other))
                 await asyncio.sleep(20)
-        assert "its running pods tie it to their zone" in message(cluster, "gang-s")
+        assert "must use the same zone as its running pods" in message(cluster, "gang-s")
 
     lived(play)
 

@@ -61,7 +61,7 @@ def test_a_first_stage_lacks_the_gpus_of_the_later_ones() -> None:
     machine.handle(events.GangSubmitted(replace(first, name="other", roles=(role,))), 0)
     machine.handle(events.GangSubmitted(replace(first, roles=(replace(role, followers=gangs.Followers("", 1)),))), 1)
     text = refusal_messages.summary(diagnoses.why(machine, "first"))
-    assert text.startswith("InsufficientGPUs") and "lacks 4 GPUs (with the pods of its later stages" in text
+    assert text.startswith("InsufficientGPUs") and "lacks 4 GPUs (including the pods of its later stages" in text
 
 
 def test_a_first_stage_that_fills_its_only_node_names_the_later_ones() -> None:
@@ -71,7 +71,7 @@ def test_a_first_stage_that_fills_its_only_node_names_the_later_ones() -> None:
     role = replace(first.roles[0], request=request, followers=gangs.Followers("", 1, replace(request, cpu_milli=1)))
     first = replace(first, roles=(role,))
     machine.handle(events.GangSubmitted(replace(first, constraint=gangs.TopologyConstraint("rack"))), 0)
-    assert "with the pods of its later stages" in refusal_messages.summary(diagnoses.why(machine, "first"))
+    assert "including the pods of its later stages" in refusal_messages.summary(diagnoses.why(machine, "first"))
     machine.handle(events.GangChanged(first), 1)
     assert "first" in machine.held, "without a required level, stages that never fit together start one by one"
 
@@ -149,7 +149,7 @@ def test_the_next_pod_of_a_gang_that_runs_gets_the_true_reason_too(lived: Live, 
             await asyncio.sleep(5)
             member(cluster, number)
         await asyncio.sleep(20)
-        assert last_event(cluster, "w-2").startswith(f"2 pods run, 1 more waits: {reason}")
+        assert last_event(cluster, "w-2").startswith(f"2 pods are running, 1 more is waiting: {reason}")
 
     lived(play)
 
@@ -320,7 +320,7 @@ def test_a_pod_whose_pod_group_does_not_exist_is_told_what_helps(lived: Live) ->
         item["metadata"]["labels"] = {"gang": "web", "scheduling.x-k8s.io/pod-group": "gone"}
         cluster.create("pods", item)
         await asyncio.sleep(40)
-        assert "PodGroup default/gone; it does not exist: if it was deleted" in last_event(
+        assert "PodGroup default/gone; that PodGroup does not exist: create it" in last_event(
             cluster, "w-0", "GangIncomplete"
         )
 
@@ -649,7 +649,7 @@ def test_new_pods_that_lack_quota_are_notified_if_no_node_could_hold_them(gpus: 
     [effect] = machine.handle(event, 1)
     reported = diagnoses.of_effect(machine, effect, event)
     assert isinstance(reported, effects.Wait) and reported.rejection.reason is reasons.Reason.QUOTA
-    assert ("one pod asks for 32 GPUs" in refusal_messages.summary(reported.rejection)) == in_vain
+    assert ("one pod requests 32 GPUs" in refusal_messages.summary(reported.rejection)) == in_vain
 
 
 @pytest.mark.parametrize(("least", "reason"), [(1, reasons.Reason.GPUS), (0, reasons.Reason.TOO_LARGE)])
@@ -694,7 +694,7 @@ def test_kept_nodes_are_not_promised_before_more_important_gangs() -> None:
     machine.handle(events.GangSubmitted(gang("important", 6, priority=5)), 20)
     refusal = diagnoses.why(machine, "due")
     assert refusal and "reserved for it" in refusal_messages.detail(refusal)
-    assert diagnoses.diagnose(machine, refusal).detail.count("higher-priority gangs still go first") == 1
+    assert diagnoses.diagnose(machine, refusal).detail.count("higher-priority workloads can still go first") == 1
 
 
 def test_a_gang_does_not_run_while_none_of_its_pods_can_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

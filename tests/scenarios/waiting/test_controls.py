@@ -194,7 +194,7 @@ def test_garbage_withholds_nothing():
         assert "check the spelling" in await use(site, controls.stop, "defualt", "")
         await site.train("job", 1, 8, annotations={names.HOLD: "maybe\x1b"})
         assert running(site) == ["job"]
-        assert any("'maybe\\x1b' holds nothing" in each for each in site.events("AnnotationNotRead"))
+        assert any("'maybe\\x1b' has no effect" in each for each in site.events("AnnotationNotRead"))
 
     sites.run(play, "a")
 
@@ -366,7 +366,7 @@ def test_a_sweep_runs_out_under_a_stop(notes):
         await use(site, controls.stop, "default", "")
         await end(site, first)
         assert running(site) == ["sweep"] * 2
-        assert not notes or status(site, "sweep")["message"].startswith("its further pods wait")
+        assert not notes or status(site, "sweep")["message"].startswith("its remaining pods are waiting")
         site.cluster.patch("pods", node_pools.name_of(sweep.running()[0]), {"status": {"phase": "Succeeded"}}, "status")
         await site.wait(20)
         assert running(site) == ["sweep"]

@@ -46,7 +46,9 @@ def test_pods_are_named_only_if_moving_them_starts_the_gang(tmp_path, monkeypatc
         if not held:
             assert " CPUs" in message and "without GPUs" not in message
             return
-        assert f"hold the {held} beside free GPUs: default/etl-0, default/etl-1, default/beside; move" in message
+        assert (
+            f"are using the {held} of the nodes that have free GPUs: default/etl-0, default/etl-1, default/beside; move"
+        ) in message
         cluster.delete("pods", "etl-0")
         await asyncio.sleep(60)
         assert scenarios.count_running(cluster, "finetune") == 3

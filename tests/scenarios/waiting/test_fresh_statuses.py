@@ -68,7 +68,7 @@ async def test_a_new_scheduler_says_at_once_that_it_keeps_no_devices(tmp_path, m
         assert "are reserved for a replacement" in invariants.records(cluster)["gang-ring"][2]
         await cluster.restart()
         await asyncio.sleep(1)
-        assert invariants.records(cluster)["gang-ring"][2] == "not planned yet: waiting for 2 of 3 pods"
+        assert invariants.records(cluster)["gang-ring"][2] == "not scheduled yet: waiting for 2 of 3 pods"
 
 
 N0, N1, N2, N3 = (f"sim-b00-r00-n0{number}" for number in range(4))
@@ -229,7 +229,7 @@ async def test_the_nearest_node_for_a_gang_that_grows_is_one_that_it_selects(tmp
             cluster.create("pods", pod)
         await asyncio.sleep(60)
         message = status(cluster, "gang-ring")[2]
-        assert message.startswith("2 pods run, 2 more wait") and f"{N3}, which lacks 5 GPUs" in message
+        assert message.startswith("2 pods are running, 2 more are waiting") and f"{N3}, which lacks 5 GPUs" in message
 
 
 @pytest.mark.parametrize("listed", [False, True], ids=["one-class", "prioritised-list"])

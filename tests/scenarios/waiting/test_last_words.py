@@ -76,7 +76,7 @@ def test_no_single_pod_is_reported_to_ask_for_the_sum_of_those_that_share_a_clai
             pod["metadata"]["labels"] = {"gang": "w"}
             cluster.create("pods", pod)
         await asyncio.sleep(10)
-        assert "(2 pods ask together for 300000 milli-CPU, and" in events(cluster, "GangRejected")[-1]
+        assert "(2 pods together request 300 CPUs, and" in events(cluster, "GangRejected")[-1]
 
     lived(play)
 

@@ -93,3 +93,17 @@ async def test_a_colleague_stays_before_a_sweep_that_has_become_short(tmp_path, 
                 await cluster.restart()
             if rival != "vip":
                 cluster.submit(Gang("vip", "bare", 1, 8, 1000))
+
+
+@pytest.mark.parametrize(("jobs", "is_told"), [(12, True), (3, False)])
+@clocks.virtual
+async def test_a_sweep_is_told_why_a_later_job_goes_first(tmp_path, monkeypatch, jobs, is_told):
+    mock_clusters.quiet_scheduler(monkeypatch)
+    async with episodes.running_cluster(tmp_path, "hgx-h100=1", {"preempt": "execute", "queue": "quick"}) as cluster:
+        for name in (*(f"sweep-{number}" for number in range(jobs)), "finetune"):
+            cluster.submit(Gang(name, "job", 1, 8))
+            await asyncio.sleep(2)
+        await asyncio.sleep(60)
+        explained = invariants.explained(cluster)
+        why = "Job default/finetune goes first, because this job is one of many waiting jobs with similar names"
+        assert (why in explained["job-sweep-1"]) == is_told and "goes first" not in explained["job-finetune"]

@@ -43,12 +43,14 @@ def test_a_full_cluster():
     async def play(teams):
         await teams.usual_day()
         await teams.submit("finetune", "sweep")
-        uses = "quota of 48 GPUs and uses 48 for Job default/pretrain"
+        uses = "quota of 48 GPUs and is using 48 for Job default/pretrain"
         assert len(reads(teams, "sweep", "InsufficientGPUs", "lacks 36 GPUs", "does not lend 7 of", uses)) == 1
         await teams.job("huge", "vision", 20)
         assert not reads(teams, "huge", "GangLargerThanCluster", "lacks 32 GPUs", "add nodes")
         await teams.job("second", "notebooks", 1)
-        assert reads(teams, "second", "TenantQuotaExceeded", "uses 1 of at most 8", "by 1 GPU") == ["notebook"]
+        assert reads(teams, "second", "TenantQuotaExceeded", "is already using 1 of at most 8", "by 1 GPU") == [
+            "notebook"
+        ]
 
         await teams.submit("eval")
         await teams.job("small", "vision", 1, 4, annotations={names.EXPECTED_S: "soon"})
@@ -129,7 +131,7 @@ def test_without_preemption_a_team_learns_what_stands_between_it_and_its_quota()
     async def play(teams):
         await teams.usual_day()
         await teams.submit("ablation", "check", "finetune")
-        assert reads(teams, "finetune", "InsufficientGPUs", "uses 1 for Job default/check") == ["ablation"]
+        assert reads(teams, "finetune", "InsufficientGPUs", "is using 1 for Job default/check") == ["ablation"]
         await teams.job("within", "speech", 5)
         reads(teams, "within", "InsufficientGPUs", "tenant vision has borrowed", "--preempt execute")
 

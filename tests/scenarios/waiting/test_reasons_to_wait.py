@@ -154,9 +154,9 @@ async def test_a_tenant_reads_the_quota_of_now(home: live.Cluster, tmp_path: Pat
     await home.create(live.pod("runs", claim="two"))
     await home.bound("runs")
     await home.create(live.pod("waits", claim="one"))
-    await told(home, "waits", "uses 2 of 2+0 GPUs")
+    await told(home, "waits", "using 2 GPUs, has a quota of 2 and may borrow 0")
     replica_calls.set_quotas(home.scheduler.loop, (queue_config.Quota("default", 1),))
-    await told(home, "waits", "uses 2 of 1+0 GPUs")
+    await told(home, "waits", "using 2 GPUs, has a quota of 1 and may borrow 0")
 
 
 @pytest.mark.parametrize(

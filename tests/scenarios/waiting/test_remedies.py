@@ -66,11 +66,13 @@ def test_each_remedy_leads_to_the_next_cause(run):
         cluster.create(TENANTS, {"metadata": {"name": "default"}, "spec": quota})
         await submit(cluster, "first", 1, 4)
         await submit(cluster, "train", 2)
-        await reads(cluster, "already uses 4 of at most 16 GPUs", "raise that limit by 4 GPUs")
+        await reads(cluster, "is already using 4 of at most 16 GPUs", "raise that limit by 4 GPUs")
         cluster.taint(N0, mock_clusters.CORDONED, True)
         cluster.taint(N1, TAINT, True)
         cluster.patch(TENANTS, "default", {"spec": {"quotas": [{"nominal": 24}]}})
-        await reads(cluster, f"node {N0} is cordoned", f"kubectl uncordon {N0} (1 more cause: kubectl muster explain)")
+        await reads(
+            cluster, f"node {N0} is cordoned", f"kubectl uncordon {N0} (kubectl muster explain shows 1 more cause)"
+        )
         lines = printed(views.gang, explainer(cluster).gang("default", "gang", "train")())
         assert f"- node {N1} has taint team=db:NoSchedule; add a toleration, or remove the taint" in lines
         cluster.taint(N0, mock_clusters.CORDONED, False)
@@ -162,8 +164,8 @@ def test_an_excluded_node_shows_everywhere_until_its_signal_is_overruled(run):
         await asyncio.sleep(15)
         remedy = f"repair it, or run kubectl annotate node {N0} --overwrite {names.IGNORE_SIGNALS}=ReadonlyFilesystem"
         message = (
-            f"NodesClosed: a replica of Deployment default/chat waits: node {N0}, the only one with pool=svc, has the "
-            f"health signal condition:ReadonlyFilesystem=True; {remedy}"
+            f"NodesClosed: a replica of Deployment default/chat is waiting: node {N0}, the only one with pool=svc, "
+            f"has the health signal condition:ReadonlyFilesystem=True; {remedy}"
         )
         assert scenarios.last_event(cluster, "chat-0") == message
         assert explainer(cluster).gang("default", "gang", "chat")().gang.why == message

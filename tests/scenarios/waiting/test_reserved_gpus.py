@@ -91,7 +91,10 @@ def test_an_elastic_gang_reports_that_its_next_pod_lacks_capacity_and_no_quota(
         cluster.submit(Gang("elastic", "job", 5, 8, tenant="a", least=1))
         await asyncio.sleep(90)
         said = message(cluster, "job-elastic")
-        assert "the quota of tenant a lacks" in said and "the next pod has quota, but does not fit" in said
+        assert (
+            "the quota of tenant a lacks" in said
+            and "it allows one more pod, but that pod does not fit on any node" in said
+        )
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2", quotas=True)
 

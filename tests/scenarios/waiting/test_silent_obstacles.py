@@ -30,7 +30,7 @@ def test_a_gang_names_the_pod_whose_driver_went_before_it_started(
         cluster.withdraw(node)
         await asyncio.sleep(5)
         said = group.status()["message"]
-        assert said.startswith(f"{gang_messages.NO_DRIVER} {node}") and "not started, g-1:" in said
+        assert said.startswith(f"{gang_messages.NO_DRIVER} {node}") and "not started (g-1):" in said
         if end == "driver returns":
             cluster.publish()
         elif end == "pod starts":

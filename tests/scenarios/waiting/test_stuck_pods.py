@@ -86,7 +86,7 @@ def test_a_pod_that_can_not_start_is_named_and_its_like_evict_nobody(
         await asyncio.sleep(60)
         assert scenarios.running(cluster) == {"low", "web"}
         assert f"1 pod is bound and can't start, web-0: {words}" in said(cluster, "web-0")
-        assert "it preempts no gang while pod web-0 can't start" in said(cluster, "web-1")
+        assert "it will not preempt other workloads while pod web-0 can't start" in said(cluster, "web-1")
         broken = False
         cluster.control()
         await asyncio.sleep(60)
@@ -405,7 +405,7 @@ def test_a_pod_that_gets_no_sandbox_is_named_until_it_has_one(tmp_path: Path, mo
         await asyncio.sleep(15)
         node = invariants.seen(cluster)["train-1"].node
         assert not await reported("False", 80)
-        assert f"not started after 120 s, train-1 on {node}" in await reported("False", 500)
+        assert f"not started after 120 s (train-1 on {node}" in await reported("False", 500)
         assert invariants.seen(cluster)["train-1"].node == node
         assert not await reported("True", 5)
 

@@ -49,7 +49,7 @@ def test_a_gang_lacks_gpus_on_its_own_nodes_and_follows_their_labels(lived):
     async def play(cluster: MockCluster) -> None:
         cluster.patch("nodes", N0, {"metadata": {"labels": {"pool": "x"}}})
         await submit(cluster, Gang("a", "bare", 1, 8, node=N0), Gang("b", "bare", 1, 8, node=N1))
-        text = "gang default/gang-w lacks 2 GPUs on the nodes that it may use (1 of 3 nodes have pool=x)"
+        text = "gang default/gang-w lacks 2 GPUs on the nodes that it may use (only 1 of 3 nodes have pool=x)"
         text += "; wait for running workloads to end, or request less"
         assert await waits(cluster, gpus=1, nodeSelector={"pool": "x"}) == f"InsufficientGPUs | {text}"
         assert events(cluster, "GangWaiting") == [f"InsufficientGPUs: {text}"]
@@ -88,7 +88,7 @@ def test_tainted_gpus_are_not_called_scattered(lived):
 def test_a_gang_beside_free_gpus_waits_for_whoever_is_first_now(lived):
     async def play(cluster: MockCluster) -> None:
         await submit(cluster, Gang("a", "bare", 2, 8), Gang("b", "bare", 3, 8), Gang("c", "bare", 3, 8))
-        assert "waits for its turn (behind gang default/gang-b)" in await waits(cluster, gpus=1)
+        assert "is waiting for its turn (behind gang default/gang-b)" in await waits(cluster, gpus=1)
         cluster.end("b")
         assert "(behind gang default/gang-c)" in await status(cluster)
 
@@ -98,8 +98,8 @@ def test_a_gang_beside_free_gpus_waits_for_whoever_is_first_now(lived):
 @pytest.mark.parametrize(
     ("asked", "words"),
     [
-        ({"size": 3, "cpu": "150"}, "CPUs (for one more pod, and 3 pods lack capacity)"),
-        ({"gpus": 1, "cpu": "40", "level": "node"}, "it has the devices, but lacks CPU"),
+        ({"size": 3, "cpu": "150"}, "CPUs (the shortage is for the first of 3 pods that do not fit)"),
+        ({"gpus": 1, "cpu": "40", "level": "node"}, "enough devices are free, but their nodes lack CPU"),
     ],
 )
 def test_cpu_is_named_where_gpus_are_free(lived, asked, words):
@@ -131,7 +131,7 @@ APART = {"requiredDuringSchedulingIgnoredDuringExecution": [OWN | {"topologyKey"
             {"topologySpreadConstraints": [SPREAD | {"topologyKey": levels.HOSTNAME}]},
             f"{N0}, where none of its pods fits",
         ),
-        ({"affinity": {"podAntiAffinity": APART}}, "its podAntiAffinity allows one of its pods for each"),
+        ({"affinity": {"podAntiAffinity": APART}}, "its podAntiAffinity allows only one of its pods for each"),
     ],
 )
 def test_a_rule_between_pods_is_named(lived, rule, words):
@@ -167,7 +167,10 @@ def test_an_important_gang_learns_why_nobody_leaves_for_it(lived):
     async def play(cluster: MockCluster) -> None:
         await submit(cluster, Gang("a", "bare", 3, 8))
         text = await waits(cluster, priority=9, preemptionPolicy="Never")
-        assert "lower-priority gangs are not preempted (it has preemptionPolicy: Never): gang default/gang-a" in text
+        assert (
+            "it cannot preempt these lower-priority workloads (it has preemptionPolicy: Never): gang default/gang-a"
+            in text
+        )
 
     lived(play, preempt="execute")
 
@@ -198,7 +201,7 @@ def test_the_new_pods_of_several_roles_lack_their_sum(lived):
             pod = live.pod(f"w-{number}", "w", 8, "gpus-1", role=role, min_member="5")
             pod["metadata"]["labels"] = {"gang": "w"}
             cluster.create("pods", pod)
-        assert "5 pods run, 3 more wait: gang default/gang-w lacks 3 GPUs" in await status(cluster)
+        assert "5 pods are running, 3 more are waiting: gang default/gang-w lacks 3 GPUs" in await status(cluster)
 
     lived(play)
 
@@ -208,7 +211,7 @@ def test_an_offer_does_not_hide_closed_nodes(lived):
         await submit(cluster, Gang("a", "bare", 1, 8, node=N2))
         cluster.taint(N0, mock_clusters.CORDONED, True)
         text = await waits(cluster, priority=9)
-        assert "if other gangs were preempted" in text
+        assert "if other workloads were preempted" in text
         assert f"node {N0} is cordoned" in invariants.explained(cluster)["gang-w"]
 
     lived(play, preempt="offer")
@@ -270,10 +273,13 @@ def test_a_gang_that_grows_pod_by_pod_gets_few_events_and_a_true_last_one(lived)
         for name in "bcde":
             await asyncio.sleep(6)
             cluster.end(name)
-        assert "5 pods run, 2 more wait" in await status(cluster)
+        assert "5 pods are running, 2 more are waiting" in await status(cluster)
         await asyncio.sleep(60)
         waiting = (event for event in cluster.of("events") if event["reason"] == "GangWaiting")
-        assert sorted({event["message"][:10] for event in waiting}) == ["1 pod runs", "5 pods run"]
+        assert sorted({event["message"].partition(",")[0] for event in waiting}) == [
+            "1 pod is running",
+            "5 pods are running",
+        ]
 
     lived(play)
 

@@ -83,7 +83,7 @@ def test_a_gang_that_runs_names_the_quota_which_keeps_out_a_replacement(
             cluster.create("pods", pod)
         await asyncio.sleep(20)
         said = invariants.records(cluster)["gang-train"][2]
-        assert said.startswith("the gang runs") and f"ResourceQuota team does not allow another {what}" in said
+        assert said.startswith("the gang is running") and f"ResourceQuota team does not allow another {what}" in said
 
     scenarios.run(tmp_path, monkeypatch, play)
 
