@@ -173,6 +173,17 @@ async def test_the_report_shows_what_a_change_did(saved):
     assert refused.code and "muster-sim compare FOLDER" in refused.err
 
 
+async def test_the_headline_says_that_it_includes_unfinished_jobs(saved, tmp_path):
+    cluster = scheduling(tmp_path / "young")
+    split_for_ten_hours(cluster.start())
+    record_files.save(cluster.at(1203).finish("short-0", "other-0").at(2000).files(), tmp_path / "early")
+    early, late = [
+        json.loads((await plugin.call("report", "--from", folder, "-o", "json")).out)["summary"]
+        for folder in (tmp_path / "early", saved)
+    ]
+    assert "This includes the time so far of 1 unfinished job." in early and "unfinished" not in late
+
+
 async def test_finished_jobs_are_listed(saved):
     answer = json.loads((await plugin.call("history", "--from", saved, "--limit", "2", "-o", "json")).out)
     found = [(job["name"], job["outcome"], job["gpus"], job["waitS"], job["runS"]) for job in answer["jobs"]]
