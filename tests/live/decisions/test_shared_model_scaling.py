@@ -12,7 +12,6 @@ import yaml
 from scheduler.common.apiserver import client
 from tests.gateway.envoy_gateway import controllers
 from tests.live.decisions import scalers, shared_models
-from tests.testbed.controllers import keda, keda_programs
 from tests.testbed.parts import prometheus
 
 pytestmark = [
@@ -26,9 +25,7 @@ SLOTS = 64
 
 @pytest.fixture(scope="module")
 def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[shared_models.Stage]:
-    keda_programs.MODULE.folder()  # nothing can be fetched from within the cluster's network
-    with shared_models.staged(tmp_path_factory.mktemp("scaled-model"), SLOTS) as made:
-        keda.start(made.home)
+    with shared_models.staged(tmp_path_factory.mktemp("scaled-model"), SLOTS, with_keda=True) as made:
         yield made
 
 

@@ -1,6 +1,6 @@
 """Bills and audit records behind Envoy Gateway's real controller, through bursts, a cold start and a rolling update.
 
-The cluster is that of test_shared_model.py. The test takes the kubelet's part, so that pods take time to load and to end.
+The cluster is that of shared_models.py. The test takes the kubelet's part, so that pods take time to load and to end.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ import pytest
 from muster_gateway.audit import logs
 from muster_gateway.costs import accounts, ledgers
 from scheduler.common.apiserver import client, paths, watch
-from tests.live.decisions import test_shared_model
-from tests.live.decisions.test_shared_model import Agents, Stage, read, until
+from tests.live.decisions import shared_models
+from tests.live.decisions.shared_models import Agents, Stage, read, until
 from tests.testbed.parts import kwok
 
-pytestmark = test_shared_model.pytestmark
-agents = test_shared_model.agents
+pytestmark = [pytest.mark.testbed, pytest.mark.timeout(3000)]  # the first run compiles Envoy Gateway and the router
+agents = shared_models.agents
 
 OPEN, GPUS, LOAD_S, STREAM_S = 1000, 8, 30, 50
 SETTLE_S = 20 + 2 * ledgers.INTERVAL_S
@@ -37,7 +37,7 @@ SETTLE_S = 20 + 2 * ledgers.INTERVAL_S
 def stage(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stage]:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, min(hard, 8 * OPEN)), hard))
-    with test_shared_model.staged(tmp_path_factory.mktemp("untidy"), slots=2 * OPEN) as made:
+    with shared_models.staged(tmp_path_factory.mktemp("untidy"), slots=2 * OPEN) as made:
         yield made
 
 
