@@ -14,7 +14,7 @@ from hypothesis import given, settings, strategies
 from muster_gateway.costs import access_logs, accounts, served_requests
 from muster_gateway.endpoints import hints, pool_pods, pool_views
 from scheduler.common.apiserver import timestamps
-from tests.gateway.costs.test_ledgers import NOW, Replicas, spec
+from tests.gateway.costs.replicas import NOW, Replicas, spec
 from tests.gateway.endpoints import objects
 
 pytestmark = pytest.mark.regression
