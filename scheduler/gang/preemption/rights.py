@@ -275,9 +275,19 @@ class Rights:
     def _lacks_quota_for_model(self, other: gangs.Gang) -> bool:
         """Return whether the preemptor's quota names a model that a gang holds only under a quota for all models."""
         ledger = self.context.ledger
-        return ledger.tree.by_model and any(
-            model in self.standing.claims and model not in ledger.tree[other.tenant].stated
-            for model in ledger.held_models(other.name)
+        if not ledger.tree.by_model:
+            return False
+        held = ledger.on_models.get(other.name, ())
+        if other.name in ledger.on_cards and self._keeps_what_it_takes(other):
+            held = (*held, *ledger.on_cards[other.name])
+        return any(model in self.standing.claims and model not in ledger.tree[other.tenant].stated for model, _ in held)
+
+    def _keeps_what_it_takes(self, other: gangs.Gang) -> bool:
+        """Return whether `other` could not reclaim from the gang in turn. Pods with cards can be under two quotas."""
+        ledger = self.context.ledger
+        only_theirs = ledger.tree[other.tenant].stated - ledger.tree[self.gang.tenant].stated
+        return self.standing.is_covered and only_theirs.isdisjoint(
+            (*ledger.usable(self.gang), *ledger.cards(self.gang))
         )
 
     def _limited(self, victim: holdings.Holding, right: Right) -> Right | None:

@@ -204,10 +204,6 @@ class Ledger:
         held = _divided(self.need(gang), self.on_models.get(gang.name, ()))
         return [*held, *self.cards(gang).items()] if gang.name in self.on_cards else held
 
-    def held_models(self, name: str) -> list[str]:
-        """Return the GPU models of a running gang, and the products of its counted cards."""
-        return [model for model, _ in (*self.on_models.get(name, ()), *self.on_cards.get(name, ()))]
-
     def cards(self, gang: gangs.Gang) -> Mapping[str, int]:
         """Return what a gang, or a part of one, is charged for counted cards. A waiting gang may get any alternative."""
         if gang.name not in self.on_models:
@@ -648,9 +644,10 @@ class Ledger:
             return self.borrows(tenant)
         side = (tenant,) if from_tenant is None else self.tree.sides(from_tenant, tenant)[1]
         side = side[1:] if self.tree[tenant].has_children else side
-        held = self.held_models(running.name)
+        gpus = [model for model, _ in self.on_models.get(running.name, ())]
+        held = [*gpus, *dict(self.on_cards.get(running.name, ()))]  # The quota for all models gives no claim on cards.
         return any(
-            all(model in held and use.is_over(name, model) if model else use.borrows(name, held) for name in side)
+            all(model in held and use.is_over(name, model) if model else use.borrows(name, gpus) for name in side)
             for model in claims
         )
 

@@ -339,3 +339,31 @@ def test_an_elastic_job_is_charged_for_the_fpgas_that_it_has_as_it_shrinks_and_g
         assert state() == (0, 0, 0)
 
     run(play)
+
+
+def test_a_quota_for_all_models_gives_no_claim_on_fpgas_that_another_tenant_borrows(run) -> None:
+    async def play(cluster: MockCluster) -> None:
+        await furnish(cluster, [H100, FPGA, U280], [H100])
+        sources.add_tenant(cluster, "gpus", {"nominal": 8})
+        sources.add_tenant(cluster, "cards", {"gpuModel": FPGA, "nominal": 0}, {"gpuModel": U280, "nominal": 1})
+        both = define(cluster, 2, request(2))
+        await start(cluster, "first", both, priority=100, tenant="cards")
+        await start(cluster, "second", both, tenant="gpus")
+        await asyncio.sleep(300)
+        assert cluster.made == {"first": 1, "second": 1}
+
+    run(play)
+
+
+def test_two_tenants_that_each_own_one_device_of_a_pod_do_not_take_turns(run) -> None:
+    async def play(cluster: MockCluster) -> None:
+        await furnish(cluster, [H100, FPGA], [])
+        for tenant, model, nominal in (("gpus", H100, 8), ("cards", FPGA, 1)):
+            sources.add_tenant(cluster, tenant, {"nominal": 8}, {"gpuModel": model, "nominal": nominal})
+        both = define(cluster, 1, request(8, device_class=GPU), request(1))
+        await start(cluster, "first", both, tenant="cards")
+        await start(cluster, "second", both, tenant="gpus")
+        await asyncio.sleep(600)
+        assert cluster.made == {"first": 2, "second": 1}
+
+    run(play)
