@@ -325,12 +325,13 @@ def _by_product(need: Need, match: device_catalog.Match, catalog: device_catalog
     """
     by_shape = zip(catalog.shapes, match.devices, strict=True)
     stocks = [Counter(shape.devices[name].sort for name in names) for shape, names in by_shape]
+    fullest = max(stocks, key=lambda stock: stock.total())
     mixes = {
         tuple((product, count) for product, count in zip(sorted(stock), counts, strict=True) if count)
         for stock in stocks
         for counts in itertools.product(*(range(min(stock[product], need.count) + 1) for product in sorted(stock)))
         if sum(counts) == need.count
-    } or {((min(max(stocks, key=lambda stock: stock.total())), need.count),)}
+    } or {((min(fullest), need.count),)}
     return [replace(need, cards=mix) for mix in sorted(mixes, key=lambda mix: (len(mix), mix))]
 
 
