@@ -100,6 +100,21 @@ def test_gpus_that_come_back_are_kept_for_their_owner_across_a_restart(tmp_path,
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
 
+@pytest.mark.regression
+def test_a_tenant_that_has_borrowed_nothing_is_not_told_that_it_has_borrowed_more(tmp_path, monkeypatch):
+    async def play(cluster):
+        half = {"quotas": [{"nominal": "50%"}]}
+        await create(cluster, a={}, b={"parent": "department"}, department=half, owner=half)
+        await submit(cluster, "owner", 2)
+        await submit(cluster, "a", 1)
+        await submit(cluster, "b", 1)
+        await asyncio.sleep(20)
+        causes = scenarios.further(cluster, placement(cluster, "a2")["metadata"]["name"])
+        assert "that tenant's parent has unused quota" in causes and "borrowed more" not in causes
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
+
+
 def test_past_use_decides_after_a_restart_and_the_status_reports_it(tmp_path, monkeypatch):
     async def play(cluster):
         await create(cluster, a={"halfLife": "2m"}, b={"halfLife": "2m"}, owner={"quotas": [{"nominal": "100%"}]})
