@@ -61,8 +61,9 @@ def _must_borrow(tenant: str, used: int, nominal: int, need: int, gangs: Sequenc
             f"{_number(nominal)}"
         )
     holders = f" for {some(gangs, NAMED)}" if gangs else ""
+    needs = f"it needs {_number(need)}, while " if used < nominal else ""
     return (
-        f"it has to borrow GPUs, because tenant {tenant} has a quota of {_gpus(nominal)} and is using "
+        f"it has to borrow GPUs, because {needs}tenant {tenant} has a quota of {_gpus(nominal)} and is using "
         f"{_number(used)}{holders}"
     )
 

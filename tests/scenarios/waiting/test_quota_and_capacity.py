@@ -131,7 +131,8 @@ def test_without_preemption_a_team_learns_what_stands_between_it_and_its_quota()
     async def play(teams):
         await teams.usual_day()
         await teams.submit("ablation", "check", "finetune")
-        assert reads(teams, "finetune", "InsufficientGPUs", "is using 1 for Job default/check") == ["ablation"]
+        why = "it needs 48, while tenant speech has a quota of 48 GPUs and is using 1 for Job default/check"
+        assert reads(teams, "finetune", "InsufficientGPUs", why) == ["ablation"]
         await teams.job("within", "speech", 5)
         reads(teams, "within", "InsufficientGPUs", "tenant vision has borrowed", "--preempt execute")
 
