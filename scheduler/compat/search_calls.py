@@ -71,7 +71,7 @@ def find_offer(
     elastic victims may lose some pods instead of all.
     """
     if way == "defragment":
-        if holders.held_back is not None:
+        if holders.quota_blocked is not None:
             return None
         plan = move_search.find_moves(search, gang, holders)
         if plan is None or separate_roles.is_broken(search.snapshot.topology, gang, plan.placement, holders.held):

@@ -88,14 +88,14 @@ class Trial:
     searches: list[Search] = field(default_factory=list)
     machine: decision_machine.Machine | None = None
     compiled: fleet.Compiled = field(init=False)
-    holders: eviction_contexts.EvictionContext = field(init=False)
+    context: eviction_contexts.EvictionContext = field(init=False)
     _allowed: list[gangs.Gang] = field(init=False)
 
     def __post_init__(self) -> None:
         core, self.compiled = self.explainer.loop.machine, self.explainer.loop.compiled
-        self.holders = replace(core.eviction_context(self.explainer.loop.clock()), held=core.held.copy())
-        self.running = [self.holders.running(each.gang) for each in self.running]
-        self._allowed = [core.ledger.startable(core.charged(gang_of(asked))) for asked in self.wanted]
+        self.context = replace(core.eviction_context(self.explainer.loop.clock()), held=core.held.copy())
+        self.running = [self.context.running(each.gang) for each in self.running]
+        self._allowed = [core.ledger.trimmed_to_quota(core.charged(gang_of(asked))) for asked in self.wanted]
         if self.machine is None:
             alone = self.machine = core.copy(self.explainer.loop.clock())
             alone.capacity, alone.scoring = replace(alone.capacity, snapshot=self.snapshot), self.score
@@ -224,8 +224,8 @@ def in_the_way(
 def as_victims(machine: decision_machine.MachineView, found: blockers.Blockers | None) -> preemption.Preemption | None:
     if found is None:
         return None
-    holders = machine.eviction_context(machine.now)
-    lost_gpu_s = sum(holders.work_gpu_s(name) for name in found.names if name in machine.held)
+    context = machine.eviction_context(machine.now)
+    lost_gpu_s = sum(context.work_gpu_s(name) for name in found.names if name in machine.held)
     victims = tuple(victim_search.Running(each.gang, each.grants) for each in found.holders)
     return preemption.Preemption(victims, found.placement, lost_gpu_s)
 
@@ -234,24 +234,24 @@ def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.
     """Simulate submitting a gang on a copy of the scheduler's state, and return the preemption that starts it, or None."""
     if not machine.config.preempt:
         return None
-    after, holders = machine.copy(), machine.eviction_context(machine.now)
+    after, context = machine.copy(), machine.eviction_context(machine.now)
     after.skip_notices()
     kept = {
         effect.gang.name: effect.placement.grants if isinstance(effect, effects.Refill) else ()
         for effect in after.handle(events.GangSubmitted(gang), machine.now)
         if isinstance(effect, effects.Evict) or (isinstance(effect, effects.Refill) and effect.shrunk)
     }
-    victims = tuple(_victim(holders, name, grants) for name, grants in kept.items() if name in machine.held)
+    victims = tuple(_victim(context, name, grants) for name, grants in kept.items() if name in machine.held)
     if not victims or gang.name not in after.held:
         return None
     return preemption.Preemption(victims, after.held[gang.name].placement, sum(each.price for each in victims))
 
 
 def _victim(
-    holders: eviction_contexts.EvictionContext, name: str, kept: Sequence[snapshots.Grant]
+    context: eviction_contexts.EvictionContext, name: str, kept: Sequence[snapshots.Grant]
 ) -> victim_search.Running:
     """Describe a running gang that loses all its grants but `kept`."""
-    whole, left, keeps, lost = holders.running(holders.held[name].gang), Counter(kept), [], []
+    whole, left, keeps, lost = context.running(context.held[name].gang), Counter(kept), [], []
     for rank, grant in enumerate(whole.grants):
         left[grant] -= 1
         if left[grant] < 0:
@@ -259,7 +259,7 @@ def _victim(
         else:
             keeps.append(rank)
     part = replace(whole, grants=tuple(lost), keeps=tuple(keeps))
-    return replace(part, cost=holders.share_of(part, holders.work_gpu_s(name)))
+    return replace(part, cost=context.share_of(part, context.work_gpu_s(name)))
 
 
 def _lost_gpus(victim: victim_search.Running) -> int:
@@ -282,7 +282,7 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
     decision = found.placement if isinstance(found, Proposal) else found
     better = better_placements.wait_for(machine, entry, found.placement) if isinstance(found, Proposal) else None
     story = explanations.explain(
-        machine.capacity.open_to(gang), placing.asked_whole(machine, entry), machine.scoring, machine.tiers
+        machine.capacity.open_to(gang), placing.request_of_waiting(machine, entry), machine.scoring, machine.tiers
     )
     engines, own = (
         each.nodes if isinstance(each, placements.Placement) else None for each in (story.decision, decision)

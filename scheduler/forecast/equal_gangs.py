@@ -53,7 +53,7 @@ def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> "Copies | N
     """
     config, expected_s = machine.config, machine.runs.expected_s(gang)
     patient = config.least_bandwidth and gang.gpus > 1 and expected_s is not None
-    if patient or machine.ledger.tree.fair or not gangs.is_plain(gang) or not _rests(machine):
+    if patient or machine.ledger.tree.has_tenant_objects or not gangs.is_plain(gang) or not _rests(machine):
         return None
     if any(each.concerns(gang) for each in machine.reservations.of(Purpose.QUOTA).values()):
         return None
@@ -65,7 +65,7 @@ def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> "Copies | N
     if ahead or (config.rules.by_deadline and deadline <= machine.now):
         return None
     asked, refused = placing.restricted_request(machine, gang, key, lasts_s), machine.queue.alike(gang, lasts_s)
-    return _copies(machine, asked, none=refused is not None and refused.closed(machine.snapshot.free_gpus))
+    return _copies(machine, asked, none=refused is not None and refused.is_still_refused(machine.snapshot.free_gpus))
 
 
 def joined(gang: gangs.Gang, number: int) -> gangs.Gang:

@@ -168,9 +168,9 @@ class Machine(machine_state.MachineState):
         for kind in self.config.offers:
             found = preemptions.propose(search) if kind == "preempt" else moves.propose(allowed, entry)
             # An offer names gangs. It needs none for other pods, nor for the backfillers that it evicts by itself.
-            if found and any(each.gang.name not in search.holders.backfillers for each in found.evicted):
+            if found and any(each.gang.name not in search.context.backfillers for each in found.evicted):
                 placement = followed_gangs.leaders(entry.gang, found.placement, self.scoring, self.tiers)
-                return eviction_offers.of(search.holders, found.evicted, found.moves, placement)
+                return eviction_offers.of(search.context, found.evicted, found.moves, placement)
         return None
 
     # Each event goes to its handler, which returns whether capacity may have been freed.

@@ -109,7 +109,7 @@ class QueuePlaces:
         for key in percents.keys() & self._kept.keys():
             self._kept[key] = replace(self._kept[key], deadline_percent=percents[key])
 
-    def meet(self, workload: observed_gangs.ObservedGang, now: float) -> None:
+    def discard_if_stale(self, workload: observed_gangs.ObservedGang, now: float) -> None:
         """Discard the workload's saved queue position if it has expired or belongs to another workload of the same name."""
         key = workload.identity.key
         kept = self._kept.pop(key, None)
@@ -124,7 +124,7 @@ class QueuePlaces:
 
         That is its saved position, else one by pod age if it predates this leader, else the end of the queue.
         """
-        self.meet(workload, now)
+        self.discard_if_stale(workload, now)
         key, created = workload.identity.key, pods.newest_created(member.pod for member in workload.members)
         if key in self._kept:
             kept = self._kept.pop(key)
@@ -165,7 +165,7 @@ class QueuePlaces:
     def withhold(self, workload: observed_gangs.ObservedGang, now: float, lasts_s: float | None, is_hold: bool) -> None:
         """Save a gang's position, or give it one, until it is released or ends."""
         key = workload.identity.key
-        self.meet(workload, now)
+        self.discard_if_stale(workload, now)
         if key in self._taken or key not in self._kept:
             queued_us, percent = self._taken.get(key) or self.take(workload, now), self._percents.pop(key, None)
             self._kept[key] = _Kept(queued_us, math.inf, lasts_s=lasts_s, deadline_percent=percent)

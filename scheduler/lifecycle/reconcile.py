@@ -121,7 +121,7 @@ def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
         before, new_owner = None, False
     if before is None and not _is_alive(workload):
         return
-    if before is not None and before.sheds(workload):
+    if before is not None and before.awaits_pod_deletion(workload):
         return  # wait until its preempted pods are deleted, or it would request new devices for them
     workload = _adjusted(ctx, before, workload, now)
     yield from _take_over_pods(ctx, workload, now)
@@ -203,7 +203,7 @@ def _take_over_pods(ctx: Context, workload: ObservedGang, now: float) -> Step[No
 
 def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner: bool, now: float) -> Step[None]:
     """Check the gang's preconditions, store its observed workload, and make the updates that are common to all phases."""
-    ctx.places.meet(workload, now)
+    ctx.places.discard_if_stale(workload, now)
     if workload.gang is not None:
         if not workload.gang.preempts and (delay_s := ctx.refused.delay_s(workload)):
             yield WakeAt(gang, now + delay_s + patience.BEHIND_S)

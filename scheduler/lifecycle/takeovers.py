@@ -45,7 +45,7 @@ def of_workloads(ctx: Context, recorded: Iterable[gang_histories.Recorded], now:
         if ctx.machine.knows(identity.key) or any(pod.place or not had_plan for pod in alive):
             continue
         if replacements.is_wanted(identity, ctx.objects) and (workload := expected_gangs.of_owner(ctx, identity)):
-            ctx.places.meet(workload, now)
+            ctx.places.discard_if_stale(workload, now)
             if ctx.places.is_inherited(identity.key) and not ctx.stopped.get(identity.key, workload.owner.uid):
                 yield Absent(ctx.priorities.overridden(workload), had_plan, start=each.start)
 

@@ -515,7 +515,7 @@ class TrackedGang:
         self.given_up = self.given_up & set(self.uids) | uids
         self.unwritten = unwritten
 
-    def sheds(self, workload: observed_gangs.ObservedGang) -> bool:
+    def awaits_pod_deletion(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether `workload` still shows an individually preempted pod as not terminating."""
         members = (member.pod for member in workload.members) if self.given_up else ()
         return any(pod.uid in self.given_up and not (pod.deleting or pod.gone) for pod in members)

@@ -62,7 +62,7 @@ def expected_s(ctx: Context, workload: ObservedGang, now: float) -> float | None
     """Return the expected run time that determines a gang's queue deadline, or None unless the queue mode is `quick`."""
     if not ctx.machine.config.rules.by_deadline or workload.gang is None:
         return None
-    ctx.places.meet(workload, now)
+    ctx.places.discard_if_stale(workload, now)
     recorded_s = ctx.places.lasts_s(workload.identity.key)
     return ctx.machine.runs.own_s(workload.gang) if recorded_s is None else recorded_s
 

@@ -28,7 +28,7 @@ def undisturbed_time(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if not (times := longer_jobs.yielding_times(machine, gang)):
         return
     if later := sorted((at, name) for name, at in times.items() if at > machine.now):
-        holders = machine.eviction_context(machine.now)
-        after = Trial(machine, [holders.running(machine.held[name].gang) for name in times]).view
+        context = machine.eviction_context(machine.now)
+        after = Trial(machine, [context.running(machine.held[name].gang) for name in times]).view
         if after.ledger.allows(gang) and placing.fits(after, after.capacity.open_to(gang), gang):
             yield Cause.of("LongerJobsYield", ends=tuple((name, round(wait.epoch_s + at)) for at, name in later))

@@ -29,7 +29,9 @@ OUTRANKED = reasons.SHORTAGES | {
 def unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if a `--quotas` file is used, and neither it nor a Tenant object defines the gang's tenant."""
     ledger = wait.machine.ledger
-    if gang.tenant not in ledger.quotas and (not ledger.tree.fair or tenant_trees.FILE in ledger.tree.nodes):
+    if gang.tenant not in ledger.quotas and (
+        not ledger.tree.has_tenant_objects or tenant_trees.FILE in ledger.tree.nodes
+    ):
         yield Cause.of("UnknownTenant", tenant=gang.tenant)
 
 
@@ -49,7 +51,7 @@ def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Report if a pending gang must borrow quota, and fair sharing puts another tenant first for the same GPU models."""
     machine, ledger = wait.machine, wait.machine.ledger
-    if not ledger.tree.fair or gang.name not in machine.queue.waiting or ledger.entitled(gang):
+    if not ledger.tree.has_tenant_objects or gang.name not in machine.queue.waiting or ledger.entitled(gang):
         return
     if causes.TOO_FEW_NODES in wait.refusal.causes:  # Its turn would not help it.
         return

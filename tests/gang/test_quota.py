@@ -130,7 +130,7 @@ def test_guaranteed_gangs_together_stay_within_the_nominal_quota() -> None:
     quotas.charge(guaranteed(3), +1)
     waits = quotas.copy().refusal(guaranteed(2))
     assert waits and (waits.permanent, waits.missing) == (False, 1) and quotas.allows(gang("b", "ml", 3))
-    assert quotas.startable(guaranteed(3, least=1)).size == 1
+    assert quotas.trimmed_to_quota(guaranteed(3, least=1)).size == 1
     assert quotas.allows(guaranteed(4), had=guaranteed(3)) and not quotas.allows(guaranteed(5), had=guaranteed(3))
     quotas.charge(guaranteed(3), -1)
     assert quotas.allows(guaranteed(4))

@@ -99,7 +99,7 @@ class Check:
             ledger.charge(each.gang, -1)
         if not ledger.allows(self.gang):
             return None
-        asked = placing.restricted_request(state, ledger.startable(self.gang), gone=names)
+        asked = placing.restricted_request(state, ledger.trimmed_to_quota(self.gang), gone=names)
         asked = gangs.closed_to(asked, self._reserved)
         if self.gang.minimum == self.gang.size:
             asked = followed_gangs.with_followers(asked, state.scoring.topology)

@@ -34,12 +34,12 @@ def if_unprotected(machine: decision_machine.MachineView, gang: gangs.Gang) -> s
         held.retime(rights.without_protection(each))
     running = gang.name in held
     # Reservations are lifted too, or one of them would hide the protected gangs that block it as well.
-    holders = replace(
+    context = replace(
         machine.eviction_context(machine.now, None if running else gang), held=held, out_of_reach=lambda _: ()
     )
-    sets = candidates.victim_sets(gang, holders, shrink=machine.config.shrink)
+    sets = candidates.victim_sets(gang, context, shrink=machine.config.shrink)
     victims = {each.gang.name: each for _, some in sets for each in some}
-    if not victims or not (running or holders.ledger_without(victims.values()).allows(gang)):
+    if not victims or not (running or context.ledger_without(victims.values()).allows(gang)):
         return set()
     gone = {name: each.grants for name, each in victims.items()}
     gone |= {each.gang.name: each.placement.grants for each in held if each.ending or each.gang.name == gang.name}

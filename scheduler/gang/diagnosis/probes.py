@@ -36,7 +36,7 @@ class Probe:
         """The gang as it is placed: with its excluded domains, and with the pods that its controller will create later."""
         if self.entry is None:
             return followed_gangs.with_followers(placing.restricted_request(self.machine, self.gang), self.fleet)
-        return placing.asked_whole(self.machine, self.entry)
+        return placing.request_of_waiting(self.machine, self.entry)
 
     @cached_property
     def free(self) -> snapshots.Snapshot:

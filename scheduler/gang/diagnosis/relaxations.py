@@ -65,7 +65,7 @@ def by_spread(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
     def fits(gang: gangs.Gang) -> bool:
         assert probe.entry is not None
-        return probe.fits(placing.asked_whole(probe.machine, replace(probe.entry, gang=gang)))
+        return probe.fits(placing.request_of_waiting(probe.machine, replace(probe.entry, gang=gang)))
 
     return replace(refusal, reason=Reason.SPREAD) if blocking(probe.gang, fits, _without_spread) else refusal
 

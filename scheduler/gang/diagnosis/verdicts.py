@@ -62,7 +62,7 @@ def check(
     if refusal.fact("NotLentBy", "tenants"):
         return _Check(machine, gang, refusal, gang.name in machine.held).of_unlent(refusal)
     if refusal.reason is not Reason.QUOTA:
-        waits = machine.ledger.tree.fair and gang.name in machine.queue.waiting
+        waits = machine.ledger.tree.has_tenant_objects and gang.name in machine.queue.waiting
         return _Check(machine, gang, refusal).of_capacity(refusal) if waits else Verdict(refusal)
     is_running = gang.name in machine.held
     new = _new_pods(machine.held[gang.name], gang) if is_running else gang

@@ -26,7 +26,7 @@ def commit(state: machine_state.MachineState, proposal: Proposal) -> bool:
     placement = followed_gangs.leaders(demand.gang, proposal.placement, state.scoring, state.tiers)
     if demand.entry is None:
         state.capacity.give_back(demand.vacated)
-        gang_starts.exchange(state, state.held[demand.gang.name], placement, demand.kept, now)
+        gang_starts.switch_placement(state, state.held[demand.gang.name], placement, demand.kept, now)
     elif proposal.later_moves is None:
         gang_starts.start(state, demand.entry, placement, now)
     else:
@@ -49,23 +49,23 @@ def _has_to_wait(state: machine_state.MachineState, proposal: Proposal) -> bool:
 
 def _preempt(state: machine_state.MachineState, proposal: Proposal) -> list[str]:
     """Evict or shrink the victims. A start of this event is withdrawn instead; return the victims of those starts."""
-    gang, reason, holders = proposal.request, proposal.reason, demands.eviction_context(state, proposal.demand)
+    gang, reason, context = proposal.request, proposal.reason, demands.eviction_context(state, proposal.demand)
     left, inherited = {each.gang.name: each.keeps for each in proposal.victims}, []
     rivals = eviction_search.in_the_way(state.snapshot.topology, gang, proposal.candidates)
-    why = {name: eviction_search.spared(name, left, rivals, holders) for name in left}
-    reclaim = rights.Rights(gang, holders) if reason is effects.Eviction.RECLAIMED else None
+    why = {name: eviction_search.why_cheaper_were_spared(name, left, rivals, context) for name in left}
+    reclaim = rights.Rights(gang, context) if reason is effects.Eviction.RECLAIMED else None
     displaces = reclaim is not None and reclaim.standing.displaces_higher
     exchanged = reclaim.exchanged(proposal.victims) if reclaim else set()
     if reason is effects.Eviction.FAIR_SHARE or displaces:
         state.records.set_claimed_share(gang.name)
     for name, keeps in left.items():
         holding = state.held[name]
-        eviction = holders.reason_for(holding.gang, gang, reason)
+        eviction = context.reason_for(holding.gang, gang, reason)
         by = effects.Claimant(gang.name, gang.tenant, in_exchange=name in exchanged)
         if name in state.outbox.started:
             inherited += withdrawn_starts.withdraw(state, name, eviction, by)
             continue
-        if name not in map(state.foreign.members.get, proposal.pods):
+        if name not in map(state.foreign.members.get, proposal.gone_pods):
             withdrawn_starts.note_victim(state, holding)
         state.preempt(holding, keeps, eviction, state.now, why[name], by)
     return inherited

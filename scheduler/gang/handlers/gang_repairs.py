@@ -240,7 +240,7 @@ def _run_on(
     gang = gangs.left(holding.gang, keeps)
     rest = replacements.located(state.snapshot.topology, gang, grants, state.scoring, state.tiers)
     rest = replace(rest, choices=tuple(picks[rank] for rank in keeps) if picks else ())
-    gang_starts.exchange(state, holding, rest, dict(enumerate(grants)), now, keeps)
+    gang_starts.switch_placement(state, holding, rest, dict(enumerate(grants)), now, keeps)
 
 
 def _got_its_id(holding: holdings.Holding, gang: gangs.Gang) -> bool:

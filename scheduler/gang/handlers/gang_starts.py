@@ -45,7 +45,7 @@ def start(
     reserve_for_followers(state, gang, placement.grants, now)
 
 
-def exchange(
+def switch_placement(
     state: machine_state.MachineState,
     holding: holdings.Holding,
     placement: placements.Placement,
@@ -141,7 +141,7 @@ def _over_unplanned(state: machine_state.MachineState, gang: gangs.Gang, kept: r
         return replacements.fill(view.capacity.open_to(gang), gang, kept, state.scoring, state.tiers)
 
     pods = unplanned_victims.fewest(state, gang, attempt)
-    if not pods or isinstance(answer := attempt(Trial(state, pods=pods).view), reasons.Rejection):
+    if not pods or isinstance(answer := attempt(Trial(state, gone_pods=pods).view), reasons.Rejection):
         return frozenset()
     missing = [grant for rank, grant in enumerate(answer.grants) if rank not in kept]
     return frozenset(state.capacity.nodes_of(missing))

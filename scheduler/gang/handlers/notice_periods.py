@@ -58,7 +58,7 @@ def postpone(
     Victims without a notice period wait with the others, so that nobody loses work to a preemption that is cancelled.
     """
     notices, now, since = state.notices, state.now, _waits_since(state, gang)
-    waits, holders = False, state.eviction_context(now, gang)
+    waits, context = False, state.eviction_context(now, gang)
     for holding in (state.held[each.gang.name] for each in victims):
         if not (period_s := _period_s(state, holding)) or holding.ran_s(now) <= 0:
             continue
@@ -68,7 +68,7 @@ def postpone(
         why = (
             reason
             if reason is effects.Eviction.MOVED
-            else _preempted_as(holding, holders.reason_for(holding.gang, gang, reason))
+            else _preempted_as(holding, context.reason_for(holding.gang, gang, reason))
         )
         notice = notices.given[holding.gang.name] = Notice(why, began, until, effects.Claimant.of(gang))
         notices.restored.pop(holding.gang.name, None)
@@ -112,7 +112,7 @@ def share_victims(state: machine_state.MachineState, entry: queues.Waiting) -> b
     if not (ledger.allows(entry.gang) and bulk.are_free(free, taken)):
         return False
     answer = placing.place(
-        replace(trial, taken=taken).view, demands.of_waiting(entry), placing.asked_whole(state, entry)
+        replace(trial, taken=taken).view, demands.of_waiting(entry), placing.request_of_waiting(state, entry)
     )
     if isinstance(answer, placements.Placement):
         notices.postponed[entry.gang.name] = Postponed(_waits_since(state, entry.gang), state.now, (), answer.grants)
@@ -128,7 +128,7 @@ def may_block_preemptors(state: machine_state.MachineState) -> bool:
     waiting = (each for name, each in state.queue.waiting.items() if name not in notices.postponed)
     distinct = {(each.equals, longer_jobs.may_displace(state, each)): each for each in waiting if each.gang.preempts}
     preemptors = list(distinct.values())
-    if state.ledger.tree.fair:
+    if state.ledger.tree.has_tenant_objects:
         found = prospects.of(state.ledger, state.held, state.now, state.records.claimed_share)
         longer = longer_jobs.LongerJobs(state)
         preemptors = [each for each in preemptors if found.may_have_victims(each.gang) or longer.may_yield_to(each)]
@@ -145,7 +145,7 @@ def postpone_next(state: machine_state.MachineState, without_notice: Sequence[ef
 
     `without_notice` is what the machine would decide now if there were no notice periods.
     """
-    notices, holders = state.notices, state.eviction_context(state.now)
+    notices, context = state.notices, state.eviction_context(state.now)
     chosen = defaultdict[str, dict[str, effects.Eviction]](dict)
     taken = set(notices.victims())
     for effect in without_notice:
@@ -156,7 +156,7 @@ def postpone_next(state: machine_state.MachineState, without_notice: Sequence[ef
                     chosen[by.gang][gang.name] = reason
     for name, reasons in chosen.items():
         if name in state.queue.waiting and name not in notices.postponed:
-            gang, victims = state.queue.waiting[name].gang, [holders.running(state.held[each].gang) for each in reasons]
+            gang, victims = state.queue.waiting[name].gang, [context.running(state.held[each].gang) for each in reasons]
             for victim in victims:
                 postpone(state, gang, reasons[victim.gang.name], [victim], ())
             # It waits for the other preemptors even if its own victims are ready.

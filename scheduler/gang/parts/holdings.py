@@ -229,7 +229,7 @@ def _summarize(held: Collection[Holding], on_models: Mapping[str, cluster_models
 class Holdings:
     """All gangs that hold devices, in start order, with indexes by node, by tenant and by timer.
 
-    The per-node entries are replaced and never mutated, so that copies can share them. `removed` counts the calls of
+    The per-node entries are replaced and never mutated, so that copies can share them. `removal_count` counts the calls of
     `remove`. `resumable` has the milli-GPUs of the largest pod of each such gang.
     """
 
@@ -238,7 +238,7 @@ class Holdings:
     _expiring: set[str] = field(default_factory=set)
     _checks: list[tuple[float, str]] = field(default_factory=list)
     past_soft_or_idle_limit: set[str] = field(default_factory=set)
-    removed: int = 0
+    removal_count: int = 0
     _by_tenant: dict[str, dict[str, Holding]] = field(default_factory=dict)
     _preemptible: dict[str, Preemptible] = field(default_factory=dict)
     _covers: dict[str, tuple[object, quota_cover.Assignment]] = field(default_factory=dict)
@@ -263,7 +263,7 @@ class Holdings:
             dict(self._by_name),
             dict(self._by_node),
             *timers,
-            self.removed,
+            self.removal_count,
             *tenants,
             dict(self._covers),
             dict(self.resumable),
@@ -314,7 +314,7 @@ class Holdings:
     def remove(self, name: str) -> Holding:
         holding = self._by_name.pop(name)
         tenant = holding.gang.tenant
-        self.removed += 1
+        self.removal_count += 1
         self.resumable.pop(name, None)
         del self._by_tenant[tenant][name]
         if not self._by_tenant[tenant]:

@@ -247,7 +247,7 @@ class Shape:
         """Cache a rejection for this group of gangs with identical requests, and skip the group until capacity is freed."""
         self.refusal, self.asked, self.blocked, self.kept_nodes = refused, version, True, kept_nodes
 
-    def closed(self, free_gpus: int) -> bool:
+    def is_still_refused(self, free_gpus: int) -> bool:
         """Return whether this group of identical gangs can be skipped, because it was rejected and still cannot fit.
 
         Either no relevant capacity was freed since, or one gang needs more than `free_gpus`.
@@ -467,7 +467,7 @@ class Queue:
         heap = [
             (first.rank, first.turn, shape)
             for shape in self.shapes.values()
-            if not shape.closed(free_gpus) and (first := shape.head()) is not None
+            if not shape.is_still_refused(free_gpus) and (first := shape.head()) is not None
         ]
         heapq.heapify(heap)
         return heap

@@ -48,7 +48,7 @@ class Prospect:
         if not (self and self._view.ledger.allows(entry.gang)):
             return False
         view = self._view
-        return placing.fits(view, view.capacity.open_to(entry.gang), placing.asked_whole(view, entry))
+        return placing.fits(view, view.capacity.open_to(entry.gang), placing.request_of_waiting(view, entry))
 
     @cached_property
     def _view(self) -> StateView:
@@ -112,7 +112,7 @@ class Prospect:
 
 def _fit(view: StateView, entry: queues.Waiting, free: snapshots.Snapshot) -> placements.Placement | None:
     """Place a waiting gang together with the pods that it gets later."""
-    request = placing.asked_whole(view, entry)
+    request = placing.request_of_waiting(view, entry)
     if not placing.has_capacity(view, free, request):  # A rejection would take long to explain.
         return None
     answer = preferences.Choice(view, demands.of_waiting(entry), free).fit(request)

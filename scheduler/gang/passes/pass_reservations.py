@@ -88,7 +88,7 @@ class PassReservations:
             return True
         return lends_more or bool(served) or not all(node_pools.reservations_in(state, each) for each in refused)
 
-    def hold_back(self, entry: queues.Waiting) -> bool:
+    def is_blocked_by_quota(self, entry: queues.Waiting) -> bool:
         """Return whether a gang is blocked by its tenant's quota or by a quota reservation. A quota block is reported once."""
         ledger = self.state.ledger
         if ledger.is_within_limits(entry.gang):

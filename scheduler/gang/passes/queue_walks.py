@@ -45,7 +45,7 @@ class Walk:
         def entries(line: queues.Line) -> Iterator[queues.Waiting]:
             return (entry for _, turn, entry in line.order.copy() if turn <= latest)
 
-        if state.ledger.tree.fair:
+        if state.ledger.tree.has_tenant_objects:
             in_turn = queue_order.lines_in_turn(state, entries, select=self._select)
         else:
             in_turn = queue_order.in_turn(state, state.queue.in_order(without=self._unfit))
@@ -88,7 +88,7 @@ class Walk:
         state = self.state
         return (
             state.decisions,
-            state.held.removed,
+            state.held.removal_count,
             len(state.queue.waiting),
             len(state.notices.postponed),
             self.reservations.are_current(),
@@ -126,7 +126,7 @@ class Walk:
     def _sort_shapes(self, line: queues.Line) -> tuple[set[queues.Shape], set[queues.Shape]]:
         """Return the shapes of a line that may start or evict, and those that quota does not allow."""
         free_gpus, over_quota = self.state.snapshot.free_gpus, self._over_quota(line)
-        hopeful = {shape for shape in line.shapes if not shape.closed(free_gpus)} - over_quota
+        hopeful = {shape for shape in line.shapes if not shape.is_still_refused(free_gpus)} - over_quota
         if self.may_evict(line, line.least_milli):
             needs = sorted({shape.least_milli for shape in line.shapes})
             able = set(itertools.takewhile(functools.partial(self.may_evict, line), needs))

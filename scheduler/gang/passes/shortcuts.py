@@ -50,7 +50,7 @@ class Shortcuts:
 
     def in_turn(self, may_evict: Callable[[], bool]) -> Iterator[queues.Waiting]:
         """Yield the gangs of `queue_order.in_turn`, but not those whose turn would change nothing."""
-        state, removed = self.state, self.state.held.removed
+        state, removals = self.state, self.state.held.removal_count
         self._failed_turns.clear()  # The reservations may have changed.
         if state.config.rules.head_blocks or not self.are_on:
             yield from queue_order.in_turn(state, state.queue.in_order())
@@ -60,7 +60,7 @@ class Shortcuts:
             # Until somebody evicts, one rejection stands for all identical gangs, whatever their priorities.
             for entry in queue_order.heads_in_turn(state):
                 yield entry
-                if state.held.removed != removed or state.notices.postponed or self.mover.searches:
+                if state.held.removal_count != removals or state.notices.postponed or self.mover.searches:
                     break
             else:
                 return
@@ -70,7 +70,10 @@ class Shortcuts:
         """Yield the first of each group of identical waiting gangs, unless it certainly has no victims."""
         if not self.are_on:
             return (each.gang for each in self.state.queue.in_order() if each.gang.preempts)
-        queue, found = self.state.queue, self._current_prospects() if self.state.ledger.tree.fair else None
+        queue, found = (
+            self.state.queue,
+            self._current_prospects() if self.state.ledger.tree.has_tenant_objects else None,
+        )
         shapes: Iterable[queues.Shape] = queue.shapes.values()
         if found is not None:
             lines = (line for by_tenant in queue.lines.values() for line in by_tenant.values())
@@ -128,15 +131,23 @@ class Shortcuts:
 
     def _turn(self, entry: queues.Waiting) -> object:
         state = self.state
-        shares = state.ledger.tree.fair and state.decisions  # A start helps other gangs only by changing those.
-        return entry.equals, queue_walks.bars(state, entry), state.held.removed, len(state.notices.postponed), shares
+        shares = (
+            state.ledger.tree.has_tenant_objects and state.decisions
+        )  # A start helps other gangs only by changing those.
+        return (
+            entry.equals,
+            queue_walks.bars(state, entry),
+            state.held.removal_count,
+            len(state.notices.postponed),
+            shares,
+        )
 
     def cannot_evict(self, entry: queues.Waiting) -> bool:
         """Return True if a cheap check proves that a gang has no victims, and can move nobody."""
         state, gang = self.state, entry.gang
         if self.are_on and not self._evicts_any():
             return not self._may_evict_resumable(entry)
-        if not (self.are_on and state.ledger.tree.fair) or gang.name in state.notices.earlier:
+        if not (self.are_on and state.ledger.tree.has_tenant_objects) or gang.name in state.notices.earlier:
             return False
         if self._has_other_ways(gang, entry.search_after) or self._may_evict_resumable(entry):
             return False
@@ -148,17 +159,17 @@ class Shortcuts:
 
         If jobs may yield to the gang for their length, its run time matters too.
         """
-        state, gang, holders = self.state, search.request, search.holders
-        by_workload = gang.name if state.held.past_soft_or_idle_limit or holders.paused else ""
-        for_share = gang.name in holders.claimed_share, holders.has_waited, competing_pods.has_waited(state, entry)
-        standing = gang.tenant, gang.priority, for_share, by_workload, holders.backfillers, search.awaits_nodes
+        state, gang, context = self.state, search.request, search.context
+        by_workload = gang.name if state.held.past_soft_or_idle_limit or context.paused else ""
+        for_share = gang.name in context.claimed_share, context.has_waited, competing_pods.has_waited(state, entry)
+        standing = gang.tenant, gang.priority, for_share, by_workload, context.backfillers, search.awaits_nodes
         against = exclusions.against(state, entry.gang, entry.key).reservations
         limits = (
             *((each.purpose, each.owner.name) for each in against),
             max(state.now, one_model.waits_until(state, entry)),
             state.now < unlent_swaps.allowed_from(state, entry),
         )
-        version = state.decisions, state.held.removed, tuple(state.notices.victims())
+        version = state.decisions, state.held.removal_count, tuple(state.notices.victims())
         as_shorter = self._has_longer_jobs(entry) and (entry.shape.lasts_s, queue_walks.bars(state, entry))
         question = entry.shape.key[:-1], gang.roles, gang.policy, standing, limits, version, as_shorter
         proposal = None if question in self._in_vain else preemptions.of_gangs(search)
@@ -189,7 +200,7 @@ class Shortcuts:
         state = self.state
         if not (state.config.preempt and state.held.resumable):
             return False
-        version = state.decisions, state.held.removed
+        version = state.decisions, state.held.removal_count
         if self._longer is None or self._longer[0] != version:
             self._longer = version, longer_jobs.LongerJobs(state)
         return self._longer[1].may_yield_to(entry)
@@ -228,7 +239,7 @@ class Shortcuts:
 
     def _current_prospects(self) -> prospects.Prospects:
         state = self.state
-        version = state.decisions, state.held.removed
+        version = state.decisions, state.held.removal_count
         if self._prospects is None or self._prospects[0] != version:
             claimed, exempt = state.records.claimed_share, exclusions.out_of_others_reach(state)
             self._prospects = version, prospects.of(state.ledger, state.held, state.now, claimed, exempt)

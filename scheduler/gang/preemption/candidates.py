@@ -31,7 +31,7 @@ Candidates = list[victim_search.Running]
 
 
 def victim_sets(
-    gang: gangs.Gang, holders: EvictionContext, *, shrink: bool = False, only_first: bool = False
+    gang: gangs.Gang, context: EvictionContext, *, shrink: bool = False, without_preemption: bool = False
 ) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
     """Yield sets of the gangs that `gang` has a right to preempt, each with its eviction reason, in the order to try them.
 
@@ -40,13 +40,13 @@ def victim_sets(
     covered jobs that can be exchanged for them, and then the tenant's other lower priorities. Much longer resumable
     jobs come last. The victims from a set must pass `is_fair`.
 
-    With `shrink`, a candidate may have only some of the grants of a gang that must keep running. `only_first` is for a
-    cluster without preemption.
+    With `shrink`, a candidate may have only some of the grants of a gang that must keep running. `without_preemption`
+    yields only the first set, which may be evicted even if preemption is off.
     """
-    able = _Candidates(rights.Rights(gang, holders, shrink))
+    able = _Candidates(rights.Rights(gang, context, shrink))
     if first := able.of(Ground.TIME_LIMIT) + able.of(Ground.BACKFILL):
         yield effects.Eviction.PREEMPTED, first
-    if only_first:
+    if without_preemption:
         return
     if placeholders := able.of(Ground.PLACEHOLDER):
         yield effects.Eviction.PREEMPTED, (first := first + placeholders)
@@ -55,7 +55,7 @@ def victim_sets(
         if outside := able.outside_department():
             yield effects.Eviction.RECLAIMED, first + outside
         yield effects.Eviction.PREEMPTED, first + early
-    leaving = early or [each for each in lower if holders.held[each.gang.name].ending]
+    leaving = early or [each for each in lower if context.held[each.gang.name].ending]
     for some in able.reclaim_sets():
         yield effects.Eviction.RECLAIMED, first + leaving + some
     for some in able.fair_share_sets():
@@ -83,7 +83,7 @@ class _Candidates:
     """The gangs that a preemptor has a right to evict, by its ground, in the form that the search takes."""
 
     def __init__(self, own: rights.Rights) -> None:
-        self._rights, self._gang, self._holders = own, own.gang, own.context
+        self._rights, self._gang, self._context = own, own.gang, own.context
         self._by_ground = defaultdict[Ground, list[holdings.Holding]](list)
         self._keeps: dict[str, int] = {}
         self._described: dict[str, victim_search.Running | None] = {}
@@ -96,12 +96,12 @@ class _Candidates:
 
     def before_borrowers(self, lower: Candidates) -> Candidates:
         """Return those of the tenant's lower priorities that go before any other tenant's borrower."""
-        gang, holders, own = self._gang, self._holders, self._rights.standing
-        if holders.held_back is not None and holders.scope.node == gang.tenant:
+        gang, context, own = self._gang, self._context, self._rights.standing
+        if context.quota_blocked is not None and context.scope.node == gang.tenant:
             return lower
-        if own.is_covered if gang.name in holders.held else holders.ledger.entitled(gang):
+        if own.is_covered if gang.name in context.held else context.ledger.entitled(gang):
             return []
-        if not own.claims and holders.ledger.guarantor(gang) != tenant_trees.ROOT:
+        if not own.claims and context.ledger.guarantor(gang) != tenant_trees.ROOT:
             return []
         if own.claims and not own.is_covered:  # A small job spares the large ones to which it leaves the cover.
             need = quotas.least_milli(gang)
@@ -113,7 +113,7 @@ class _Candidates:
 
     def outside_department(self) -> Candidates:
         """Return the borrowers outside the department in whose unused quota the gang fits, if there is one."""
-        ledger = self._holders.ledger
+        ledger = self._context.ledger
         department = ledger.guarantor(self._gang)
         able = () if department == tenant_trees.ROOT else self._by_ground[Ground.RECLAIM]
         outside = (each for each in able if department not in ledger.tree[each.gang.tenant].path)
@@ -131,15 +131,15 @@ class _Candidates:
 
     def fair_share_sets(self) -> Iterator[Candidates]:
         """Yield growing sets of gangs whose tenants borrow more than their fair share."""
-        holders = self._holders
+        context = self._context
 
         def weakest_first(each: holdings.Holding) -> tuple[bool, bool, int, bool, bool, float, int]:
             gang = each.gang
-            protected = each.user_protected, bool(holders.broken.get(gang.name))
+            protected = each.user_protected, bool(context.broken.get(gang.name))
             return *protected, gang.priority, not each.restarts, gang.serves, -each.started_at, -each.number
 
         if able := sorted(self._by_ground[Ground.FAIR_SHARE], key=weakest_first):
-            claim = borrowers.Claim(holders.ledger, self._gang, holders.now, holders.has_waited)
+            claim = borrowers.Claim(context.ledger, self._gang, context.now, context.has_waited)
             sets = borrowers.victim_sets(claim, map(self._rights.least_loss, able))
             yield from filter(None, (self._named(other.name for other in some) for some in sets))
 
@@ -152,13 +152,13 @@ class _Candidates:
 
     def longer(self) -> Candidates:
         """Return the much longer resumable jobs, including those that the gang may also preempt on another ground."""
-        return self._named(name for name in self._keeps if self._holders.is_longer(self._holders.held[name]))
+        return self._named(name for name in self._keeps if self._context.is_longer(self._context.held[name]))
 
     def _named(self, names: Iterable[str]) -> Candidates:
         found = []
         for name in names:
             if name not in self._described:
-                self._described[name] = self._describe(self._holders.held[name], self._keeps[name])
+                self._described[name] = self._describe(self._context.held[name], self._keeps[name])
             found.append(self._described[name])
         return list(filter(None, found))
 
@@ -167,34 +167,34 @@ class _Candidates:
         other, as_if = holding.gang, None
         if not other.preemptible or other.priority >= self._gang.priority:  # The engine would spare it.
             as_if = replace(other, priority=min(other.priority, self._gang.priority - 1), preemptible=True)
-        whole = self._holders.running(other, as_if)
+        whole = self._context.running(other, as_if)
         if not keeps:
             return whole
-        divisible = self._holders.divisible(replace(whole, least_pods=keeps))
+        divisible = self._context.divisible(replace(whole, least_pods=keeps))
         return divisible.most() if divisible else None
 
 
-def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders: EvictionContext) -> bool:
+def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], context: EvictionContext) -> bool:
     """Return whether `gang` may preempt some of its candidates together.
 
     They must free the quota that it lacks. Only a department's last victim may bring it below its quota. A tenant that
     loses covered jobs must keep all of its quota in use. If `gang` has no claim on its own quota, the other tenants
     have to keep their fair share.
     """
-    if not holders.ledger.quotas:
+    if not context.ledger.quotas:
         return True
-    if holders.held_back is not None and not holders.ledger_without(victims).allows(holders.held_back):
+    if context.quota_blocked is not None and not context.ledger_without(victims).allows(context.quota_blocked):
         return False
-    own, held = rights.Rights(gang, holders, shrink=True), holders.held
+    own, held = rights.Rights(gang, context, shrink=True), context.held
     lent = [
-        each for each in victims if holders.is_others_work(each, gang) and not own.in_shortage(held[each.gang.name])
+        each for each in victims if context.is_others_work(each, gang) and not own.in_shortage(held[each.gang.name])
     ]
     if not lent:
         return True
     if own.exchanges.overdrawn(victims, own.exchanged(lent)):
         return False
-    ledger = holders.ledger_without(each for each in victims if not holders.is_others_work(each, gang))
-    others = sorted(map(holders.parted, lent), key=lambda other: ledger.need(other[0]) * (other[1] is None))
+    ledger = context.ledger_without(each for each in victims if not context.is_others_work(each, gang))
+    others = sorted(map(context.parted, lent), key=lambda other: ledger.need(other[0]) * (other[1] is None))
     if any(held[other.name].expires == math.inf for other, _ in others):  # A plan makes no running gang a borrower.
         taken = {each.gang.name for each in victims}
         for plan in (each for each in held.unconfirmed() if each.gang.name not in taken):
@@ -204,9 +204,9 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], holders:
         return _are_borrowed(ledger, others, None, (ANY,))
     if all(own.may_reclaim(other) for other, _ in others):
         return _are_borrowed(ledger, others, gang.tenant, own.standing.claims)
-    if all(holders.is_longer(each := held[other.name]) or each.past_soft_or_idle_limit for other, _ in others):
+    if all(context.is_longer(each := held[other.name]) or each.past_soft_or_idle_limit for other, _ in others):
         return _are_borrowed(ledger, others, gang.tenant, (ANY,))
-    claim = borrowers.Claim(ledger, gang, holders.now, holders.has_waited)
+    claim = borrowers.Claim(ledger, gang, context.now, context.has_waited)
     return all(each.gang.tenant != gang.tenant for each in victims) and all(claim.take(*other) for other in others)
 
 
@@ -224,21 +224,21 @@ def _are_borrowed(
 
 
 def may_suffice_fairly(
-    free: snapshots.Snapshot, gang: gangs.Gang, weaker: Sequence[victim_search.Running], holders: EvictionContext
+    free: snapshots.Snapshot, gang: gangs.Gang, weaker: Sequence[victim_search.Running], context: EvictionContext
 ) -> bool:
     """Return False if counts of whole GPUs prove that no fair-share victims which let `gang` fit pass `is_fair` together."""
-    ledger, pod = holders.ledger, gang.roles[0].request
+    ledger, pod = context.ledger, gang.roles[0].request
     models = {model for each in weaker for model, _ in ledger.on_models.get(each.gang.name, ())}
     grants = [(each.gang.tenant, grant) for each in weaker for grant in each.grants if grant.gpu_milli]
     in_parts = any(grant.partitions or grant.milli != quotas.WHOLE for _, grant in grants)
     if len(models) != 1 or in_parts or pod.alternatives or not (pod.total_gpu_milli and rights.are_grounds_bounded()):
         return True
     if (
-        holders.held.past_soft_or_idle_limit or holders.backfillers or gang.apart or gang.balances
+        context.held.past_soft_or_idle_limit or context.backfillers or gang.apart or gang.balances
     ):  # Victims can be exempt, or open further nodes.
         return True
     claim, held, on_node = (
-        borrowers.Claim(ledger, gang, holders.now, holders.has_waited),
+        borrowers.Claim(ledger, gang, context.now, context.has_waited),
         Counter[str](),
         Counter[tuple[int, str]](),
     )

@@ -30,10 +30,10 @@ class EvictionContext:
         By gang, the number of disruption budgets that its eviction would violate. Zeros may be omitted.
     now : float
         The time up to which lost work is counted.
-    held_back : Gang or None
+    quota_blocked : Gang or None
         The preemptor, if it is blocked by quota. The victims must then free quota as well as capacity.
     scope : Excess
-        Where victims must free quota for `held_back`, and how much; see `Ledger.scope`.
+        Where victims must free quota for `quota_blocked`, and how much; see `Ledger.scope`.
     hidden : Mapping of str to Hidden
         The running gangs that are charged, but whose devices are not tracked.
     is_oversubscribed : callable
@@ -61,7 +61,7 @@ class EvictionContext:
     _: KW_ONLY
     now: float = 0.0
     shared: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
-    held_back: gangs.Gang | None = None
+    quota_blocked: gangs.Gang | None = None
     hidden: Mapping[str, gang_memory.Hidden] = field(default_factory=dict)
     is_oversubscribed: Callable[[gangs.Gang, Iterable[str]], bool] = field(default=lambda *_: False)
     overran: Collection[str] = ()
@@ -77,9 +77,11 @@ class EvictionContext:
     _pool_lacks: int = field(init=False, default=0)
 
     def __post_init__(self) -> None:
-        scope = accounts.NONE if self.held_back is None else self.ledger.scope(self.held_back)
+        scope = accounts.NONE if self.quota_blocked is None else self.ledger.scope(self.quota_blocked)
         object.__setattr__(self, "scope", scope)
-        object.__setattr__(self, "_pool_lacks", self.ledger.beyond_pool(self.held_back) if self.held_back else 0)
+        object.__setattr__(
+            self, "_pool_lacks", self.ledger.beyond_pool(self.quota_blocked) if self.quota_blocked else 0
+        )
 
     def running(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.Running:
         """Describe a running gang as a preemption candidate, with its grants, eviction cost and the quota that it frees.
@@ -113,7 +115,7 @@ class EvictionContext:
 
     def _gives_back(self, gang: gangs.Gang) -> int:
         """Return how much quota the eviction of `gang` would free for the preemptor."""
-        if self.held_back is None:
+        if self.quota_blocked is None:
             return 0
         node = tenant_trees.FILE if self._pool_lacks else self._giving_tenant()
         if node and node not in self.ledger.tree[gang.tenant].path:

@@ -37,11 +37,11 @@ class Offer:
 
 
 def of(
-    holders: EvictionContext,
+    context: EvictionContext,
     evicted: Sequence[victim_search.Running],
     moves: Sequence[defragmentation.Move],
     placement: placements.Placement,
 ) -> Offer:
-    gone, keeps = tuple(holders.held[each.gang.name] for each in evicted), tuple(map(holders.pods_left, evicted))
-    lost = tuple(holders.share_of(each, holders.lost_gpu_s(each.gang.name)) for each in evicted)
+    gone, keeps = tuple(context.held[each.gang.name] for each in evicted), tuple(map(context.pods_left, evicted))
+    lost = tuple(context.share_of(each, context.lost_gpu_s(each.gang.name)) for each in evicted)
     return Offer("defragment" if moves else "preempt", gone, tuple(moves), placement, lost, keeps if any(keeps) else ())

@@ -24,7 +24,7 @@ SEARCHES = 2
 def find_moves(
     search: searches.Search,
     gang: gangs.Gang,
-    holders: EvictionContext,
+    context: EvictionContext,
     among: Sequence[victim_search.Running] | None = None,
     restrict: defragmentation.Restriction | None = None,
 ) -> defragmentation.Defragmentation | None:
@@ -35,8 +35,8 @@ def find_moves(
     # Counts of GPUs have narrowed the given ones, but say nothing about a restriction.
     trials = TRIALS if among is None or restrict else victim_search.NO_LIMIT
     if among is None:
-        own = rights.Rights(gang, holders)
-        able = (each for each in holders.held if each.since <= holders.before and own.may_move(each))
-        among = [holders.running(holders.ledger.on_same_models(each.counted())) for each in able]
+        own = rights.Rights(gang, context)
+        able = (each for each in context.held if each.since <= context.before and own.may_move(each))
+        among = [context.running(context.ledger.on_same_models(each.counted())) for each in able]
     plan = defragmentation.find_moves(search, gang, among, MOST_MOVED, trials, restrict)
     return plan if isinstance(plan, defragmentation.Defragmentation) and plan.moves else None

@@ -45,7 +45,7 @@ def lessened(
     gang: gangs.Gang,
     plan: Plan | reasons.Rejection,
     weaker: Sequence[Running],
-    holders: EvictionContext,
+    context: EvictionContext,
 ) -> Plan | reasons.Rejection:
     """Return the preemption that loses least if gangs can lose single pods, or `plan` if none is better.
 
@@ -54,14 +54,14 @@ def lessened(
     victims = plan.victims if isinstance(plan, Plan) else ()
     if not (victims if isinstance(plan, Plan) else any(each.keeps for each in weaker)):
         return plan
-    if not any(holders.held[each.gang.name].can_shrink for each in weaker):
+    if not any(context.held[each.gang.name].can_shrink for each in weaker):
         return plan
-    options = _Revision(search, gang, victims, weaker, holders).better_plans()
+    options = _Revision(search, gang, victims, weaker, context).better_plans()
     if gang.has_pod_rules and isinstance(plan, Plan):  # The engine ignores such rules, but the plan's nodes meet them.
         bound = spread_placement.bound_to(search.snapshot.topology, gang, plan.placement)
-        options = itertools.chain(options, _Revision(search, bound, victims, weaker, holders).better_plans())
-    valid = (each for each in options if not eviction_search.is_uneven(search, gang, each, holders))
-    return next((each for each in valid if candidates.is_fair(gang, each.victims, holders)), plan)
+        options = itertools.chain(options, _Revision(search, bound, victims, weaker, context).better_plans())
+    valid = (each for each in options if not eviction_search.is_uneven(search, gang, each, context))
+    return next((each for each in valid if candidates.is_fair(gang, each.victims, context)), plan)
 
 
 @dataclass(slots=True, eq=False)
@@ -72,17 +72,17 @@ class _Revision:
     gang: gangs.Gang
     first: Sequence[Running]
     weaker: Sequence[Running]
-    holders: EvictionContext
+    context: EvictionContext
     _importance: dict[str, float] = field(init=False)
     _highest: float = field(init=False)
     _quota: int = field(init=False)
 
     def better_plans(self) -> Iterator[Plan]:
         """Yield plans that lose no more than the first victims, best first."""
-        search, holders = self.search, self.holders
-        self._importance = {each.gang.name: holders.importance(each.gang.name, self.gang) for each in self.weaker}
+        search, context = self.search, self.context
+        self._importance = {each.gang.name: context.importance(each.gang.name, self.gang) for each in self.weaker}
         self._highest = max(self._importance[each.gang.name] for each in self.first or self.weaker)
-        self._quota = holders.lacking(self.weaker)
+        self._quota = context.lacking(self.weaker)
         options = [each for each in (*self._among_pods(), self._trimmed()) if each]
         for victims in sorted(options, key=self._loss):
             if self.first and (victims == list(self.first) or self._loss(victims) > self._loss(self.first)):
@@ -95,11 +95,11 @@ class _Revision:
 
     def _loss(self, victims: Sequence[Running]) -> tuple[int, ...]:
         """Return the sort key of a set of victims: disruption budgets, costs, pods, and whole gangs."""
-        holders = self.holders
-        costs = [(each, holders.cost_of(each)) for each in victims]
+        context = self.context
+        costs = [(each, context.cost_of(each)) for each in victims]
         first = sum(self._decisive(each.gang.name, each, cost) for each, cost in costs)
         pods = {each.gang.name: len(each.grants) for each in victims if each.keeps}
-        excess = holders.shared.excess((each.gang.name for each in victims), pods)
+        excess = context.shared.excess((each.gang.name for each in victims), pods)
         return (
             excess,
             first,
@@ -109,18 +109,18 @@ class _Revision:
         )
 
     def _decisive(self, name: str, part: Running, cost: int) -> int:
-        restarts = self.holders.restarts_gpu_s(name, len(part.grants))
+        restarts = self.context.restarts_gpu_s(name, len(part.grants))
         return eviction_search.decisive(cost, restarts, self._highest, self._importance[name])
 
     def _least_decisive(self, victim: Running) -> int:
         """Return a lower bound of `_decisive` for any loss of a candidate. Most cost more than all first victims."""
-        holders, name = self.holders, victim.gang.name
-        if not holders.held[name].can_shrink:
-            return self._decisive(name, victim, holders.cost_of(victim))
-        grants = holders.held[name].placement.grants
+        context, name = self.context, victim.gang.name
+        if not context.held[name].can_shrink:
+            return self._decisive(name, victim, context.cost_of(victim))
+        grants = context.held[name].placement.grants
         pod = Running(victim.gang, (min(grants, key=lambda grant: grant.gpu_milli),))
-        work = holders.work_gpu_s(name) * pod.weight // Running(victim.gang, grants).weight
-        return self._decisive(name, pod, work + holders.restarts_gpu_s(name, 1))
+        work = context.work_gpu_s(name) * pod.weight // Running(victim.gang, grants).weight
+        return self._decisive(name, pod, work + context.restarts_gpu_s(name, 1))
 
     def _trimmed(self) -> list[Running]:
         """Return the first victims, each without the pods that need not go. The most important keep theirs first."""
@@ -134,7 +134,7 @@ class _Revision:
             )
 
         for victim in sorted(self.first, key=self._cheapest_first, reverse=True):
-            if divisible := self.holders.divisible(victim):
+            if divisible := self.context.divisible(victim):
                 victims[victim.gang.name] = divisible.least_loss(partial(suffices, victim.gang.name)) or victim
         return list(victims.values())
 
@@ -182,9 +182,9 @@ class _Revision:
         for victim in sorted(able, key=self._cheapest_first):
             name = victim.gang.name
             is_few = len(divided) < MOST_SHRUNK and sum(len(other.units) for other in divided.values()) < MOST_UNITS
-            each = self.holders.divisible(victim) if name in chosen or is_few else None
+            each = self.context.divisible(victim) if name in chosen or is_few else None
             if each is not None and not each.stalls:
-                spare = min(each.spare, self.holders.shared.allowance(name))
+                spare = min(each.spare, self.context.shared.allowance(name))
                 divided[name] = replace(each, spare=spare, may_end=False) if victim.broken else each
         return divided
 
@@ -192,21 +192,21 @@ class _Revision:
         self, whole: Sequence[Running], divided: Mapping[str, Divisible], offered: Mapping[str, list[Unit]]
     ) -> tuple[list[Running], dict[str, list[Unit]]]:
         """Return the cheapest of the `whole` candidates and of the `offered` units with which the gang fits."""
-        search, gang, holders = self.search, self.gang, self.holders
+        search, gang, context = self.search, self.gang, self.context
         undivided = {each.gang.name: each for each in whole}
-        shift = max(0, max(map(holders.cost_gpu_s, (*undivided, *divided))).bit_length() - COST_BITS)
+        shift = max(0, max(map(context.cost_gpu_s, (*undivided, *divided))).bit_length() - COST_BITS)
 
         def priced(name: str, part: Running, cost: int, tie: int) -> Running:
             first = (self._decisive(name, part, cost) >> shift) * TIES + tie * (self._importance[name] == self._highest)
             return replace(part, cost=first * eviction_search.IMPORTANT + (cost >> shift) * TIES + tie)
 
-        pool = [priced(name, each, holders.cost_of(each), TIES - 1) for name, each in undivided.items()]
+        pool = [priced(name, each, context.cost_of(each), TIES - 1) for name, each in undivided.items()]
         units: dict[str, tuple[str, Unit]] = {}
         for name, each in divided.items():
-            for unit, part in _as_candidates(each, offered[name], holders.work_gpu_s(name)):
+            for unit, part in _as_candidates(each, offered[name], context.work_gpu_s(name)):
                 tie = TIES - 2 - spare_pods.share(TIES // 4, unit.ranks.start, len(each.whole.grants))
                 units[part.gang.name] = name, unit
-                pool.append(priced(name, part, part.cost + holders.restarts_gpu_s(name, len(part.grants)), tie))
+                pool.append(priced(name, part, part.cost + context.restarts_gpu_s(name, len(part.grants)), tie))
         plan = preemption.preempt(search.snapshot, gang, search.score, pool, search.tiers)
         plan = preemption.with_quota(search, gang, pool, plan, self._quota)
         if not (isinstance(plan, Plan) and plan.victims):

@@ -216,7 +216,9 @@ class Rights:
             return False
         if is_own:
             return other.victim_priority <= gang.priority
-        has_quota = self.context.held_back is None or self.context.ledger.is_within_limits(self.context.held_back)
+        has_quota = self.context.quota_blocked is None or self.context.ledger.is_within_limits(
+            self.context.quota_blocked
+        )
         return has_quota and self.cover.pods(other) < len(victim.placement.grants)
 
     def _by_priority(self, victim: holdings.Holding, ground: Ground) -> Right | None:
@@ -313,7 +315,7 @@ class Rights:
     def _is_barred(self) -> bool:
         """Whether the gang's workload was evicted as idle, or only its tenant's guaranteed gangs keep it waiting."""
         gang, context = self.gang, self.context
-        waits = context.held_back is not None and gang.name not in context.held
+        waits = context.quota_blocked is not None and gang.name not in context.held
         return bool((waits and context.ledger.beyond_guarantee(gang)) or run_limits.paused_for(gang, context.paused))
 
     @cached_property

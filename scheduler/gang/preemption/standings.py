@@ -114,7 +114,7 @@ class Standing:
     @cached_property
     def share(self) -> borrowers.Claim | None:
         gang, context = self.gang, self.context
-        by_own_limit = context.held_back is not None and context.scope.node == gang.tenant
+        by_own_limit = context.quota_blocked is not None and context.scope.node == gang.tenant
         if by_own_limit or gang.name in context.held or self.is_covered:
             return None
         may_claim = borrowers.may_claim(context.ledger, gang, context.claimed_share)

@@ -60,5 +60,5 @@ def eviction_context(state: StateView, demand: Demand) -> EvictionContext:
         return replace(context, out_of_reach=lambda gang: {*context.out_of_reach(gang), *taken}) if taken else context
     whole, ledger = replace(demand.gang, min_member=0), state.ledger.copy()
     ledger.charge(state.held[whole.name].counted(), -1)
-    held_back = whole if exclusions.beyond_quota(state, whole) else None
-    return replace(state.eviction_context(state.now), ledger=ledger, held_back=held_back)
+    quota_blocked = whole if exclusions.beyond_quota(state, whole) else None
+    return replace(state.eviction_context(state.now), ledger=ledger, quota_blocked=quota_blocked)

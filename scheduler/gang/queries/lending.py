@@ -20,17 +20,15 @@ def without_unlent(
     state: state_views.StateView, gang: gangs.Gang, answer: placements.Placement | reasons.Rejection
 ) -> placements.Placement | reasons.Rejection:
     """Correct the engine's answer for a waiting gang by the free GPUs that other tenants do not lend."""
-    if (shortage := state.ledger.shortage(gang)) is None:
+    if (refusal := state.ledger.refusal_for_unlent(gang)) is None:
         return answer
-    if isinstance(answer, placements.Placement) or (shortage.permanent and not answer.permanent):
-        return shortage
-    is_total = (answer.reason, answer.resource, answer.level) == (shortage.reason, shortage.resource, "")
-    if not (is_total and shortage.causes and shortage.missing > answer.missing):
+    if isinstance(answer, placements.Placement) or (refusal.permanent and not answer.permanent):
+        return refusal
+    is_total = (answer.reason, answer.resource, answer.level) == (refusal.reason, refusal.resource, "")
+    if not (is_total and refusal.causes and refusal.missing > answer.missing):
         return answer
-    cause = Cause.of(
-        "FreeButNotLent", gpus=shortage.missing - answer.missing, tenants=shortage.causes[0].fact("tenants")
-    )
-    return replace(answer, missing=shortage.missing).preceded_by(cause)
+    cause = Cause.of("FreeButNotLent", gpus=refusal.missing - answer.missing, tenants=refusal.causes[0].fact("tenants"))
+    return replace(answer, missing=refusal.missing).preceded_by(cause)
 
 
 def may_borrow(state: state_views.StateView, gang: gangs.Gang) -> bool:

@@ -63,7 +63,7 @@ def _on_models_with_quota(choice: preferences.Choice, request: gangs.Gang) -> An
         answer = _all_pods(choice, gangs.closed_to(lent, withheld.nodes))
     if isinstance(answer, placements.Placement) or state.ledger.restricted(gang) is gang:
         return answer
-    models = tuple(sorted(state.ledger.models(state.ledger.startable(gang))))
+    models = tuple(sorted(state.ledger.models(state.ledger.trimmed_to_quota(gang))))
     return replace(answer.followed_by(Cause.of("ModelsWithQuota", tenant=gang.tenant, models=models)), permanent=False)
 
 
@@ -139,7 +139,7 @@ def request_of(state: StateView, demand: Demand, gone: Collection[str] = ()) -> 
     """Return a demand's request, as it is once the gangs named in `gone` are evicted."""
     if demand.entry is None:
         return restricted_request(state, demand.gang, gone=gone)
-    return asked_whole(state, demand.entry, gone, demand.hosts)
+    return request_of_waiting(state, demand.entry, gone, demand.hosts)
 
 
 def restricted_request(
@@ -180,11 +180,11 @@ def restricted_request(
             gang = state.ledger.restricted_running(gang, held[gang.name].counted())
     else:
         ledger = lending.ledger_beside(state, gang, reserved.withheld)
-        gang = ledger.startable(gang, own=bool(gone) or queue_order.owners_wait(state, gang))
+        gang = ledger.trimmed_to_quota(gang, own=bool(gone) or queue_order.owners_wait(state, gang))
     return gangs.closed_to(gang, closed | reserved.nodes)
 
 
-def asked_whole(
+def request_of_waiting(
     state: StateView, entry: queues.Waiting, gone: Collection[str] = (), hosts: Collection[str] = ()
 ) -> gangs.Gang:
     """Prepare a waiting gang for placement: exclude the nodes that it may not use now, and trim it to its quota.

@@ -86,10 +86,10 @@ def _within_quota(
     position: Callable[[queues.Waiting], tuple[float, ...]],
 ) -> Iterator[queues.Waiting]:
     """Yield the gangs that fit in their tenant's nominal quota when their turn comes."""
-    ledger, removed = state.ledger, -1
+    ledger, removals = state.ledger, -1
     reached: tuple[float, ...] = ()
-    while removed != state.held.removed:  # Only a preemption can bring more gangs within their quota.
-        removed, borrowing = state.held.removed, set[queues.Shape]()
+    while removals != state.held.removal_count:  # Only a preemption can bring more gangs within their quota.
+        removals, borrowing = state.held.removal_count, set[queues.Shape]()
         able = (line for line in lines if ledger.may_be_entitled(line.tenant, line.least_milli))
         for entry in heapq.merge(
             *((each for each in entries(line) if each.shape not in borrowing) for line in able), key=position
@@ -99,7 +99,7 @@ def _within_quota(
             elif position(entry) > reached:
                 reached = position(entry)
                 yield entry
-                if removed != state.held.removed:
+                if removals != state.held.removal_count:
                     break
 
 
@@ -111,7 +111,7 @@ def heads_in_turn(state: state_views.StateView) -> Iterator[queues.Waiting]:
         while own and own[0][0][0] == priority:
             shape = heapq.heappop(own)[-1]
             entry = shape.head()
-            if entry is not None and not shape.closed(state.snapshot.free_gpus):
+            if entry is not None and not shape.is_still_refused(state.snapshot.free_gpus):
                 yield entry
                 if entry.gone and (following := shape.head()) is not None:
                     place = following.rank, following.turn, shape
@@ -140,7 +140,7 @@ def _by_share(state: QuotaView, borrowers: Sequence[queues.Waiting]) -> Iterator
 
 def _sharer(state: QuotaView, entry: queues.Waiting) -> str:
     """Return the tenant by whose share a borrower is ordered. Without Tenant objects, all have one and keep their order."""
-    return entry.gang.tenant if state.ledger.tree.fair else ""
+    return entry.gang.tenant if state.ledger.tree.has_tenant_objects else ""
 
 
 def beside_starving(

@@ -68,7 +68,9 @@ def _numbered(trial: _Trial, in_turn: Iterator[queues.Waiting]) -> Iterator[Posi
         higher = sum(count for other, count in ahead.items() if other > priority)
         if queue_order.standing(trial, gang, key) > key:
             others = ahead[priority] - owners[priority] - borrowers[priority, gang.tenant]
-            yield Position(gang.name, number, True, higher, owners[priority], others if trial.ledger.tree.fair else 0)
+            yield Position(
+                gang.name, number, True, higher, owners[priority], others if trial.ledger.tree.has_tenant_objects else 0
+            )
             borrowers[priority, gang.tenant] += 1
         else:
             yield Position(gang.name, number, False, higher, 0, 0)
@@ -82,5 +84,5 @@ def _assume_start(trial: _Trial, entry: queues.Waiting) -> None:
     if not ledger.quotas:
         return
     if ledger.is_within_limits(gang):
-        model = ledger.dearest_model(gang) if ledger.tree.fair else ""
+        model = ledger.dearest_model(gang) if ledger.tree.has_tenant_objects else ""
         ledger.book(quotas.minimum(gang), +1, trial.now, ((model, 1),) if model else ())

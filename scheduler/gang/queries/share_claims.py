@@ -22,7 +22,7 @@ def has_waited(state: state_views.StateView, gang: gangs.Gang | None, now: float
 def next_review(state: state_views.StateView) -> float:
     """Return when to evaluate again whether an imbalance has lasted, or infinity if waiting can change nothing."""
     ledger, after_s, now = state.ledger, state.config.fair_share_after_s, state.now
-    if not (state.config.preempt and ledger.tree.fair and after_s and state.queue.waiting):
+    if not (state.config.preempt and ledger.tree.has_tenant_objects and after_s and state.queue.waiting):
         return math.inf
     changes = any(now < each.at + SETTLED * after_s for each in ledger.shares.past.values())
     found = prospects.of(ledger, state.held, now, state.records.claimed_share)

@@ -15,20 +15,20 @@ from scheduler.snapshot import snapshots
 
 @dataclass(frozen=True, eq=False)
 class Trial:
-    """A state without some `victims` and non-gang `pods`, in which some grants are `taken`.
+    """A state without some `victims` and the non-gang `gone_pods`, in which some grants are `taken`.
 
     It shares all that it does not change, so it is cheap, and valid only while that state stays as it is.
     """
 
     state: StateView
     victims: Sequence[victim_search.Running] = ()
-    pods: frozenset[str] = frozenset()
+    gone_pods: frozenset[str] = frozenset()
     taken: Sequence[snapshots.Grant] = ()
 
     @cached_property
     def view(self) -> StateView:
         state = self.state
-        if not (self.victims or self.pods or self.taken):
+        if not (self.victims or self.gone_pods or self.taken):
             return state
         parts: dict[str, object] = {"capacity": self._capacity()}
         if self.victims:
@@ -41,7 +41,7 @@ class Trial:
         return fork
 
     def _capacity(self) -> cluster_capacity.ClusterCapacity:
-        capacity = replace(self.state.capacity, ignored=self.state.capacity.ignored | self.pods)
+        capacity = replace(self.state.capacity, ignored=self.state.capacity.ignored | self.gone_pods)
         if self.victims or self.taken:
             # The non-gang pods are slow to copy, and usually get nothing of what is freed.
             changes_pods = self.taken or capacity.foreign.short or capacity.health.tainted_gpus

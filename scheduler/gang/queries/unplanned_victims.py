@@ -100,7 +100,7 @@ def fewest(
     able = {holder: priority for holder, priority in candidates(state, gang).items() if priority < below}
 
     def without(gone: Iterable[str], pods: int) -> placements.Placement | None:
-        answer = attempt(Trial(state, pods=frozenset({*gone, *foreign.ending})).view)
+        answer = attempt(Trial(state, gone_pods=frozenset({*gone, *foreign.ending})).view)
         return answer if isinstance(answer, placements.Placement) and len(answer.grants) >= pods else None
 
     if not able or (best := without(able, 1)) is None or without((), pods := len(best.grants)):

@@ -142,7 +142,7 @@ class NearestNodes:
 
     def is_at_hand(self, gang: gangs.Gang, ranking: Ranking) -> bool:
         """Return whether a gang fits on what is free or can be reclaimed, beside the GPUs that are not lent."""
-        if not (ranking.is_at_hand and self.state.ledger.shortage(gang)):
+        if not (ranking.is_at_hand and self.state.ledger.refusal_for_unlent(gang)):
             return ranking.is_at_hand
         trial = self.state.ledger.trial()
         for each in self._running[RECLAIMABLE]:

@@ -124,7 +124,9 @@ def _first(state: state_views.StateView, entries: Iterable[queues.Waiting]) -> I
         elif not lacks_capacity and shape.least_milli:
             # Reserved quota is only useful if the gang has nodes reserved, or was not rejected since capacity was
             # freed.
-            lacks_capacity = not shape.closed(state.snapshot.free_gpus) or _own_nodes(state, entry) is not None
+            lacks_capacity = (
+                not shape.is_still_refused(state.snapshot.free_gpus) or _own_nodes(state, entry) is not None
+            )
             if lacks_capacity:
                 yield entry
 

@@ -76,7 +76,7 @@ class Accounts:
         tree, leaf, more = self.tree, self.tree[tenant], milli
         had, nominal = self.of(tenant, model), leaf.limit(model).nominal
         own = 0 if leaf.has_children else min(had + milli, nominal) - min(had, nominal)
-        for name in (*leaf.path, ROOT) if tree.fair else leaf.path:
+        for name in (*leaf.path, ROOT) if tree.has_tenant_objects else leaf.path:
             key = name, model
             self._borrowed.pop(name, None)
             self.used[key] = self.used.get(key, 0) + milli
@@ -99,7 +99,7 @@ class Accounts:
         tree, leaf, found, more = self.tree, self.tree[tenant], NONE, milli
         if leaf.has_children and milli > 0:
             return Excess(milli, tenant, model)
-        for name in (*leaf.path, ROOT) if tree.fair else leaf.path:
+        for name in (*leaf.path, ROOT) if tree.has_tenant_objects else leaf.path:
             if more <= 0:
                 break
             limit, before = tree[name].limit(model), self.load_of((name, model))

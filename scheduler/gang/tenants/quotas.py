@@ -230,7 +230,7 @@ class Ledger:
         A waiting gang has no GPUs yet, so it is charged to the usable GPU model with the highest fair-share weight.
         """
         held = self.on_models.get(gang.name, ())
-        if self.tree.fair and gang.name not in self.on_models:
+        if self.tree.has_tenant_objects and gang.name not in self.on_models:
             held = ((model, 1),) if (model := self.dearest_model(gang)) else ()
         self._count(gang, sign, held)
 
@@ -246,7 +246,7 @@ class Ledger:
         self._count(gang, sign, held)
         if self.quotas and (blocked := gpu_milli(gang) - requested_milli(gang)):
             self.blocked.update(dict.fromkeys(self.tree[gang.tenant].path, sign * blocked))
-        for name in self.tree[gang.tenant].path if self.tree.fair else ():
+        for name in self.tree[gang.tenant].path if self.tree.has_tenant_objects else ():
             self.shares.update(self.use, name, now)
 
     def set_booked(self, milli: Mapping[str, int]) -> None:
@@ -367,13 +367,13 @@ class Ledger:
         Preemption cannot help then, because guaranteed gangs are not evicted. `need` defaults to the gang's minimum
         size. A tenant without a Tenant object is not limited just because others have one.
         """
-        if not (gang.guaranteed and self.quotas) or (self.tree.fair and gang.tenant not in self.quotas):
+        if not (gang.guaranteed and self.quotas) or (self.tree.has_tenant_objects and gang.tenant not in self.quotas):
             return 0
         need = self.least(gang) if need is None else need
         after = self.guaranteed.get(gang.tenant, 0) + need
         return max(0, after - self._quota(gang.tenant).nominal * WHOLE) if need > 0 else 0
 
-    def startable(self, gang: gangs.Gang, own: bool = False) -> gangs.Gang:
+    def trimmed_to_quota(self, gang: gangs.Gang, own: bool = False) -> gangs.Gang:
         """Trim a gang to the size and the GPU models that its quota allows now, but not below its minimum size.
 
         With `own`, pods above the minimum may not borrow. This is used when the gang preempts others.
@@ -412,9 +412,9 @@ class Ledger:
 
     def _is_of_cluster(self, found: accounts.Excess) -> bool:
         """Without Tenant objects the tree has no root, and its name is that of the nameless tenant."""
-        return self.tree.fair and found.node == tenant_trees.ROOT
+        return self.tree.has_tenant_objects and found.node == tenant_trees.ROOT
 
-    def shortage(self, gang: gangs.Gang) -> reasons.Rejection | None:
+    def refusal_for_unlent(self, gang: gangs.Gang) -> reasons.Rejection | None:
         """Return the rejection of a gang that is within its limits, but needs GPUs that other tenants do not lend."""
         return self.refusal(gang) if self.tree.withheld_models and self.is_within_limits(gang) else None
 
@@ -577,7 +577,9 @@ class Ledger:
 
     def has_placeholders(self, tenant: str, priority: float) -> bool:
         """Return whether a tenant's gangs of some priority only fill idle GPUs: it is negative, and no quota names them."""
-        return priority < 0 and self.tree.fair and not (tenant in self.quotas or self.tree[tenant].is_object)
+        return (
+            priority < 0 and self.tree.has_tenant_objects and not (tenant in self.quotas or self.tree[tenant].is_object)
+        )
 
     def is_placeholder_for(self, running: gangs.Gang, gang: gangs.Gang) -> bool:
         """Return whether `gang` may preempt another tenant's gang by priority alone. That one has no right to return."""
@@ -613,8 +615,8 @@ class Ledger:
         for model in () if same else (ANY, *self.tree.models.every):
             if held := self.use.of(other.tenant, model):
                 trial.use.add(other.tenant, model, -held)
-        trial.charge(self.startable(gang), +1)
-        if same or not self.tree.fair:
+        trial.charge(self.trimmed_to_quota(gang), +1)
+        if same or not self.tree.has_tenant_objects:
             return not trial.is_within_limits(other)
         found = trial.excess(other)  # A limit that the two tenants do not share is no reason to wait.
         return found.milli > 0 and found.node in self.tree[gang.tenant].path
@@ -627,7 +629,7 @@ class Ledger:
 
     def goes_before(self, gang: gangs.Gang, other: gangs.Gang, now: float) -> bool:
         """Return whether fair sharing puts `gang` ahead of `other`, a borrowing gang of equal priority in another tenant."""
-        rivals = self.tree.fair and gang.priority == other.priority and gang.tenant != other.tenant
+        rivals = self.tree.has_tenant_objects and gang.priority == other.priority and gang.tenant != other.tenant
         return rivals and self.shares.goes_before(self.use, gang.tenant, other.tenant, now) and not self.entitled(other)
 
     def is_borrowed(self, running: gangs.Gang, from_tenant: str | None = None, claims: Sequence[str] = (ANY,)) -> bool:
@@ -640,7 +642,7 @@ class Ledger:
         use, tenant = self.use, running.tenant
         if tenant == from_tenant:
             return False
-        if not self.tree.fair:
+        if not self.tree.has_tenant_objects:
             return self.borrows(tenant)
         side = (tenant,) if from_tenant is None else self.tree.sides(from_tenant, tenant)[1]
         side = side[1:] if self.tree[tenant].has_children else side

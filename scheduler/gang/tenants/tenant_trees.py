@@ -88,7 +88,7 @@ class Tree:
 
     Attributes
     ----------
-    fair : bool
+    has_tenant_objects : bool
         Whether there are Tenant objects. Fair sharing applies only then.
     by_model : bool
         Whether any quota names a GPU model.
@@ -102,7 +102,7 @@ class Tree:
 
     nodes: Mapping[str, Node] = field(default_factory=dict)
     models: cluster_models.ClusterModels = field(default_factory=cluster_models.ClusterModels)
-    fair: bool = False
+    has_tenant_objects: bool = False
     by_model: bool = False
     idle_load: Mapping[tuple[str, str], int] = field(default_factory=dict)
     problems: Mapping[str, tuple[Cause, ...]] = field(default_factory=dict)
@@ -140,7 +140,7 @@ class Tree:
             name for tree in (self, other) for name, node in tree.nodes.items() if {*node.limits.values()} - {OPEN}
         )
         names = {*limited, *(name for tenant in tenants for name in self[tenant].path)}
-        return self.fair and other.fair and all(self[name] == other[name] for name in names)
+        return self.has_tenant_objects and other.has_tenant_objects and all(self[name] == other[name] for name in names)
 
     def sides(self, one: str, other: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the paths of two tenants below their lowest common ancestor."""

@@ -48,12 +48,12 @@ def _quota(trial: Trial, proposal: Proposal) -> Objection | None:
         return Objection("quota", refusal=refusal)
     if proposal.way is not Way.PREEMPTION:
         return None
-    holders = demands.eviction_context(state, demand)
+    context = demands.eviction_context(state, demand)
     if proposal.reason is not effects.Eviction.YIELDED:  # The victims must be fair for the reason that they are given.
-        holders = replace(holders, is_longer=lambda _: False)
-    if candidates.is_fair(proposal.request, proposal.victims, holders):
+        context = replace(context, is_longer=lambda _: False)
+    if candidates.is_fair(proposal.request, proposal.victims, context):
         return None
-    own = rights.Rights(proposal.request, holders, shrink=True)
+    own = rights.Rights(proposal.request, context, shrink=True)
     rows = own.exchanges.nodes_to_avoid(proposal.victims, own.exchanged(proposal.victims), proposal.candidates)
     return Objection("quota", {state.scoring.topology.nodes[row].name for row in rows})
 
@@ -75,7 +75,7 @@ def declines_mix(state: StateView, entry: queues.Waiting, placement: placements.
     staying = endless_gangs.outlasting(state, entry)
     freed = [grant for other, grants in node_choice.running(state) if other.name not in staying for grant in grants]
     later = preferences.Choice(state, demands.of_waiting(entry), state.capacity.open_soon(entry.gang, freed))
-    request = placing.restricted_request(state, state.ledger.startable(entry.gang))
+    request = placing.restricted_request(state, state.ledger.trimmed_to_quota(entry.gang))
     each_model = one_model.ways(state.scoring, followed_gangs.with_followers(request, state.scoring.topology))
     return any(isinstance(later.fit(each), placements.Placement) for each in each_model)
 
@@ -85,7 +85,7 @@ def _competitors(trial: Trial, proposal: Proposal) -> Objection | None:
     state = trial.state
     if proposal.insists or all(state.held[each.gang.name].ending for each in trial.victims):
         return None
-    before, freed = Trial(state, pods=proposal.pods).view, victim_search.grants_of(trial.victims)
+    before, freed = Trial(state, gone_pods=proposal.gone_pods).view, victim_search.grants_of(trial.victims)
     lost = competing_pods.lost_nodes(before, proposal.request, freed, proposal.needed)
     return Objection(COMPETITORS, lost) if lost else None
 

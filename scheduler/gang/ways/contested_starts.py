@@ -42,7 +42,8 @@ def _lets_its_host_start(state: StateView, proposal: Proposal) -> bool:
     names = set(resumable_gangs.hosts_at(state, entry, proposal.placement)) & set(resumable_gangs.hosts(state, entry))
     hosts = (state.queue.waiting[name] for name in names)
     return any(
-        placing.fits(state, emptied.capacity.open_to(each.gang), placing.asked_whole(state, each)) for each in hosts
+        placing.fits(state, emptied.capacity.open_to(each.gang), placing.request_of_waiting(state, each))
+        for each in hosts
     )
 
 
@@ -56,7 +57,7 @@ def _rivals(state: StateView, started: holdings.Holding) -> Iterable[queues.Wait
     )
     own, priority = started.gang.tenant, started.gang.victim_priority
     able = (each for each in able if each.gang.priority > priority or (state.ledger.quotas and each.gang.tenant != own))
-    if not state.ledger.tree.fair:
+    if not state.ledger.tree.has_tenant_objects:
         return able
     found = prospects.of(state.ledger, state.held, state.now, state.records.claimed_share)
     return (each for each in able if found.may_have_victims(each.gang))

@@ -17,7 +17,7 @@ def propose(
     state: StateView, way: Way, demand: Demand, request: gangs.Gang | None = None, pods: Set[str] = frozenset()
 ) -> Proposal | None:
     """Propose capacity that is free, or will be once some non-gang `pods` are gone. See `placing.place` for `request`."""
-    trial = Trial(state, pods=frozenset(pods))
+    trial = Trial(state, gone_pods=frozenset(pods))
     found = _checked(trial, way, demand, placing.place(trial.view, demand, request))
     return found if isinstance(found, Proposal) else None
 
@@ -28,7 +28,7 @@ def propose_or_refuse(
     """Propose free devices, if need be with the CPUs of pods that kube-scheduler would preempt. `place` may add a cache."""
     trial, answer = Trial(state), place(state, demand)
     if isinstance(answer, reasons.Rejection) and (pods := state.capacity.preemptible(demand.gang, state.held)):
-        trial = Trial(state, pods=pods)
+        trial = Trial(state, gone_pods=pods)
         answer = other if isinstance(other := placing.place(trial.view, demand), placements.Placement) else answer
     return _checked(trial, way, demand, answer)
 
@@ -36,7 +36,7 @@ def propose_or_refuse(
 def _checked(trial: Trial, way: Way, demand: Demand, answer: Answer) -> Proposal | reasons.Rejection:
     if isinstance(answer, reasons.Rejection):
         return answer
-    proposal = Proposal(way, demand, answer.gang, answer, trial.pods)
+    proposal = Proposal(way, demand, answer.gang, answer, trial.gone_pods)
     if objection := checks.check(trial, proposal):
         return objection.refusal or reasons.Rejection(demand.gang.name, reasons.Reason.QUEUED)
     return proposal

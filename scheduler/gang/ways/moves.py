@@ -38,7 +38,7 @@ class Mover:
     again_at: float = math.inf
     _in_the_way: dict[object, list[holdings.Holding]] = field(default_factory=dict)
 
-    def has_turn(self, entry: queues.Waiting) -> bool:
+    def may_search(self, entry: queues.Waiting) -> bool:
         """Return whether a gang may search for moves. Only the first of equal gangs does, so they share its pauses."""
         notices, equals = self.state.notices, (each for _, _, each in self.state.queue.equals[entry.equals])
         first = next((each for each in equals if not (each.absent or each.gang.name in notices.postponed)), entry)
@@ -155,14 +155,14 @@ def propose(
     state: StateView, entry: queues.Waiting, among: Sequence[victim_search.Running] | None = None
 ) -> Proposal | None:
     """Propose the cheapest moves for a waiting gang, by default among all gangs that it may move."""
-    demand, holders = demands.of_waiting(entry), state.eviction_context(state.now)
+    demand, context = demands.of_waiting(entry), state.eviction_context(state.now)
 
     def unreserved(moved: gangs.Gang, _: object) -> gangs.Gang:
         return gangs.closed_to(moved, exclusions.against_move(state, entry, moved))
 
     def search(request: gangs.Gang) -> drafts.Result:
         restrict = unreserved if among is None else None  # `describe` has restricted the others.
-        plan = move_search.find_moves(placing.search_for(state, request), request, holders, among, restrict)
+        plan = move_search.find_moves(placing.search_for(state, request), request, context, among, restrict)
         if plan is None:
             return None
         return drafts.finish(state, Proposal(Way.MOVE, demand, request, plan.placement, moves=plan.moves))

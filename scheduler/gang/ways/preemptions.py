@@ -32,13 +32,13 @@ def of_gangs(search: VictimSearch) -> Proposal | None:
     if (other := of_unplanned_pods(search, below=top)) or state.foreign.least >= top:
         return other or found
     pods = _preemptible(search) & state.foreign.preemptible(state.scoring.topology.row, top)
-    other = _uncontested(state, replace(search, pods=pods).propose()) if pods else None
+    other = _uncontested(state, replace(search, gone_pods=pods).propose()) if pods else None
     return other if other and max((each.gang.victim_priority for each in other.victims), default=top) < top else found
 
 
 def with_other_pods(search: VictimSearch) -> Proposal | None:
     """Propose a preemption for which the devices of gangs are not enough, and non-gang pods have to go too."""
-    if not search.state.config.preempt or search.fits_soon or search.only_ending:
+    if not search.state.config.preempt or search.fits_soon or search.ending_gangs_suffice:
         return None
     return next(filter(None, (_uncontested(search.state, each) for each in _with_ever_more_pods(search))), None)
 
@@ -72,8 +72,8 @@ def of_unplanned_pods(search: VictimSearch, below: float = math.inf) -> Proposal
     """Propose nodes on which kube-scheduler preempts unplanned pods with devices, `below` a priority. No gang is evicted."""
     if (
         not unplanned_victims.are_possible(search.state, search.request)
-        or search.holders.held_back
-        or search.only_ending
+        or search.context.quota_blocked
+        or search.ending_gangs_suffice
     ):
         return None
     pods = _fewest_unplanned(search, (), below)
@@ -99,7 +99,7 @@ def of_terminating_pods(search: VictimSearch) -> Proposal | None:
     elastic = (each for each in state.held if each.gang.min_member or each.gang.division.min_pods)
     lowest = min([state.queue.lowest_priority(), *(each.gang.priority for each in elastic)])
     is_wanted = state.now < state.notices.takes_ending_until or (state.config.preempt and lowest < request.priority)
-    if not is_wanted or search.has_followers or search.holders.held_back:
+    if not is_wanted or search.has_followers or search.context.quota_blocked:
         return None
     return free_capacity.propose(state, Way.TERMINATING, search.demand, request, state.foreign.ending)
 
@@ -120,8 +120,8 @@ class _WithMembers(VictimSearch):
         for _ in range(CONTESTED_SEARCHES):
             if (found := super().draft(request, weaker, pods | hoped)) is None:
                 break
-            found = replace(found, pods=self.with_terminating(pods) | self.members_of(found.victims))
-            staying = _on_nodes_of(self.state, found, hoped - found.pods)
+            found = replace(found, gone_pods=self.with_terminating(pods) | self.members_of(found.victims))
+            staying = _on_nodes_of(self.state, found, hoped - found.gone_pods)
             if not staying or checks.is_free(found.trial(self.state), found):
                 return found
             hoped -= staying
@@ -142,7 +142,7 @@ class _ForMembers(_WithMembers):
                 theirs[name].append(taken)
         whole = {each.gang.name: each for each in weaker if not each.keeps}
         larger = [replace(each, grants=(*each.grants, *theirs[name])) for name, each in whole.items()]
-        plan = eviction_search.preempt(state.search.on(self.free(pods)), self.new_pods(request), larger, self.holders)
+        plan = eviction_search.preempt(state.search.on(self.free(pods)), self.new_pods(request), larger, self.context)
         if isinstance(plan, reasons.Rejection):
             return None
         gone, chosen = self.members_of(plan.victims), [whole[each.gang.name] for each in plan.victims]
@@ -153,7 +153,7 @@ class _ForMembers(_WithMembers):
         victims = [each for each in found.victims if each.gang.name not in owners] + [
             whole[name] for name in sorted(owners)
         ]
-        return replace(found, victims=victims, pods=pods | self.members_of(victims))
+        return replace(found, victims=victims, gone_pods=pods | self.members_of(victims))
 
 
 class _OverUnplanned(VictimSearch):
@@ -166,7 +166,7 @@ class _OverUnplanned(VictimSearch):
                 break
             if victims := self._with_neighbours(found, weaker):
                 return replace(
-                    found, victims=victims, pods=_fewest_unplanned(self, victims) | self.state.foreign.ending
+                    found, victims=victims, gone_pods=_fewest_unplanned(self, victims) | self.state.foreign.ending
                 )
             pods -= _on_nodes_of(self.state, found, pods)
         return None
@@ -179,7 +179,7 @@ class _OverUnplanned(VictimSearch):
 
         def suffice(*some: victim_search.Running) -> bool:
             free = self.free(self._unplanned_without(some) | self.state.foreign.ending, victim_search.grants_of(some))
-            may_fit = victim_search.quota(some) >= self.holders.lacking(weaker) and self.fits(free)
+            may_fit = victim_search.quota(some) >= self.context.lacking(weaker) and self.fits(free)
             return may_fit and isinstance(self.fit(found.request, free), placements.Placement)
 
         if suffice(*found.victims):
@@ -192,6 +192,6 @@ class _OverUnplanned(VictimSearch):
         for each in near:
             del victims[each.gang.name]
             if not suffice(*victims.values()):
-                parts = self.holders.divisible(each) if self.state.config.shrink else None
+                parts = self.context.divisible(each) if self.state.config.shrink else None
                 victims[each.gang.name] = (parts and parts.least_loss(partial(suffice, *victims.values()))) or each
         return [*victims.values()]

@@ -36,7 +36,7 @@ class Proposal:
     ----------
     request, placement
         The gang as it was placed, and where. Both may include followers, which get no devices yet.
-    pods : frozenset of str
+    gone_pods : frozenset of str
         The non-gang pods that count as gone: they terminate, go with a victim, or kube-scheduler preempts them.
     victims, reason, candidates
         The gangs that lose pods, why, and all gangs among which they were chosen.
@@ -50,7 +50,7 @@ class Proposal:
     demand: Demand
     request: gangs.Gang
     placement: placements.Placement
-    pods: frozenset[str] = frozenset()
+    gone_pods: frozenset[str] = frozenset()
     victims: Sequence[victim_search.Running] = ()
     reason: effects.Eviction = effects.Eviction.MOVED
     candidates: Sequence[victim_search.Running] = ()
@@ -71,4 +71,4 @@ class Proposal:
 
     def trial(self, state: StateView) -> Trial:
         """Return the cluster after the evictions, before anything is placed."""
-        return Trial(state, self.evicted, self.pods)
+        return Trial(state, self.evicted, self.gone_pods)

@@ -80,7 +80,7 @@ def fits(state: StateView, demand: Demand, without: holdings.Holding | None = No
 
 def is_possible_soon(state: StateView, demand: Demand) -> bool:
     """Return whether a running gang's new pods are within quota, and will fit once the terminating pods are gone."""
-    soon = Trial(state, pods=frozenset(state.foreign.ending))
+    soon = Trial(state, gone_pods=frozenset(state.foreign.ending))
     return exclusions.beyond_quota(state, demand.gang) is None and fits(soon.view, demand)
 
 

@@ -43,7 +43,7 @@ def propose(mover: moves.Mover, entry: queues.Waiting, preemptor: victims.Victim
     step: dict[gangs.ServiceName, defragmentation.Move] = {}
     for each in plan.moves:
         together = *step.values(), each
-        exceeds_budget = step and preemptor.holders.shared.excess(other.running.gang.name for other in together)
+        exceeds_budget = step and preemptor.context.shared.excess(other.running.gang.name for other in together)
         if not exceeds_budget and bulk.are_free(state.snapshot, _targets(together)):
             step.setdefault(_service(each.running.gang), each)
     if not (chosen := [*step.values()]):
@@ -82,7 +82,7 @@ def _search(mover: moves.Mover, entry: queues.Waiting, preemptor: victims.Victim
     if (rests or mover.searches >= move_search.SEARCHES) and not has_notice:
         mover.again_at = min(mover.again_at, state.now + move_search.SEARCH_REST_S)
         return None
-    own = rights.Rights(entry.gang, preemptor.holders)
+    own = rights.Rights(entry.gang, preemptor.context)
     if not (own.standing.is_covered and (able := _candidates(mover, own))):
         return None
     weaker = [each for each, right in own.every() if not (right.keeps or each in able)]
@@ -113,10 +113,10 @@ def _candidates(mover: moves.Mover, own: rights.Rights) -> list[holdings.Holding
 
 def _plan(state: StateView, entry: queues.Waiting, able: Held, gone: Held, gang: gangs.Gang) -> drafts.Result:
     """Plan the moves with which a gang fits once it has preempted `gone`. No replacement counts on their nodes."""
-    holders, demand = state.eviction_context(state.now), demands.of_waiting(entry)
-    preempted = [holders.running(each.gang) for each in gone]
+    context, demand = state.eviction_context(state.now), demands.of_waiting(entry)
+    preempted = [context.running(each.gang) for each in gone]
     free = state.capacity.open_soon(gang, freed := victim_search.grants_of(preempted))
-    if free.free_gpus < entry.shape.whole_gpus or not holders.ledger_without(preempted).allows(entry.gang):
+    if free.free_gpus < entry.shape.whole_gpus or not context.ledger_without(preempted).allows(entry.gang):
         return None
     closed = exclusions.closed_to_moves(state, entry).union(state.capacity.nodes_of(freed), state.faults.signals)
     among = [running for each in able if (running := _describe(state, each, free, closed))]
@@ -128,7 +128,7 @@ def _plan(state: StateView, entry: queues.Waiting, able: Held, gone: Held, gang:
 
     for _ in range(ATTEMPTS):
         tried.clear()
-        plan = move_search.find_moves(state.search.on(free), gang, holders, among, restrict)
+        plan = move_search.find_moves(state.search.on(free), gang, context, among, restrict)
         if plan or not tried:
             break
         among = [each for each in among if each.gang.name != tried[-1]]

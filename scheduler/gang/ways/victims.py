@@ -30,21 +30,21 @@ Plan = preemption.Preemption
 
 @dataclass(eq=False)
 class VictimSearch:
-    """Finds the gangs to preempt for a demand, once some non-gang `pods` are gone. Valid while the state does not change."""
+    """Finds the gangs to preempt for a demand, without the non-gang `gone_pods`. Valid while the state does not change."""
 
     state: StateView
     demand: Demand
-    pods: frozenset[str] = frozenset()
+    gone_pods: frozenset[str] = frozenset()
 
     def __post_init__(self) -> None:
         self.request = self.request_without(())
-        self.holders = demands.eviction_context(self.state, self.demand)
+        self.context = demands.eviction_context(self.state, self.demand)
         self.has_followers = self.request.size > self.demand.gang.size
 
     def propose(self) -> Proposal | None:
         """Propose the cheapest victims from the first set of candidates that has enough."""
         for reason, weaker in () if self.fits_soon else self.candidate_sets():
-            if self.only_ending:
+            if self.ending_gangs_suffice:
                 weaker = [each for each in weaker if self.state.held[each.gang.name].ending]
             if not (weaker and self._may_suffice(reason, weaker)):
                 continue
@@ -55,14 +55,14 @@ class VictimSearch:
             found = self._beside_unlent(found, reason)
             if (entry := self.demand.entry) is None or not self._leaves_victims_idle(found):
                 return found
-            if standings.Standing(self.request, self.holders).is_covered:
+            if standings.Standing(self.request, self.context).is_covered:
                 return found if self.state.now >= unlent_swaps.allowed_from(self.state, entry) else None
         return None
 
     def takes_covered_jobs(self, proposal: Proposal) -> bool:
         """Return whether a proposal exchanges covered jobs for borrowers. Moves that suffice go before that."""
-        is_reclaim = proposal.reason is effects.Eviction.RECLAIMED and not self.only_ending
-        return is_reclaim and bool(rights.Rights(self.request, self.holders, shrink=True).exchanged(proposal.victims))
+        is_reclaim = proposal.reason is effects.Eviction.RECLAIMED and not self.ending_gangs_suffice
+        return is_reclaim and bool(rights.Rights(self.request, self.context, shrink=True).exchanged(proposal.victims))
 
     def _best_among(self, reason: effects.Eviction, weaker: Candidates) -> Proposal | None:
         found = drafts.on_accepted_models(self.state, self.request, partial(self._as_preferred, reason, weaker))
@@ -70,7 +70,9 @@ class VictimSearch:
 
     def candidate_sets(self) -> Iterator[tuple[effects.Eviction, Candidates]]:
         config = self.state.config
-        sets = candidates.victim_sets(self.request, self.holders, shrink=config.shrink, only_first=not config.preempt)
+        sets = candidates.victim_sets(
+            self.request, self.context, shrink=config.shrink, without_preemption=not config.preempt
+        )
         return (each for each in sets if each[0] is effects.Eviction.PREEMPTED) if self.awaits_nodes else sets
 
     def _as_preferred(self, reason: effects.Eviction, weaker: Candidates, request: gangs.Gang) -> drafts.Result:
@@ -78,7 +80,9 @@ class VictimSearch:
         found = self._among(reason, weaker, request)
         if not (isinstance(found, Proposal) and (rivals := self._as_cheap(found))):
             return found
-        choice = preferences.Choice(self.state, self.demand, self.free(found.pods, victim_search.grants_of(rivals)))
+        choice = preferences.Choice(
+            self.state, self.demand, self.free(found.gone_pods, victim_search.grants_of(rivals))
+        )
         for preference in (*preferences.PREFERENCES, preferences.faster_nodes):
             narrower, better = preference(choice, request, found.placement)
             if narrower is not request and better.nodes != found.placement.nodes:
@@ -101,7 +105,7 @@ class VictimSearch:
         state, excluded = self.state, set[str]()
         last_resort: drafts.Result = None
         for _ in range(CONTESTED_SEARCHES):
-            if (draft := self.draft(gangs.closed_to(request, excluded), weaker, self.pods)) is None:
+            if (draft := self.draft(gangs.closed_to(request, excluded), weaker, self.gone_pods)) is None:
                 break
             found = drafts.finish(state, draft := replace(draft, reason=reason, candidates=weaker))
             if isinstance(found, Proposal) or found.rule == checks.ONE_MODEL:
@@ -131,9 +135,9 @@ class VictimSearch:
     def cheapest(self, search: searches.Search, request: gangs.Gang, weaker: Candidates) -> Plan | None:
         """Choose the victims that lose least, for the pods that the demand does not keep."""
         new = self.new_pods(request)
-        plan = eviction_search.preempt(search, new, weaker, self.holders)
-        if eviction_search.is_uneven(search, new, plan, self.holders):
-            plan = eviction_search.preempt_evenly(search, new, weaker, self.holders)
+        plan = eviction_search.preempt(search, new, weaker, self.context)
+        if eviction_search.is_uneven(search, new, plan, self.context):
+            plan = eviction_search.preempt_evenly(search, new, weaker, self.context)
         least = self._lessened(search, new, plan, weaker)
         if least is None or self.demand.entry:
             return least
@@ -148,7 +152,7 @@ class VictimSearch:
     def _lessened(
         self, search: searches.Search, new: gangs.Gang, plan: Plan | reasons.Rejection, weaker: Candidates
     ) -> Plan | None:
-        less = partial_victims.lessened(search, new, plan, weaker, self.holders) if self.state.config.shrink else plan
+        less = partial_victims.lessened(search, new, plan, weaker, self.context) if self.state.config.shrink else plan
         return less if isinstance(less, Plan) else None
 
     def _beside_kept_pods(self, search: searches.Search, request: gangs.Gang, plan: Plan) -> Plan | None:
@@ -163,19 +167,19 @@ class VictimSearch:
         last = 4 * holdings.BELOW_ALL
         order = {each.gang.name: self._importance(each) + last * bool(each.broken) for each in weaker}
         return blocking_gangs.LeavingGangs(
-            search, asked, self.state.held, order, self.holders.lacking(weaker), self.fit
+            search, asked, self.state.held, order, self.context.lacking(weaker), self.fit
         )
 
     def _importance(self, victim: victim_search.Running) -> float:
-        return self.holders.importance(victim.gang.name, self.request)
+        return self.context.importance(victim.gang.name, self.request)
 
     def _loss(self, found: Plan | Proposal) -> tuple[bool, float, int]:
-        return eviction_search.loss(found.victims, self.request, self.holders)
+        return eviction_search.loss(found.victims, self.request, self.context)
 
     def _may_suffice(self, reason: effects.Eviction, weaker: Candidates) -> bool:
         """Return False if a search is futile. Near their fair shares, tenants have many candidates and can lose few."""
         return reason is not effects.Eviction.FAIR_SHARE or candidates.may_suffice_fairly(
-            self.free(self.pods | self.state.foreign.ending), self.request, weaker, self.holders
+            self.free(self.gone_pods | self.state.foreign.ending), self.request, weaker, self.context
         )
 
     def _may_insist(self, draft: Proposal) -> bool:
@@ -190,7 +194,7 @@ class VictimSearch:
             for grant in each.grants:
                 on_node.setdefault(grant.node, {})[each.gang.name] = each
         for row in sorted(on_node.keys() - set(draft.placement.nodes))[: competing_pods.SPARE_NODES]:
-            if candidates.is_fair(self.request, [*(victims | on_node[row]).values()], self.holders):
+            if candidates.is_fair(self.request, [*(victims | on_node[row]).values()], self.context):
                 victims |= on_node[row]
         freed = victim_search.grants_of(victims.values())
         return not competing_pods.lost_nodes(self.state, self.request, freed, draft.needed)
@@ -215,7 +219,7 @@ class VictimSearch:
         """Keep a gang that only lacks quota off the nodes of larger victims, so that they can return there."""
         needs = sum(grant.gpu_milli for grant in found.needed)
         is_smaller = any(sum(grant.gpu_milli for grant in each.grants) > needs for each in found.victims)
-        if not (self.holders.held_back and is_smaller) or self.request.has_pod_rules:
+        if not (self.context.quota_blocked and is_smaller) or self.request.has_pod_rules:
             return found
         answer = placing.place(self.state, self.demand, self.request)
         if isinstance(answer, reasons.Rejection) or one_model.unwanted(self.state, answer):
@@ -228,7 +232,7 @@ class VictimSearch:
     def request_without(self, gone: Collection[str]) -> gangs.Gang:
         """Return the request once the named gangs are gone. A preemptor borrows nothing for its optional pods."""
         request = placing.request_of(self.state, self.demand, gone)
-        return self.state.ledger.startable(request, own=True) if self.demand.entry else request
+        return self.state.ledger.trimmed_to_quota(request, own=True) if self.demand.entry else request
 
     def new_pods(self, request: gangs.Gang) -> gangs.Gang:
         kept = self.demand.kept
@@ -262,31 +266,31 @@ class VictimSearch:
         state = self.state
         if not (state.supply.autoscaled and state.ledger.quotas):
             return False
-        if self.holders.held_back and (not self.lacks_unlent or self.fits(self.free(self.pods))):
+        if self.context.quota_blocked and (not self.lacks_unlent or self.fits(self.free(self.gone_pods))):
             return False
         return added_nodes.are_awaited(state, self.new_pods(self.request))
 
     @cached_property
     def lacks_unlent(self) -> bool:
         """Whether the demand has quota, but the free GPUs are too few without those that other tenants do not lend."""
-        return bool(self.holders.held_back and self.holders.ledger.shortage(self.holders.held_back))
+        return bool(self.context.quota_blocked and self.context.ledger.refusal_for_unlent(self.context.quota_blocked))
 
     @cached_property
     def fits_soon(self) -> bool:
         """Whether the demand fits once the terminating pods are gone. False if it fits now and only lacks quota."""
         ending = self.state.foreign.ending
-        if not ending or self.lacks_unlent or (self.holders.held_back and self.fits(self.free(self.pods))):
+        if not ending or self.lacks_unlent or (self.context.quota_blocked and self.fits(self.free(self.gone_pods))):
             return False
-        return self.fits(self.free(self.pods | ending))
+        return self.fits(self.free(self.gone_pods | ending))
 
     @cached_property
-    def only_ending(self) -> bool:
+    def ending_gangs_suffice(self) -> bool:
         """Whether gangs that are already terminating free enough, so that no other may be evicted."""
-        holders = self.holders
+        context = self.context
         ending = [each for each in self.state.held if each.ending and each.gang.name != self.request.name]
-        if ending and holders.held_back:
-            after = holders.ledger_without(holders.running(each.gang) for each in ending)
-            if not (self.lacks_unlent and after.allows(holders.held_back)):
+        if ending and context.quota_blocked:
+            after = context.ledger_without(context.running(each.gang) for each in ending)
+            if not (self.lacks_unlent and after.allows(context.quota_blocked)):
                 return False
         freed = [grant for each in ending for grant in each.placement.grants]
-        return bool(freed) and self.fits(self.free(self.pods | self.state.foreign.ending, freed))
+        return bool(freed) and self.fits(self.free(self.gone_pods | self.state.foreign.ending, freed))

@@ -85,7 +85,9 @@ def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: in
     refusal = ctx.machine.ledger.refusal(whole)
     if refusal is not None and refusal.permanent and all(tenant == own.tenant for _, tenant in asked):
         return (
-            Cause("LargerFleet") if ctx.machine.ledger.shortage(whole) else Cause.of("LargerQuota", tenant=own.tenant)
+            Cause("LargerFleet")
+            if ctx.machine.ledger.refusal_for_unlent(whole)
+            else Cause.of("LargerQuota", tenant=own.tenant)
         )
     if needed < len(asked) and len({request for request, _ in asked}) > 1:
         return None  # other pods than the smallest might fit
@@ -138,9 +140,9 @@ def _victims(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], now: float)
     machine = ctx.machine
     if not (machine.config.preempt and own.preempts):
         return set()
-    holders = machine.eviction_context(now)
+    context = machine.eviction_context(now)
     evicting = [own, *filter(None, _peers(ctx, waiting))]
-    every = (candidates.victim_sets(each, holders, shrink=machine.config.shrink) for each in evicting)
+    every = (candidates.victim_sets(each, context, shrink=machine.config.shrink) for each in evicting)
     return {victim.gang.name for sets in every for _, weaker in sets for victim in weaker}
 
 

@@ -206,7 +206,7 @@ def _regain_minimum(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: flo
 
 def _grow_partly(ctx: Context, gang: TrackedGang, seen: ObservedGang, now: float) -> Step[None]:
     """Add as many new pods to a running gang as fit, preempting if none does. More can join after these are written."""
-    if gang.sheds(seen):
+    if gang.awaits_pod_deletion(seen):
         return
     part = fitting = partial_growths.find(ctx.machine, gang, seen)
     if fitting is None:

@@ -77,12 +77,12 @@ def check_prospects(machine):
     """The shortcut that spares a search for victims never hides one."""
     found = prospects.of(machine.ledger, machine.held, machine.now, machine.records.claimed_share)
     for entry in machine.queue.waiting.values():
-        gang, holders = (
-            machine.ledger.startable(entry.gang, own=True),
+        gang, context = (
+            machine.ledger.trimmed_to_quota(entry.gang, own=True),
             machine.eviction_context(machine.now, entry.gang),
         )
         if not found.may_have_victims(entry.gang):
-            assert not list(candidates.victim_sets(gang, holders, shrink=True)), gang.name
+            assert not list(candidates.victim_sets(gang, context, shrink=True)), gang.name
 
 
 @settings(max_examples=40, deadline=None)

@@ -165,10 +165,10 @@ def test_shortcuts_change_no_effect_with_any_settings(case, seed):
 @pytest.mark.regression
 def test_a_pass_visits_few_gangs_of_a_long_queue():
     cluster, visits = clusters.Cluster(replace(SIZE, waiting=600)), []
-    held_back = pass_reservations.PassReservations.hold_back
+    is_blocked = pass_reservations.PassReservations.is_blocked_by_quota
     for _ in range(20):
         with mock.patch.object(
-            pass_reservations.PassReservations, "hold_back", autospec=True, side_effect=held_back
+            pass_reservations.PassReservations, "is_blocked_by_quota", autospec=True, side_effect=is_blocked
         ) as spy:
             cluster.step()
         visits += [spy.call_count] if spy.called else []
@@ -184,9 +184,9 @@ def test_a_new_ground_for_preemption_needs_no_change_to_a_shortcut(monkeypatch, 
     site = teams.Teams.of(*tenants, preempt=preempt)
     victim = site.submit(team, 6)
 
-    def victim_sets(gang, holders, **_):
-        able = (each.gang for each, _ in rights.Rights(gang, holders).every())
-        yield effects.Eviction.PREEMPTED, [holders.running(each, replace(each, priority=-1)) for each in able]
+    def victim_sets(gang, context, **_):
+        able = (each.gang for each, _ in rights.Rights(gang, context).every())
+        yield effects.Eviction.PREEMPTED, [context.running(each, replace(each, priority=-1)) for each in able]
 
     def over(own, each):
         return (own.gang.name, each.gang.name) == ("chosen", victim) and rights.Right(grounds.WHIM)

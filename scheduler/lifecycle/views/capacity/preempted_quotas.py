@@ -45,17 +45,17 @@ def _victims(
         each.gang.victim_priority < gang.priority for each in machine.held
     ):
         return ()
-    holders = machine.eviction_context(machine.now, gang)
-    for _, able in candidates.victim_sets(gang, holders, shrink=machine.config.shrink):
+    context = machine.eviction_context(machine.now, gang)
+    for _, able in candidates.victim_sets(gang, context, shrink=machine.config.shrink):
         trial, victims = ledger.trial(), []
         for each in sorted((each for each in able if each.quota), key=lambda each: each.price):
-            before, after = holders.parted(each)
+            before, after = context.parted(each)
             trial.charge(before, -1)
             if after is not None:
                 trial.charge(after, +1)
             victims.append(each)
             if trial.is_within_limits(gang):
-                if candidates.is_fair(gang, victims, holders):
+                if candidates.is_fair(gang, victims, context):
                     return victims
                 break
     return ()

@@ -53,7 +53,7 @@ def needed_by(
 
     def nodes(gang: gangs.Gang, kept: replacements.Kept, freed: Sequence[snapshots.Grant]) -> set[int]:
         entry = machine.queue.waiting.get(gang.name)
-        asked = placing.asked_whole(machine, entry) if entry else placing.restricted_request(machine, gang)
+        asked = placing.request_of_waiting(machine, entry) if entry else placing.restricted_request(machine, gang)
         answer = refilling.fill(machine, machine.capacity.open_soon(gang, freed), asked, kept)
         grants = answer.grants if isinstance(answer, placements.Placement) else ()
         return {grant.node for rank, grant in enumerate(grants) if rank not in kept}
