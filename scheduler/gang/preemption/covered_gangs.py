@@ -104,8 +104,9 @@ class CoveredGangs:
             tier = quota_cover.PROTECTED if is_protected else quota_cover.ORDINARY
             amounts = {ANY: milli}
             if self.ledger.tree.by_model:
-                amounts |= self.ledger.by_model(gang.name, milli) or {model: milli}
-                amounts |= {product: each * pods // gang.size for product, each in cards.items()}
+                whole = self.ledger.by_model(gang.name, milli)
+                amounts |= whole or {model: milli}
+                amounts |= {name: whole.get(name, 0) + each * pods // gang.size for name, each in cards.items()}
             tier = quota_cover.FIXED if gang.guaranteed else tier
             yield Demand(
                 tier, rank, step > 0, start, gang.name, pods, amounts, can_borrow, pod_milli, service, gang.parents

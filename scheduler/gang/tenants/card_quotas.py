@@ -11,6 +11,9 @@ from scheduler.gang.tenants.tenant_trees import WHOLE
 from scheduler.model import gangs
 from scheduler.snapshot import snapshots
 
+UNCHARGED = cluster_models.NO_MODEL
+"""Stands for the part of `in_all` that a running gang does not hold as counted cards, or pays for as GPUs."""
+
 
 def by_alternative(models: cluster_models.ClusterModels, role: gangs.Role) -> list[dict[str, int]]:
     """Return what all pods of a role need of each product, for each alternative of its request."""
@@ -42,6 +45,19 @@ def held(models: cluster_models.ClusterModels, grants: Iterable[snapshots.Grant]
     for grant in grants if models.cards else ():
         milli.update({kind: count * WHOLE for kind, count in grant.accelerators if kind in models.cards})
     return tuple(sorted(milli.items()))
+
+
+def charged(
+    models: cluster_models.ClusterModels, gang: gangs.Gang, cards: cluster_models.Held, prepaid: Counter[str]
+) -> cluster_models.Held:
+    """Return the proportions in which `in_all` is charged to products, for a gang that holds `cards`.
+
+    `prepaid` is what the gang's charge for GPUs includes of each product, beyond the whole devices that it holds.
+    """
+    least = sum(min(sum(way.values()) for way in by_alternative(models, role)) for role in gang.roles)
+    total, due = sum(milli for _, milli in cards), Counter(dict(cards)) - prepaid
+    uncharged = max(0, in_all(models, gang) - max(total, least)) + total - due.total()
+    return (*sorted(due.items()), *([(UNCHARGED, uncharged)] if uncharged else ()))
 
 
 def requirements(tree: tenant_trees.Tree, role: gangs.Role) -> list[frozenset[str]]:

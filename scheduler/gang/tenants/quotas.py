@@ -202,21 +202,25 @@ class Ledger:
 
     def _held(self, gang: gangs.Gang) -> list[tuple[str, int]]:
         held = _divided(self.need(gang), self.on_models.get(gang.name, ()))
-        return [*held, *self.cards(gang).items()] if gang.name in self.on_cards else held
+        if gang.name not in self.on_cards:
+            return held
+        return list((Counter(dict(held)) + Counter(self.cards(gang))).items())
 
     def cards(self, gang: gangs.Gang) -> Mapping[str, int]:
         """Return what a gang, or a part of one, is charged for counted cards. A waiting gang may get any alternative."""
         if gang.name not in self.on_models:
             return card_quotas.most(self.tree.models, gang.roles)
         held = self.on_cards.get(gang.name)
-        return dict(_divided(card_quotas.in_all(self.tree.models, gang), held)) if held else {}
+        parts = _divided(card_quotas.in_all(self.tree.models, gang), held) if held else ()
+        return {product: milli for product, milli in parts if product != card_quotas.UNCHARGED}
 
-    def record_devices(self, name: str, gpus: cluster_models.Held, grants: Iterable[snapshots.Grant]) -> None:
+    def record_devices(self, gang: gangs.Gang, gpus: cluster_models.Held, grants: Iterable[snapshots.Grant]) -> None:
         """Record the GPU models and the counted cards of a gang, before `book` charges for them."""
-        self.on_models[name] = gpus
-        # If some pods have a product as whole devices, all pods are charged for it as GPUs already.
-        if cards := tuple(each for each in card_quotas.held(self.tree.models, grants) if each[0] not in dict(gpus)):
-            self.on_cards[name] = cards
+        self.on_models[gang.name] = gpus
+        if cards := card_quotas.held(self.tree.models, grants):
+            # A pod that could have had whole cards is charged for GPUs, even if it got counted ones.
+            prepaid = Counter(dict(_divided(self.need(gang), gpus))) - Counter(dict(gpus))
+            self.on_cards[gang.name] = card_quotas.charged(self.tree.models, gang, cards, prepaid)
 
     def release(self, gang: gangs.Gang, now: float) -> None:
         """Book the end of a running gang, and forget its devices."""
@@ -284,8 +288,12 @@ class Ledger:
         roles = [(self.tree.models.usable(role.request), role_milli(role)) for role in gang.roles]
         needs = {model: sum(milli for own, milli in roles if model in own) for usable, _ in roles for model in usable}
         if cards := card_quotas.most(self.tree.models, gang.roles):
-            for product, milli in cards.items():
-                needs[product] = max(needs.get(product, 0), milli * self.tree.names(gang.tenant, product))
+            for product in cards:
+                needs.setdefault(product, 0)
+            for role, (usable, as_gpus) in zip(gang.roles, roles, strict=True):
+                for product, milli in card_quotas.most(self.tree.models, (role,)).items():
+                    if self.tree.names(gang.tenant, product):  # One pod has a product either whole or counted.
+                        needs[product] += max(0, milli - as_gpus) if product in usable else milli
             sets = (each for role in gang.roles for each in card_quotas.requirements(self.tree, role))
             return [{model: needs[model] for model in sorted(each)} for each in sets]
         return [{model: needs[model] for model in sorted(usable)} for usable, _ in roles if usable]
@@ -442,7 +450,8 @@ class Ledger:
         never = idle.excess(gang) if had is None else accounts.NONE
         found = never if never.milli else self.excess(gang, had)
         if found.model in (cards := self.cards(minimum(gang) if had is None else gang)):
-            need = cards[found.model] - (0 if had is None else self.on_model(had, found.model))
+            model = found.model
+            need = cards[model] if had is None else self.on_model(gang, model) - self.on_model(had, model)
         if self._is_of_cluster(found):
             ever = never.milli > 0
             causes = quota_causes.of_unlent(idle.use if ever else self.use, gang.tenant, found, need, ever)
