@@ -26,6 +26,8 @@ class Statement:
     total: Hours
     rows: dict[tuple[str, ...], Hours]
     periods: dict[tuple[float, float], Hours]
+    omitted_in_part: frozenset[str] = frozenset()
+    """The products in `omitted` that have hours too, because other nodes have them as whole devices."""
 
 
 def of(
@@ -58,6 +60,7 @@ def of(
         total=_hours(total, whole),
         rows={names: _hours(rows[names], whole) for names in sorted(rows, key=lambda names: (not names[0], names))},
         periods=periods,
+        omitted_in_part=whole.omitted.intersection(key.model for key in whole.gpu_s),
     )
 
 

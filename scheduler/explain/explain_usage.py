@@ -101,7 +101,10 @@ def _notes(summed: statements.Statement) -> list[str]:
             "scheduler's leader changed."
         )
     if summed.omitted:
-        kinds = ", ".join(summed.omitted)
+        kinds = ", ".join(
+            f"{kind} (only the cards beside GPUs)" if kind in summed.omitted_in_part else kind
+            for kind in summed.omitted
+        )
         notes.append(f"These time slices, partitions or other devices are not counted, not even in the total: {kinds}.")
     if summed.total["missing"]:
         notes.append("Missing hours are those in which no scheduler was recording usage.")

@@ -164,6 +164,8 @@ class Accounts:
         if self.tree.models.is_only_counted(model):
             is_stated = model in node.stated or (node.has_children and node.limit(model).nominal > 0)
             return not is_stated or self.of(name, model) + milli <= node.limit(model).nominal
+        if milli > 0 and node.limit(model) is tenant_trees.SHUT:
+            return False
         stated = [each for each in (ANY, model) if each in node.stated] or [ANY]
         return all(self.of(name, each) + milli <= node.limit(each).nominal for each in stated)
 

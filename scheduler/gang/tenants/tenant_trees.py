@@ -279,8 +279,9 @@ class _Builder:
         if self.autoscaled and any(map(_is_limited_by_percent, tenant.quotas)):
             self._report(name, Cause("PercentOfPresentNodes"))
         if tenant.quotas and ANY not in limits:  # The tenant may use only the models that it lists.
+            # Counted cards are not borrowed from a quota that omits their product, although whole ones are barred.
+            stated = frozenset(limits).union(self.models.gpus.keys() - self.models.cards.keys())
             limits = dict.fromkeys(self.models.gpus, SHUT) | limits
-            stated = frozenset(limits)
             of_gpus = [limit for model, limit in limits.items() if not self.models.is_only_counted(model)]
             nominal, ceiling, withheld = (sum(each[part] for each in of_gpus) for part in range(3))
             limits[ANY] = Limit(nominal, min(ceiling, UNLIMITED), withheld)
@@ -311,7 +312,8 @@ class _Builder:
         node = self.nodes[name]
         sums = {model: Limit(self._promised(name, model)) for model in (ANY, *self.models.every)}
         by_model = not self.tenants[name].quotas and all(ANY not in self.nodes[c].stated for c in self.children[name])
-        stated = frozenset(self.models.gpus) if by_model else node.stated
+        of_gpus = (model for model in self.models.gpus if model not in self.models.cards or sums[model].nominal)
+        stated = frozenset(of_gpus) if by_model else node.stated
         self.nodes[name] = replace(node, limits={**sums, **node.limits}, stated=stated)
 
     def _scale_children(self, name: str) -> None:
