@@ -4,6 +4,7 @@ A constraint that every possible choice of devices satisfies is dropped. The eng
 attributes that it supports. `gpu_layouts` handles constraints on only some of a pod's GPUs.
 """
 
+import itertools
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -87,6 +88,54 @@ def for_layouts(
     `gpu_layouts` resolves them by listing the valid assignments of requests to GPUs.
     """
     return _apart(_narrowing(specs, wanted, catalog), wanted)
+
+
+def on_suitable_nodes(
+    specs: Mapping[str, claims.Spec], wanted: tuple[needs.Need, ...], catalog: device_catalog.Catalog
+) -> tuple[needs.Need, ...] | None:
+    """Exclude the nodes whose counted cards could violate a constraint, because the engine does not choose among them.
+
+    Return None if no node is left. Constraints that also cover other devices are left to `of`.
+    """
+    for name, spec in specs.items():
+        for constraint in spec.constraints:
+            concerned = [need for need in wanted if need.claim == name and concerns(constraint, need.request)]
+            if not _are_counted(concerned):
+                continue
+            suits = _suits_by_node(constraint, concerned, catalog)
+            if not any(suits.values()):
+                return None
+            unsuited = {node for node, does in suits.items() if not does}
+            closed = replace(concerned[0], closed=tuple(sorted(unsuited.union(concerned[0].closed))))
+            wanted = tuple(closed if need is concerned[0] else need for need in wanted)
+    return wanted
+
+
+def _are_counted(concerned: Sequence[needs.Need]) -> bool:
+    return {need.kind for need in concerned} == {"accelerator"}
+
+
+def _suits_by_node(
+    constraint: Mapping[str, Any], concerned: Sequence[needs.Need], catalog: device_catalog.Catalog
+) -> dict[str, bool]:
+    """Return, for each node that has the requested counted cards, whether every choice of them satisfies a constraint."""
+    asked = sum((Counter(dict(need.cards)) for need in concerned), Counter[str]())
+    closed = {node for need in concerned for node in need.closed}
+    is_by_node = _attribute(constraint).rpartition("/")[2] in resource_slices.IDENTITIES
+    suits: dict[str, bool] = {}
+    for shape, machines in zip(catalog.shapes, catalog.machines, strict=True):
+        cards = {name: each.sort for name, each in shape.devices.items() if each.kind == "accelerator"}
+        if not asked <= Counter(cards.values()):
+            continue
+        pairs = [
+            pair
+            for pair in itertools.combinations(cards, 2)
+            if Counter(cards[name] for name in pair) <= asked  # These two can be chosen together.
+        ]
+        for alike in [(own,) for own in machines] if is_by_node else [machines]:
+            does = all(fulfilled(constraint, shape, alike[0], pair, 2) for pair in pairs)
+            suits |= {own.topology.name: does for own in alike if own.topology.name not in closed}
+    return suits
 
 
 def _narrowing(
@@ -248,8 +297,9 @@ def _devices(
         kinds[need.kind] += need.count
     if planned is None or kinds["accelerator"]:
         known = ", ".join(sorted(PLANNED))
-        what = "accelerators" if planned else "it"
-        problem = f"{what} can't be planned by Muster, which chooses GPUs and NICs by {known}"
+        problem = f"it can't be planned by Muster, which chooses GPUs and NICs by {known}"
+        if products := ", ".join(sorted({product for need in concerned for product, _ in need.cards})):
+            problem = f"Muster only counts the {products} cards beside a node's GPUs, and cannot choose among them"
         raise needs.RequestError(
             f"claim {name}: constraint on {attribute or 'no attribute'}", f"{problem}; remove the constraint"
         )
@@ -258,6 +308,8 @@ def _devices(
 
 def _always(constraint: Mapping[str, Any], concerned: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
     """Return whether every possible choice of devices, on every node, satisfies a claim constraint."""
+    if _are_counted(concerned):
+        return all(_suits_by_node(constraint, concerned, catalog).values())
     attribute = _attribute(constraint)
     total = sum(need.count for need in concerned)
     possible = _possible(concerned, catalog, attribute)

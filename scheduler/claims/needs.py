@@ -16,9 +16,6 @@ Classes = Mapping[str, device_classes.DeviceClass]
 
 UNSUITED = "no device in the cluster matches its class and selectors"
 
-CLOSED = ("gpu", "mig", "nic")
-"""The device kinds for which individual devices can be excluded. Partitions are excluded per GPU."""
-
 PLAIN = {"gpu": {"type"}, "mig": {"type", "profile"}, "nic": {"type"}}
 """For each device kind, the attributes that a selector can read without restricting the model."""
 
@@ -200,10 +197,7 @@ def exact_choices(
     if own.shares_by_memory and not milli and _is_memory_of_shares(wanted, catalog):
         milli = 1  # the size of a share is the largest fraction that it requests
     if match.are_cards and len(match.kinds) > 1:
-        if request.mode == "All":
-            _check_one_kind_per_node(where, match, catalog)
-        kinds = (replace(wanted, kind=kind) for kind in ("gpu", "accelerator"))
-        return tuple(need for own in kinds for need in _of_filter(name, request, own, milli, catalog))
+        return _whole_or_counted(name, request, wanted, milli, catalog)
     if len(match.profiles) < 2:
         return _of_filter(name, request, wanted, milli, catalog)
     each = (_of_filter(name, request, replace(wanted, profile=profile), milli, catalog) for profile in match.profiles)
@@ -211,13 +205,48 @@ def exact_choices(
     return tuple(_all_partitions(alike, wanted, catalog)) if request.mode == "All" else alike
 
 
-def _check_one_kind_per_node(where: str, match: device_catalog.Match, catalog: device_catalog.Catalog) -> None:
-    """Raise `RequestError` if whole and counted cards of one node match, because a `Need` is for only one of the two."""
-    for shape, names in zip(catalog.shapes, match.devices, strict=True):
-        if len({shape.devices[name].kind for name in names}) > 1:
-            products = " and ".join(sorted({shape.devices[name].sort for name in names}))
-            problem = f"allocationMode All matches {products} on node {shape.example}, which are of different kinds"
-            raise RequestError(where, f"{problem}; write one request for each, and select it by kind")
+def _whole_or_counted(
+    name: str, request: claims.Request, wanted: device_catalog.DeviceFilter, milli: int, catalog: device_catalog.Catalog
+) -> tuple[Need, ...]:
+    """Return the options for a request that matches both whole and counted cards. A `Need` is for only one of the two.
+
+    Nodes on which Muster cannot plan the request are excluded. Raise `RequestError` if no other node could serve it.
+    """
+    ways = _of_filter(name, request, replace(wanted, kind="gpu"), milli, catalog)
+    try:
+        ways += _of_filter(name, request, replace(wanted, kind="accelerator"), milli, catalog)
+    except RequestError:
+        if catalog.match(ways[0].wanted).most < ways[0].count:
+            raise
+    if request.mode != "All":
+        return ways
+    matching = {
+        node: [shape.devices[card] for card in cards]
+        for node, shape, cards in _by_node(catalog.match(wanted), catalog)
+        if cards
+    }
+    mixed = {node for node, cards in matching.items() if len({card.kind for card in cards}) > 1}
+    if able := tuple(
+        replace(need, closed=tuple(sorted(mixed.union(need.closed))))
+        for need in ways
+        if any(
+            cards and node not in mixed and node not in need.closed
+            for node, _, cards in _by_node(catalog.match(need.wanted), catalog)
+        )
+    ):
+        return able
+    products = " and ".join(sorted({card.sort for card in matching[min(mixed)]}))
+    problem = f"allocationMode All matches {products} on node {min(mixed)}, which are of different kinds"
+    raise RequestError(place(name, request.name), f"{problem}; write one request for each, and select it by kind")
+
+
+def _by_node(
+    match: device_catalog.Match, catalog: device_catalog.Catalog
+) -> Iterator[tuple[str, device_catalog.Shape, frozenset[str]]]:
+    """Yield the name of each node, with its shape and its matching devices."""
+    for shape, names, machines in zip(catalog.shapes, match.devices, catalog.machines, strict=True):
+        for node in (machine.topology.name for machine in machines):
+            yield node, shape, match.own.get(node, names)
 
 
 def _is_memory_of_shares(wanted: device_catalog.DeviceFilter, catalog: device_catalog.Catalog) -> bool:
@@ -312,27 +341,64 @@ def _of_filter(
     need = replace(need, sized=bool(milli) or (is_all and not wanted.capacity))
     counted = _all_of_a_node(need, match, catalog) if is_all else (need,)
     if kind == "accelerator":
-        return tuple(way for each in counted for way in _by_product(each, match, catalog))
+        return _by_product(tuple(counted), match, catalog)
     if 0 < milli < devices.WHOLE_GPU_MILLI:
         return tuple(share for each in counted for share in _shares_by_model(each, milli, catalog))
     return tuple(counted)
 
 
-def _by_product(need: Need, match: device_catalog.Match, catalog: device_catalog.Catalog) -> list[Need]:
-    """Return a variant of a request for counted cards for each mix of products that a node has, single products first.
+def _by_product(
+    wanted: Sequence[Need], match: device_catalog.Match, catalog: device_catalog.Catalog
+) -> tuple[Need, ...]:
+    """Return variants of a request for counted cards, for each mix of products that a node has, single products first.
 
-    If no node has enough cards, the only variant lets the engine explain that.
+    The engine cannot exclude single cards, so a variant excludes the nodes on which a card of its products does not
+    match. If no node has enough cards, the only variant lets the engine explain that.
+
+    Raises
+    ------
+    RequestError
+        Only such excluded nodes have enough matching cards.
     """
-    by_shape = zip(catalog.shapes, match.devices, strict=True)
-    stocks = [Counter(shape.devices[name].sort for name in names) for shape, names in by_shape]
-    fullest = max(stocks, key=lambda stock: stock.total())
+    alike: dict[tuple[device_catalog.Shape, frozenset[str]], list[str]] = {}
+    for node, shape, names in _by_node(match, catalog):
+        alike.setdefault((shape, names), []).append(node)
+    stocks, unsuited, problem = [], dict[str, set[str]](), ""
+    for (shape, names), nodes in alike.items():
+        stock = Counter(shape.devices[name].sort for name in names)
+        for name, card in _rivals(shape, "accelerator", ""):
+            if name not in names:
+                unsuited.setdefault(card.sort, set()).update(nodes)
+                if stock.pop(card.sort, 0) and len(names) >= wanted[-1].count:
+                    own = min(each for each in names if shape.devices[each].sort == card.sort)
+                    problem = f"{card.sort} ({own} of node {nodes[0]} matches and {name} does not)"
+        stocks.append((stock, set(nodes)))
+    ways = [
+        (need, mix)
+        for need in wanted
+        for mix in _mixes([stock for stock, nodes in stocks if nodes.difference(need.closed)], need.count)
+    ]
+    if problem and not ways:
+        problem = f"its selectors tell apart devices of {problem}: can't be planned by Muster"
+        raise RequestError(wanted[0].where, f"{problem}; select by an attribute that all of them share")
+    if not ways:
+        shape, names = max(alike, key=lambda each: len(each[1]))
+        ways = [(wanted[0], ((min(shape.devices[name].sort for name in names), wanted[0].count),))]
+    return tuple(
+        replace(need, cards=mix, closed=tuple(sorted(set(need.closed).union(*(unsuited.get(p, ()) for p, _ in mix)))))
+        for need, mix in ways
+    )
+
+
+def _mixes(stocks: Sequence[Counter[str]], total: int) -> list[tuple[tuple[str, int], ...]]:
+    """Return the ways to take `total` cards from one of the `stocks`, those with the fewest products first."""
     mixes = {
         tuple((product, count) for product, count in zip(sorted(stock), counts, strict=True) if count)
         for stock in stocks
-        for counts in itertools.product(*(range(min(stock[product], need.count) + 1) for product in sorted(stock)))
-        if sum(counts) == need.count
-    } or {((min(fullest), need.count),)}
-    return [replace(need, cards=mix) for mix in sorted(mixes, key=lambda mix: (len(mix), mix))]
+        for counts in itertools.product(*(range(min(stock[product], total) + 1) for product in sorted(stock)))
+        if sum(counts) == total
+    }
+    return sorted(mixes, key=lambda mix: (len(mix), mix))
 
 
 def _check_capacity(
@@ -443,9 +509,9 @@ def _meaning(
         )
     (kind,) = kinds
     profile = next(iter(match.profiles), "")
-    taken, left = _sorted(where, kind, profile, match, catalog)
     if kind == "accelerator":
         return kind, None, "", ()
+    taken, left = _sorted(kind, profile, match, catalog)
     # A request for cards always names its products. Messages then show them, and no GPU that joins later suits it.
     everything = not (left or match.are_cards or (kind == "gpu" and catalog.plugged)) and match.read <= PLAIN[kind]
     closed: tuple[str, ...] = ()
@@ -493,27 +559,15 @@ def _closed(where: str, kind: Kind, match: device_catalog.Match, catalog: device
 
 
 def _sorted(
-    where: str, kind: str, profile: str, match: device_catalog.Match, catalog: device_catalog.Catalog
+    kind: str, profile: str, match: device_catalog.Match, catalog: device_catalog.Catalog
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the models that have a matching device, and the models that have a non-matching one. They may overlap.
-
-    Raises
-    ------
-    RequestError
-        Only some counted cards of one product match. The engine cannot exclude any of them.
-    """
-    yes: dict[str, str] = {}
-    no: dict[str, str] = {}
+    """Return the models that have a matching device, and the models that have a non-matching one. They may overlap."""
+    yes, no = set[str](), set[str]()
     for shape, names in zip(catalog.shapes, match.devices, strict=True):
         for name, rival in _rivals(shape, kind, profile):
-            (yes if name in names else no).setdefault(rival.sort, f"{name} of node {shape.example}")
+            (yes if name in names else no).add(rival.sort)
         if kind == "gpu":
-            no |= dict.fromkeys(shape.unpublished.values(), "")
-    both = sorted(yes.keys() & no.keys())
-    if both and kind not in CLOSED:
-        what, first = both[0] or "this kind", f"{yes[both[0]]} matches and {no[both[0]]} does not"
-        problem = f"its selectors tell apart devices of {what} ({first}): can't be planned by Muster"
-        raise RequestError(where, f"{problem}; select by an attribute that all of them share")
+            no.update(shape.unpublished.values())
     return tuple(sorted(yes)), tuple(sorted(no))
 
 

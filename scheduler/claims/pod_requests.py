@@ -106,11 +106,42 @@ def of(
         return _device_requests(f"pod {pod.key}", specs, pod.extended, classes, catalog)
 
     def for_pod() -> tuple[requests.PodRequest, ...]:
-        ways = (_for_pod(way, pod) for way in _cached(catalog, of_devices, for_devices))
+        every = _cached(catalog, of_devices, for_devices)
+        if named := pod.nodes.named_nodes:
+            _check_named_nodes(named, every, specs, classes, catalog)
+        ways = (_for_pod(way, pod) for way in every)
         preferred, *others = itertools.islice(dict.fromkeys(ways), MAX_CHOICES)
         return (replace(preferred, alternatives=tuple(others), mixes=True) if others else preferred,)
 
     return _cached(catalog, of_devices + of_node, for_pod)[0]
+
+
+def _check_named_nodes(
+    named: frozenset[str],
+    ways: Sequence[requests.PodRequest],
+    specs: Specs,
+    classes: needs.Classes,
+    catalog: device_catalog.Catalog,
+) -> None:
+    """Raise `RequestError` if a pod is pinned to nodes whose counted cards Muster cannot plan for its claims.
+
+    `ways` merely skip such nodes, so the engine would blame the pod's node selector.
+    """
+    machines = [own for alike in catalog.machines for own in alike if own.topology.name in named]
+    if not any(own.topology.accelerators for own in machines):
+        return
+    for machine, way in itertools.product((own.topology for own in machines), ways):
+        has_cards = Counter(dict(way.accelerators)) <= Counter(card.kind for card in machine.accelerators)
+        has_gpus = not way.gpu_models or any(gpu.model.name in way.gpu_models for gpu in machine.gpus)
+        if has_cards and has_gpus and machine.name not in way.nodes.closed:
+            return
+    planned, _ = claim_drivers.split(specs, classes, catalog)
+    there = device_catalog.of(machines, catalog.drivers)
+    try:
+        constraints.of(planned, choices(planned, classes, there)[0], there)
+    except RequestError as error:
+        if not error.passing:
+            raise
 
 
 def _cached(
@@ -238,7 +269,9 @@ def choices(
         each[place] = needs.as_published(each[place], catalog, only=len(of_gpus) == 1)
     every = itertools.islice(_combinations(specs, each, catalog), MAX_CHOICES**2)
     possible = (way for way in every if gpu_layouts.are_possible(way, catalog))
-    return tuple(itertools.islice(possible, MAX_CHOICES)) or (tuple(ways[0] for ways in each),)
+    suitable = (constraints.on_suitable_nodes(specs, way, catalog) for way in possible)
+    allowed = (way for way in suitable if way is not None)
+    return tuple(itertools.islice(allowed, MAX_CHOICES)) or (tuple(ways[0] for ways in each),)
 
 
 def _combinations(

@@ -9,6 +9,9 @@ from scheduler.objects import claims, device_classes
 
 Values = list[Any]
 
+CLOSED = ("gpu", "mig", "nic")
+"""The device kinds for which individual devices can be excluded."""
+
 
 def check(name: str, spec: claims.Spec, wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> None:
     """Raise `RequestError` if Muster cannot satisfy the constraints of a ResourceClaim."""

@@ -230,6 +230,12 @@ class NodeConstraints:
         """Only the user's own node selector and required affinity, and the node affinity of the pod's volumes."""
         return NodeConstraints(tuple(each for each in self.selector if not each.passing), self.terms)
 
+    @property
+    def named_nodes(self) -> frozenset[str]:
+        """The names or hostnames to which the user has pinned the pod. Empty if it may also run on other nodes."""
+        pins = [next(filter(_names_nodes, (*self.selector, *term)), None) for term in self.terms or ((),)]
+        return frozenset(name for pin in pins if pin for name in pin.values) if all(pins) else frozenset()
+
     def without_source(self, source: causes.Source) -> "NodeConstraints":
         """Return a copy without the selector requirements that come from `source`."""
         return replace(self, selector=tuple(each for each in self.selector if each.source is not source))

@@ -11,6 +11,7 @@ import pytest
 
 from scheduler.accounting import statements
 from scheduler.common.http import extender_messages
+from scheduler.explain import explain_usage
 from scheduler.model import devices
 from tests.scenarios.device_sources import sources
 from tests.scenarios.device_sources.sources import FPGA, H100, allocated, define, furnish, request
@@ -80,6 +81,13 @@ PLACED = {
     ),
     "all, alone": ([[H100], ["MI300X"] * 3], [request(0, allocationMode="All")], cards(0, 1, 2)),
     "all, beside GPUs": ([[H100], [H100, FPGA, U280]], [request(0, allocationMode="All")], cards(0, 1)),
+    "index, FPGAs elsewhere": ([[H100, FPGA, FPGA], MI300X], [request(1, "index == 1")], cards(1)),
+    "index, the only FPGA": ([[H100, FPGA, FPGA], [H100, U280, FPGA]], [request(1, "index == 1")], cards(1)),
+    "all, two kinds elsewhere": (
+        [["MI300X", "MI300X", FPGA], ["MI300X"] * 2],
+        [request(0, allocationMode="All")],
+        cards(0, 1),
+    ),
     "more than a mask holds": ([[H100], ["Wormhole"] * 32], [request(32)], cards(*range(32))),
 }
 
@@ -104,7 +112,7 @@ REFUSED = {
     "too many": ([MI300X, MI300X], request(9), "9 MI300X cards"),
     "too many beside GPUs": ([[H100, FPGA], [H100]], request(2), FPGA),
     "a share": ([MI300X, MI300X], request(1, capacity={"requests": {"milli": "500"}}), "of type accelerator"),
-    "all of two kinds": ([MI300X, ["MI300X", FPGA]], request(0, allocationMode="All"), f"{FPGA} and MI300X"),
+    "all of two kinds": ([[H100], ["MI300X", FPGA]], request(0, allocationMode="All"), f"{FPGA} and MI300X"),
     "one counted card of several": ([[H100, FPGA, FPGA], [H100]], request(1, "index == 1"), FPGA),
     "a GPU": ([MI300X, MI300X], request(1, device_class=GPU), f"DeviceClass {GPU}"),
 }
@@ -117,6 +125,46 @@ def test_a_claim_that_cannot_be_served_is_told_what_it_asked_for(run, case: str)
     async def play(cluster: MockCluster) -> None:
         await furnish(cluster, *products)
         assert not await start(cluster, "train", define(cluster, 1, asked))
+        assert words in scenarios.message(cluster, "job-train")
+
+    run(play)
+
+
+CONSTRAINED = {
+    "distinct products": ([[FPGA] * 4, [H100, FPGA, FPGA, U280]], {"distinctAttribute": f"{GPU}/productName"}, (0, 2)),
+    "one product": ([["MI300X"], [H100, U280, FPGA, FPGA]], {"matchAttribute": f"{GPU}/productName"}, (1, 2)),
+    "one kind": ([[H100, FPGA, "Gaudi3"], [H100, FPGA, U280]], {"matchAttribute": f"{GPU}/kind"}, (0, 1)),
+    "one NUMA node": ([[H100, FPGA, *["Gaudi3"] * 3, FPGA], [H100, FPGA, FPGA]], {"matchAttribute": NUMA}, (0, 1)),
+    "no node": ([[H100], [H100, FPGA, FPGA]], {"distinctAttribute": f"{GPU}/productName"}, ()),
+}
+
+
+@pytest.mark.parametrize("case", CONSTRAINED)
+def test_counted_cards_satisfy_a_constraint_or_the_message_names_it(run, case: str) -> None:
+    products, constraint, expected = CONSTRAINED[case]
+
+    async def play(cluster: MockCluster) -> None:
+        _, second = await furnish(cluster, *products)
+        asked = request(2, 'kind == "fpga"' if case == "one NUMA node" else "")
+        given = await start(cluster, "train", define(cluster, 1, asked, constraints=[constraint]))
+        assert given == [(second, name) for name in cards(*expected)]
+        assert given or f"constraint on {GPU}/productName" in scenarios.message(cluster, "job-train")
+
+    run(play)
+
+
+@pytest.mark.parametrize(
+    ("asked", "constraints", "words"),
+    [
+        (request(1, "index == 1"), [], f"tell apart devices of {FPGA}"),
+        (request(2), [{"distinctAttribute": f"{GPU}/productName"}], f"constraint on {GPU}/productName"),
+    ],
+    ids=["selector", "constraint"],
+)
+def test_a_pod_that_is_pinned_to_a_skipped_node_is_told_why(run, asked: dict, constraints: list, words: str) -> None:
+    async def play(cluster: MockCluster) -> None:
+        _, second = await furnish(cluster, ["MI300X", "MI325X"], [H100, FPGA, FPGA])
+        assert not await start(cluster, "train", define(cluster, 1, asked, constraints=constraints), node=second)
         assert words in scenarios.message(cluster, "job-train")
 
     run(play)
@@ -238,6 +286,19 @@ def test_an_fpga_beside_gpus_counts_only_against_a_quota_that_names_it(
     run(play)
 
 
+def test_a_quota_that_omits_a_product_borrows_no_counted_cards_and_gets_no_whole_ones(run) -> None:
+    async def play(cluster: MockCluster) -> None:
+        await furnish(cluster, [H100, FPGA], [FPGA])
+        sources.add_tenant(cluster, "a", {"gpuModel": H100, "nominal": 8})
+        both = define(cluster, 1, request(1, device_class=GPU), request(1))
+        assert len(await start(cluster, "both", both, tenant="a")) == 2
+        assert not await start(cluster, "whole", define(cluster, 2, request(1)), tenant="a")
+        status = sources.tenant_status(cluster, "a")
+        assert not any(float(each.get("borrowed", 0)) for each in (status, *status["gpuModels"])), status
+
+    run(play)
+
+
 def test_an_owner_reclaims_fpgas_from_a_tenant_whose_quota_does_not_name_them(run) -> None:
     async def play(cluster: MockCluster) -> None:
         await furnish(cluster, [H100, FPGA], [H100])
@@ -283,6 +344,16 @@ def test_gpu_hours_include_whole_cards_and_name_counted_ones_as_missing(run) -> 
         statement = statements.of(cluster.home.scheduler.loop.current_account(), ("model",))
         assert statement.rows["", "", "MI300X"]["used"] == pytest.approx(4, rel=0.01)
         assert statement.omitted == [FPGA]
+
+    run(play)
+
+
+def test_gpu_hours_say_which_cards_of_a_product_are_missing(run) -> None:
+    async def play(cluster: MockCluster) -> None:
+        await furnish(cluster, [H100, FPGA, U280], [FPGA])
+        await asyncio.sleep(60)
+        notes = explain_usage._notes(statements.of(cluster.home.scheduler.loop.current_account(), ()))
+        assert f"{FPGA} (only the cards beside GPUs), {U280}." in "".join(notes)
 
     run(play)
 
