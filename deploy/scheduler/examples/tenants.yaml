@@ -7,7 +7,7 @@ spec:
 ---
 apiVersion: muster.dev/v1alpha1
 kind: Tenant
-metadata: {name: vision}
+metadata: {name: biology}
 spec:
   parent: sciences
   weight: 2
@@ -15,13 +15,13 @@ spec:
 ---
 apiVersion: muster.dev/v1alpha1
 kind: Tenant
-metadata: {name: speech}
+metadata: {name: physics}
 spec:
   parent: sciences
 ---
 apiVersion: muster.dev/v1alpha1
 kind: Tenant
-metadata: {name: serving}
+metadata: {name: products}
 spec:
   namespaces: [chat, search]
   quotas:

@@ -39,7 +39,7 @@ KUBECTL.add_argument("words", nargs="*")
 KUBECTL.add_argument("-f", dest="files", action="append", default=[])
 for flags in (("-n", "--namespace"), ("-o",), ("-p",), ("--type",), ("--field-selector",)):
     KUBECTL.add_argument(*flags, default="")
-for flag in ("--overwrite", "--current"):
+for flag in ("--overwrite", "--current", "--ignore-not-found"):
     KUBECTL.add_argument(flag, action="store_true")
 
 
@@ -117,7 +117,9 @@ class Reader:
             case "delete":
                 named = [(item["kind"], item["metadata"]["name"]) for item in objects(*args.files)] or [args.words]
                 for kind, name in named:
-                    self.cluster.server.objects.delete(self.cluster.target(self._storage(kind, args), name), {})
+                    storage = self._storage(kind, args)
+                    if not args.ignore_not_found or self._exists(storage, name):
+                        self.cluster.server.objects.delete(self.cluster.target(storage, name), {})
             case "patch":
                 self._patch(args, args.words[1], json.loads(args.p))
             case _:
@@ -170,9 +172,12 @@ class Reader:
         narrow = (each for each in crd["spec"]["versions"][0]["additionalPrinterColumns"] if not each.get("priority"))
         return table(items, {"NAME": ".metadata.name"} | {each["name"].upper(): each["jsonPath"] for each in narrow})
 
+    def _exists(self, storage, name):
+        return any(each["metadata"]["name"] == name for each in self.cluster.of(storage))
+
     async def _apply(self, storage, item):
         name = item["metadata"]["name"]
-        if any(each["metadata"]["name"] == name for each in self.cluster.of(storage)):
+        if self._exists(storage, name):
             self.cluster.patch(storage, name, item)
         elif item["kind"] == "Job":
             await self.submit(item)

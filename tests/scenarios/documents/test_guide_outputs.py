@@ -5,8 +5,10 @@ The nodes are equal and few, so that the output does not depend on scoring weigh
 
 import asyncio
 import functools
+import re
 
 import pytest
+import yaml
 
 from scheduler.model import names
 from scheduler.service.replica import usage_records
@@ -65,10 +67,21 @@ def test_teams(read):
     async def play(reader):
         await reader.follow("Give each team a quota", "Assign workloads to a tenant")
         await reader.run(f"kubectl apply -n ml -f {EXAMPLES}/experiment.yaml")
-        assert [item["spec"]["tenant"] for item in reader.cluster.of(mock_clusters.RECORDS)] == ["vision"]
+        assert [item["spec"]["tenant"] for item in reader.cluster.of(mock_clusters.RECORDS)] == ["biology"]
+        [member] = re.findall(r"^    apiVersion:.*?\n$", reader.page.read_text(), re.M | re.S)
+        reader.cluster.create("tenants.muster.dev", yaml.safe_load(member))
         await reader.follow("Clean up")
+        assert not reader.cluster.of("tenants.muster.dev")
 
     read("teams", 4, play)
+
+
+def test_the_example_of_teams_replaces_nothing_in_the_playground():
+    example, playground = (
+        {item["metadata"]["name"] for item in guide_readers.objects(file)}
+        for file in (f"{EXAMPLES}/tenants.yaml", "deploy/scheduler/small-cluster/teams.yaml")
+    )
+    assert example.isdisjoint(playground)
 
 
 def test_tuning(read):

@@ -192,22 +192,22 @@ def test_the_example_and_its_mistakes(tmp_path, monkeypatch):
         for item in yaml.safe_load_all(EXAMPLE.read_text()):
             cluster.create(TENANTS, item)
         await asyncio.sleep(7)
-        nominal = {name: status(cluster, name)["nominal"] for name in ("sciences", "vision", "speech", "serving")}
-        assert nominal == {"sciences": 16, "vision": 8, "speech": 0, "serving": 16}
+        nominal = {name: status(cluster, name)["nominal"] for name in ("sciences", "biology", "physics", "products")}
+        assert nominal == {"sciences": 16, "biology": 8, "physics": 0, "products": 16}
         assert {condition(cluster, name)["reason"] for name in nominal} == {"Ready"}
 
-        cluster.patch(TENANTS, "sciences", {"spec": {"parent": "speech"}})
-        cluster.patch(TENANTS, "speech", {"spec": {"namespaces": ["*"], "quotas": [{"nominal": 24}]}})
+        cluster.patch(TENANTS, "sciences", {"spec": {"parent": "physics"}})
+        cluster.patch(TENANTS, "physics", {"spec": {"namespaces": ["*"], "quotas": [{"nominal": 24}]}})
         await asyncio.sleep(7)
-        assert "sciences -> speech -> sciences" in condition(cluster, "sciences", "Accepted")["message"]
-        assert condition(cluster, "vision")["reason"] == "OverPromised" and status(cluster, "vision")["nominal"] == 4
+        assert "sciences -> physics -> sciences" in condition(cluster, "sciences", "Accepted")["message"]
+        assert condition(cluster, "biology")["reason"] == "OverPromised" and status(cluster, "biology")["nominal"] == 4
 
         cluster.delete(TENANTS, "sciences")
-        await submit(cluster, "speech", 1)
-        assert (condition(cluster, "speech")["status"], running(cluster)) == ("False", {})
+        await submit(cluster, "physics", 1)
+        assert (condition(cluster, "physics")["status"], running(cluster)) == ("False", {})
         await create(cluster, sciences={})
         await asyncio.sleep(10)
-        assert running(cluster) == {"speech": 1}
+        assert running(cluster) == {"physics": 1}
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
