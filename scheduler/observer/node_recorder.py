@@ -63,7 +63,9 @@ class NodeRecorder:
             serves = node is not None and self._describe(node, compiled) and not (node.away or node.unschedulable)
             if (history := state.nodes.get(name)) is None:
                 continue
-            history.gone_s = (history.gone_s or moment.now) if node is None else 0
+            # The cache keeps a placeholder for a while, in case a deleted node registers again.
+            is_deleted = node is None or node.absent
+            history.gone_s = (history.gone_s or moment.now) if is_deleted else 0
             served = bool(history.in_service) and not history.in_service[-1][1]
             if serves and not served:
                 history.in_service.append((moment.before, 0))

@@ -147,3 +147,19 @@ async def test_a_row_can_be_deleted_from_a_saved_record(day):
     answer = json.loads((await plugin.call("report", "--from", trace.parent, "-o", "json")).out)
     assert answer["assumptions"][0] == "trace.csv lacks 1 row that the saved record had."
     assert untidy_days.GOAL in Plan(trace.parent).answer
+
+
+async def test_a_node_is_gone_as_soon_as_it_is_deleted(day):
+    cluster = day.cluster.start().at(100)
+    store = cluster.observer.cache.store
+    [kind] = (kind for kind in store.kinds if kind.name == "nodes")
+
+    def saved_nodes(at):
+        record_files.save(cluster.at(at).files(), day.folder / str(at))
+        return len(list(fleets.read(str(day.folder / str(at))).nodes()))
+
+    store._miss(kind, ("", "n0"))  # as the watch does, which leaves a placeholder
+    day.add_node("n0-v2")
+    assert saved_nodes(130) == 4
+    day.add_node("n0", "a")
+    assert saved_nodes(135) == 5
