@@ -30,6 +30,8 @@ class AdmissionFacts:
         Whether the webhook answered the leader's last probe, or None if there was none.
     may_suspend : bool
         Whether the scheduler has the permission to suspend Jobs.
+    has_unread_quota_file : bool
+        Whether the scheduler has a quota file that this process can't read, so that any name may be a tenant of that file.
     asked : set of (namespace, tenant)
         The tenants that a namespace has named, and with "" those whose quota was looked up for a PodGroup's queue.
     """
@@ -42,6 +44,7 @@ class AdmissionFacts:
     webhook_up: bool | None = None
     asked: set[tuple[str, str]] = field(default_factory=set)
     may_suspend: bool = field(default=False, init=False)
+    has_unread_quota_file: bool = field(default=False, init=False)
     stops: tuple[queue_controls.QueueStop, ...] = field(default=(), init=False)
     overrides: dict[str, queue_controls.PriorityOverride] = field(default_factory=dict, init=False)
 
@@ -70,6 +73,9 @@ class AdmissionFacts:
 
     def set_may_suspend(self, allowed: bool) -> None:
         self.may_suspend = allowed
+
+    def set_has_unread_quota_file(self, has_file: bool) -> None:
+        self.has_unread_quota_file = has_file
 
     def set_webhook_up(self, is_up: bool | None) -> None:
         self.webhook_up = is_up

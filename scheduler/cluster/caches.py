@@ -711,7 +711,8 @@ class ClusterCache:
         objects = self.admission.tenant_namespaces
         allowed = objects.get(tenant)
         if allowed is None:
-            return not objects or (tenant in self.admission.with_quota and self.tenant(namespace) not in objects)
+            is_in_file = tenant in self.admission.with_quota or self.admission.has_unread_quota_file
+            return not objects or (is_in_file and self.tenant(namespace) not in objects)
         return namespace in allowed or "*" in allowed
 
 

@@ -36,6 +36,7 @@ class SetupRecorder:
         self._stale = True
         self._stopped: set[str] = set()
         self._parents: dict[str, str] = {}
+        cache.admission.set_has_unread_quota_file(bool(settings and settings.get("quotas")))
 
     def changed(self, change: mirror.Change) -> None:
         self._stale |= change.kind in SAVED or change.kind == STOPS
@@ -49,6 +50,7 @@ class SetupRecorder:
         accepted = {store: dict(self._accepted(store)) if schedules else {} for store in (*SAVED, STOPS)}
         self._stopped = {spec.get("tenant") or "" for spec in accepted[STOPS].values()}
         self._parents = {name: spec.get("parent") or "" for name, spec in accepted[TENANTS].items()}
+        self._name_tenants(accepted[TENANTS])
         state, files = self._record.state, self._record.setup
         changed = [records.Changed.SETTINGS] if state.settings != self._settings else []
         for store, (kind, file) in SAVED.items():
@@ -70,6 +72,10 @@ class SetupRecorder:
                 return True
             tenant = self._parents.get(tenant, "")
         return "" in self._stopped
+
+    def _name_tenants(self, specs: Mapping[str, JsonDict]) -> None:
+        """Give the cache the Tenants, so that it ignores the same tenant labels as the scheduler's cache."""
+        self._cache.set_tenants(specs, {name: tuple(spec.get("namespaces") or ()) for name, spec in specs.items()})
 
     def _accepted(self, store: str) -> Iterator[tuple[str, JsonDict]]:
         for (_, name), item in sorted(self._cache.store[store].items()):

@@ -163,3 +163,21 @@ async def test_a_node_is_gone_as_soon_as_it_is_deleted(day):
     assert saved_nodes(130) == 4
     day.add_node("n0", "a")
     assert saved_nodes(135) == 5
+
+
+@pytest.mark.parametrize(
+    ("label", "settings", "tenant"),
+    [
+        ("nope", {}, "ml"),
+        ("closed", {}, "ml"),
+        ("open", {}, "open"),
+        ("of-the-file", {"quotas": "quotas.yaml"}, "of-the-file"),
+        ("closed", {"quotas": "quotas.yaml"}, "ml"),
+    ],
+)
+def test_a_tenant_label_counts_only_if_the_scheduler_accepts_it(tmp_path, label, settings, tenant):
+    cluster = clusters.Cluster(tmp_path, settings=settings)
+    cluster.accepted("tenants", "closed").accepted("tenants", "open", namespaces=["ml"]).start()
+    cluster.pod("a", labels={names.TENANT: label}).bind(a="n0").at(100).finish("a")
+    [job] = finished_jobs.listed(cluster.files(), "", "", 0, 1)["jobs"]
+    assert job["tenant"] == tenant
