@@ -281,6 +281,9 @@ def _row(job: Job, open_until_s: int) -> dict[str, object]:
         state = JobState.WAITING
     else:
         state = JobState.SUSPENDED
+    outcome = "" if open_until_s else job.outcome
+    # A few pods of a rejected job can run, for example if they bypassed the webhook.
+    is_rejected = job.rejected and not job.last_start_s and outcome != Outcome.SUCCEEDED
     return msgspec.structs.asdict(job.shape) | {
         "name": job.name,
         "submit_s": job.submit_s,
@@ -291,7 +294,7 @@ def _row(job: Job, open_until_s: int) -> dict[str, object]:
         "start_s": job.last_start_s or "",
         "end_s": "" if open_until_s else end_s,
         "estimated": job.estimated,
-        "outcome": Outcome.REJECTED if job.rejected and not job.runs else "" if open_until_s else job.outcome,
+        "outcome": Outcome.REJECTED if is_rejected else outcome,
         "pod_runs": msgspec.json.encode(job.runs).decode(),
     }
 

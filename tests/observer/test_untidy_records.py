@@ -181,3 +181,13 @@ def test_a_tenant_label_counts_only_if_the_scheduler_accepts_it(tmp_path, label,
     cluster.pod("a", labels={names.TENANT: label}).bind(a="n0").at(100).finish("a")
     [job] = finished_jobs.listed(cluster.files(), "", "", 0, 1)["jobs"]
     assert job["tenant"] == tenant
+
+
+@pytest.mark.parametrize(("phase", "outcome"), [("", "deleted"), ("Rejected", "rejected")])
+def test_a_rejected_job_is_left_out_although_one_of_its_pods_ran(day, clean, phase, outcome):
+    mistake(day, "too-big", 3, phase).at(3, lambda: day.cluster.ungate("too-big-0").bind(too_big_0="n0"))
+    saved = day.save()
+    plan = Plan(saved)
+    assert plan.answer == clean.answer and plan.notes("rejected by Muster", "job-too-big")
+    listed = finished_jobs.listed(record_files.load(saved), "", "", 0, 100)["jobs"]
+    assert [job["outcome"] for job in listed if job["name"] == "job-too-big"] == [outcome]

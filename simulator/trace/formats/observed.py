@@ -29,6 +29,10 @@ TOO_LARGE = (
 NODES_GONE = (
     f"left out: ran on nodes that are gone, and no remaining node suits them; {records.FLEET} has all nodes for --fleet"
 )
+NO_POD_RUNS = (
+    "this looks like a record of jobs, but the column pod_runs is missing, so it was read as a plain trace: rejected "
+    "jobs are not left out, and run times may be wrong; save the record again, or restore the column"
+)
 
 NAMED = 20
 """How many jobs each of these last notes names."""
@@ -91,8 +95,11 @@ def read(
             continue
         last = chains[row][-1]
         runs = [run for each in chains[row] for run in runs_of(source, each)]
-        if not runs and (outcomes[row] == records.Outcome.REJECTED or not np.isnan(waited[row])):
-            verdict = _verdict(refusals.saved(trace.gang(job)), outcomes[row], has_ended=bool(end[row]))
+        only_waited = not runs and not np.isnan(waited[row])
+        deleted_in_part = bool(runs) and outcomes[last] == records.Outcome.DELETED
+        reached_minimum = any(start[each] for each in chains[row])
+        if not reached_minimum and (only_waited or deleted_in_part or outcomes[last] == records.Outcome.REJECTED):
+            verdict = _verdict(refusals.saved(trace.gang(job)), outcomes[last], has_ended=bool(end[last]))
             unfit.add(own, *filter(None, [verdict]))
             if verdict in (DELETED, MISTAKEN):
                 continue
@@ -137,7 +144,7 @@ def read(
 
 
 def _verdict(refusal: reasons.Reason | None, outcome: str, has_ended: bool) -> str:
-    """Return the note for a job that never ran, or "" if it is ordinary demand.
+    """Return the note for a job that never ran with its minimum of pods, or "" if it is ordinary demand.
 
     Records of earlier releases lack the outcome "rejected", and so do jobs without a GangPlacement. `refusal` covers those.
     """
