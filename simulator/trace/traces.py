@@ -273,6 +273,8 @@ def _reader(source: tables.Table, options: Options) -> Reader:
     have = {tables.plain(column) for column in source.frame.columns}
     if "pod_runs" in have and not options.columns:
         return lambda own, name, o: observed.read(own, name, o.pod_size, o.refusals)
+    if observed.lacks_only_runs(have) and not options.columns:
+        return lambda own, name, o: observed.read_without_runs(own, name, o.pod_size)
     if slurm_database.is_table(source.frame.columns):
         return lambda own, name, o: slurm_database.read(own, name, o.columns, o.pod_size)
     share = {columns: len(have & set(map(tables.plain, columns))) / len(columns) for columns in READERS}

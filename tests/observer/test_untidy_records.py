@@ -4,12 +4,14 @@ import functools
 import json
 import random
 
+import polars as pl
 import pytest
 
 from scheduler.kubectl import finished_jobs, record_files
 from scheduler.model import names
 from scheduler.observer import records
 from simulator.fleet import fleets
+from simulator.trace import traces
 from tests.kubectl import plugin
 from tests.observer import clusters, untidy_days
 from tests.observer.untidy_days import MISTAKES, STEPS, Day, Plan
@@ -191,3 +193,9 @@ def test_a_rejected_job_is_left_out_although_one_of_its_pods_ran(day, clean, pha
     assert plan.answer == clean.answer and plan.notes("rejected by Muster", "job-too-big")
     listed = finished_jobs.listed(record_files.load(saved), "", "", 0, 100)["jobs"]
     assert [job["outcome"] for job in listed if job["name"] == "job-too-big"] == [outcome]
+
+
+def test_a_note_says_that_a_record_has_lost_its_pod_runs(day):
+    trace = day.save() / records.TRACE
+    pl.read_csv(trace, infer_schema=False).drop("pod_runs").write_csv(trace)
+    assert any("the column pod_runs is missing" in note for note in traces.read(trace).notes)

@@ -1,6 +1,6 @@
 """The record of a cluster's jobs: Muster's columns, and the time in which each pod held its GPUs."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -141,6 +141,17 @@ def read(
     notes = (*trace.notes, *unfit.notes(), *found.notes(), *slices.notes(), *[LOST_WORK] * lost)
     held = replace(held.take(np.array(ran), "ran"), sha256=trace.sha256, notes=notes, has_lost_work=lost)
     return jobs.with_backlog(held, waited[[rows[own] for own in held.names.tolist()]])
+
+
+def lacks_only_runs(columns: Collection[str]) -> bool:
+    """Return whether a table has the columns that every record has, except for ``pod_runs``."""
+    return set(COLUMNS) - set(columns) == {"pod_runs"}
+
+
+def read_without_runs(source: tables.Table, name: str, size: pods.PodSize) -> jobs.Trace:
+    """Read a record that has lost ``pod_runs`` as a plain trace, with a note that says so."""
+    trace = muster_columns.read(source, name, size)
+    return replace(trace, notes=(NO_POD_RUNS, *trace.notes))
 
 
 def _verdict(refusal: reasons.Reason | None, outcome: str, has_ended: bool) -> str:
