@@ -203,7 +203,10 @@ def test_nothing_is_kept_for_a_jobset_that_has_no_restart_left(lived: Live, poli
     lived(play)
 
 
-@pytest.mark.parametrize(("replicas", "text"), [(1, "has 1 replica, where"), (2, ""), (3, "has 3 replicas, where")])
+@pytest.mark.parametrize(
+    ("replicas", "text"),
+    [(1, "has 1 replica, but its group needs 2"), (2, ""), (3, "has 3 replicas, but its group needs 2")],
+)
 def test_workers_of_a_leader_that_were_scaled_by_hand_are_named(replicas: int, text: str) -> None:
     leader = bodies.pod(
         "m-0", labels={leader_worker_sets.WORKER_INDEX: "0"}, annotations={leader_worker_sets.SIZE: "3"}

@@ -321,5 +321,6 @@ def test_a_purchase_says_what_the_other_cases_need() -> None:
     got = plan(HEADER + "a,0,14400,8,x\nb,0,14400,8,x\n", 2, *others, *GROW, "completion max < 6h")
     assert got["answers"][:2] == [
         "completion max < 6h: 0 more hgx-h100",
-        'This purchase applies only to the case today. The case "load 2" needs 2 more hgx-h100; "without rack-0" needs 1 more hgx-h100.',
+        'This purchase applies only to the case today. The case "load 2" needs 2 more hgx-h100;'
+        ' "without rack-0" needs 1 more hgx-h100.',
     ]
