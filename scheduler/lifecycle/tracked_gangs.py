@@ -598,6 +598,16 @@ class TrackedGang:
         ranked = set(self.ranked)
         return sum(member.pod.uid in ranked for member in workload.members)
 
+    def would_start_partly(self, part: observed_gangs.ObservedGang) -> bool:
+        """Return whether `part` adds pods below the minimum of a gang whose running pods all bypassed Muster.
+
+        A gang that Muster started had its minimum then, so it may grow in steps. This one may never have had it.
+        """
+        ranked = set(self.ranked)
+        running = [pod for pod in self.pods if pod.uid in ranked]
+        bypassed = bool(running) and all(pod.node and not pod.ungated for pod in running)
+        return bypassed and self.count_ranked(part) < len(part.members) < self.workload.needed
+
     def idle(self, alive: Container[str]) -> tuple[snapshots.Grant, ...]:
         """Return the nodes and devices that are reserved for pods which do not exist yet, or can't use them yet."""
         grants = self.placement.grants if self.placement is not None and not self.reserver else ()

@@ -189,7 +189,7 @@ def hold_only(
 ) -> Step[bool]:
     """Resize a gang's allocation to exactly the pods in `part`, and return whether that worked. `evicts` allows preemption."""
     part = part and withheld_gangs.allowed_part(ctx, gang, part)
-    if part is None or part.gang is None:
+    if part is None or part.gang is None or gang.would_start_partly(part):
         return False
     before = ctx.holding(gang)
     with gang.seen_as(part):

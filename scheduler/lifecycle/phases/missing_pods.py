@@ -327,7 +327,9 @@ def _joining(ctx: Context, gang: TrackedGang, expired: bool) -> ObservedGang | N
         return None
     held = not workload.missing and any(map(recognition.strange_gate, gang.pods))
     part = running_parts.present(ctx.view, workload, ctx.compiled) if expired or held else None
-    return part if part and any(member.pod.uid not in planned for member in part.members) else None
+    if part is None or gang.would_start_partly(part):
+        return None
+    return part if any(member.pod.uid not in planned for member in part.members) else None
 
 
 def _with_substitutes(ctx: Context, gang: TrackedGang, lost: int) -> ObservedGang | None:

@@ -11,6 +11,7 @@ from scheduler.lifecycle.views.capacity import partial_growths
 from scheduler.model import gangs, requests
 from scheduler.objects import pods
 from scheduler.workloads import observed_gangs, plans
+from tests.scenarios.differential import node_pools, sites
 from tests.support import bodies, invariants, live, mock_clusters, scenarios
 from tests.support.small_core import core, gang
 
@@ -115,3 +116,23 @@ def test_segments_join_one_by_one_and_a_lost_pod_comes_back_without_them(
         assert placed(cluster) == ["ab", "dx", "ef"]
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=3", preempt="execute")
+
+
+@pytest.mark.slow
+@pytest.mark.regression
+@pytest.mark.parametrize("restart_s", [None, 600])
+@pytest.mark.parametrize("removed", [False, True], ids=["drained", "removed"])
+def test_replacements_wait_until_the_gang_can_regain_its_size(removed: bool, restart_s: int | None) -> None:
+    async def play(site: sites.Site) -> None:
+        job = await site.train("wide", 4, 8)
+        for node in ("a0", "a1"):
+            site.drain(node)
+            if removed:
+                site.cluster.delete("nodes", node)
+        await site.wait_with_restart(900, restart_s)
+        for node, running in (("a4", 2), ("a5", 4)):
+            node_pools.join(site.cluster, node_pools.new_node(node, "a"))
+            await site.wait(90)
+            assert len(job.running()) == running
+
+    sites.run(play, "aaaa")

@@ -15,6 +15,7 @@ from scheduler.lifecycle.views import running_parts
 from scheduler.model import gangs
 from scheduler.placement.feasibility import refusals
 from scheduler.workloads import observed_gangs, operators, roles
+from scheduler.workloads.groups import group_outlines
 
 Members = tuple[observed_gangs.Member, ...]
 
@@ -30,7 +31,7 @@ def find(
         return None
     if _is_grouped(seen) or any(role.followers for role in seen.gang.roles):
         return None  # their pods come in groups
-    least = seen.gang.min_member or min(seen.gang.size, len(gang.ranked))
+    least = _least(gang, seen)
     for sizes in _choices(seen, frozenset(gang.ranked), least):
         *larger, smallest = (running_parts.some(seen, members) for members in sizes)
         if _fits(machine, gang, smallest):  # usually nothing fits, which takes one search to find out
@@ -55,7 +56,7 @@ def contested(
     had = frozenset(gang.ranked)
     if gang.key not in machine.held or had.isdisjoint(member.pod.uid for member in seen.members):
         return None
-    least = seen.gang.min_member or min(seen.gang.size, len(gang.ranked))
+    least = _least(gang, seen)
     most = seen.gang.minimum if modest else len(seen.members)
     choices = [] if _is_grouped(seen) else list(_choices(seen, had, least))
 
@@ -71,6 +72,17 @@ def contested(
         if not repairs.is_possible_soon(machine, growth(smallest)) and clears(smallest):
             return next((part for part in larger if clears(part)), smallest)
     return None
+
+
+def _least(gang: tracked_gangs.TrackedGang, seen: observed_gangs.ObservedGang) -> int:
+    """Return the size that a gang must reach with its new pods: its minimum if it is elastic, else its previous size.
+
+    The pods record that size. The gang's allocation does not, because it shrinks when devices are lost or freed.
+    """
+    assert seen.gang is not None
+    ranked = set(gang.ranked)
+    sizes = (group_outlines.planned_size(member.pod) for member in seen.members if member.pod.uid in ranked)
+    return seen.gang.min_member or min(seen.gang.size, max([len(gang.ranked), *sizes]))
 
 
 def _is_grouped(seen: observed_gangs.ObservedGang) -> bool:
