@@ -85,7 +85,7 @@ test-fast: ## the tests of `make test`, without lint and types
 test-ci: ## what CI adds to `make test`: known regressions, and proofs on real parts; needs root
 test-long: ## the tests that CI leaves out and that need no cluster; an interrupted run resumes
 test-cluster: ## every test that `make test` leaves out; needs root
-test-all: ## every test; ONLY="tests/gang tests/live" limits it to folders; needs root
+test-all: ## every test; ONLY="tests/core/gang tests/live" limits it to folders; needs root
 
 test test-fast test-ci test-long test-cluster test-all $(STAGES:%=stage-%): stages
 	@:
@@ -108,10 +108,10 @@ test-live: $(STAMP) ## the end-to-end tests alone, on the newest Kubernetes and 
 	  tests/live tests/driver/publish/test_first_fit_live.py tests/driver/on_nodes/test_limits.py tests/driver/on_nodes/test_limits_alpha.py
 
 test-install: $(STAMP) ## images, chart and first gang on real kubelets, then upgrade, rollback and uninstall; needs buildah and mmdebstrap
-	$(BIN)/python -m pytest -q -rs -s -m installation tests/installation tests/installation_on_nodes
+	$(BIN)/python -m pytest -q -rs -s -m installation tests/programs/installation tests/deploy/installation_on_nodes
 
 test-console: $(STAMP) ## the console in a real Chromium (on PATH, or MUSTER_CHROMIUM); writes pictures of it into build/console
-	$(BIN)/python -m pytest -q -rs tests/console
+	$(BIN)/python -m pytest -q -rs tests/endpoints/console
 
 test-assumptions: $(STAMP) ## what Muster assumes of Kubernetes, on the newest version and on the floor
 	$(BIN)/python -m pytest -n 2 --dist loadgroup -q tests/testbed/assumptions tests/testbed/test_controllers.py

@@ -10,11 +10,11 @@ from pathlib import Path
 import numpy as np
 
 from benchmarks import clock, figure, inputs, large_fleets, million, tuning
-from scheduler import policies
-from scheduler.model import gangs, reasons, requests
-from scheduler.placement import engine, placements, scorings
-from scheduler.placement.pricing import targets
-from scheduler.snapshot import snapshots
+from scheduler.core.model import gangs, reasons, requests
+from scheduler.core.placement import engine, placements, scorings
+from scheduler.core.placement.pricing import targets
+from scheduler.core.snapshot import snapshots
+from scheduler.inputs import policies
 from simulator import kernel
 from simulator.fleet import fleets
 from simulator.packing_study import inflation

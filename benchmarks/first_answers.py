@@ -17,7 +17,7 @@ import numpy as np
 from benchmarks import figure
 from simulator.trace import samples, synthetic
 from simulator.trace.formats import muster_columns
-from tests.installation_on_nodes import former_release
+from tests.deploy.installation_on_nodes import former_release
 
 ROOT = Path(__file__).parents[1]
 PARTS = ("example", "demo", "large")

@@ -15,7 +15,7 @@ import numpy as np
 
 from benchmarks import figure, inputs
 from benchmarks.queues import waits
-from scheduler import policies
+from scheduler.inputs import policies
 from simulator import scenario
 from simulator.collectives import runtimes
 from simulator.fleet import fleets

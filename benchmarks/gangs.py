@@ -5,8 +5,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from benchmarks import figure, inputs
-from scheduler import policies
-from scheduler.placement.pricing import targets
+from scheduler.core.placement.pricing import targets
+from scheduler.inputs import policies
 from simulator import defaults, scenario
 from simulator.collectives import runtimes
 from simulator.fleet import fleets

@@ -3,9 +3,9 @@
 import functools
 import time
 
-from scheduler.model import fabrics
-from scheduler.model.machine_models import catalog
-from scheduler.snapshot import snapshots, topologies
+from scheduler.core.model import fabrics
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.snapshot import snapshots, topologies
 
 NODES, PER_RACK, RACKS_PER_BLOCK = 5000, 8, 25
 

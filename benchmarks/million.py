@@ -12,9 +12,9 @@ from dataclasses import replace
 import numpy as np
 
 from benchmarks import figure
-from scheduler import policies
-from scheduler.placement import scorings
-from scheduler.snapshot import topologies
+from scheduler.core.placement import scorings
+from scheduler.core.snapshot import topologies
+from scheduler.inputs import policies
 from simulator import compiled, outcomes, scenario
 from simulator.fleet import fleets
 from simulator.trace import jobs, pods, samples, synthetic

@@ -17,10 +17,10 @@ import polars as pl
 
 from benchmarks import figure, inputs
 from benchmarks.queues import waits
-from scheduler import policies
-from scheduler.gang import effects
-from scheduler.placement import scorings
-from scheduler.snapshot import topologies
+from scheduler.core.gang import effects
+from scheduler.core.placement import scorings
+from scheduler.core.snapshot import topologies
+from scheduler.inputs import policies
 from simulator import defaults, faults, recorded_faults, replay
 from simulator.fleet import fleets
 from simulator.trace import jobs

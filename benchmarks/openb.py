@@ -8,8 +8,8 @@ from pathlib import Path
 import numpy as np
 
 from benchmarks import figure, inputs
-from scheduler import policies
-from scheduler.placement import scoring_policies
+from scheduler.core.placement import scoring_policies
+from scheduler.inputs import policies
 from simulator import workers
 from simulator.packing_study import inflation, published_results, studies
 

@@ -9,14 +9,14 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from benchmarks import figure
-from scheduler import policies
-from scheduler.forecast import capacities
-from scheduler.gang import decision_machine, events, queue_config
-from scheduler.gang.parts import holding_tables
-from scheduler.model import gangs, requests
-from scheduler.placement import scorings
-from scheduler.placement.pricing import targets
-from scheduler.snapshot import topologies
+from scheduler.core.forecast import capacities
+from scheduler.core.gang import decision_machine, events, queue_config
+from scheduler.core.gang.parts import holding_tables
+from scheduler.core.model import gangs, requests
+from scheduler.core.placement import scorings
+from scheduler.core.placement.pricing import targets
+from scheduler.core.snapshot import topologies
+from scheduler.inputs import policies
 from simulator.fleet import fleets
 
 STATES = 100

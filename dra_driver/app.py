@@ -26,7 +26,7 @@ from dra_driver.probe import on_demand, probes
 from dra_driver.publish import publish_locks
 from scheduler.common.apiserver import access, client
 from scheduler.common.telemetry import logs
-from scheduler.model import nodes
+from scheduler.core.model import nodes
 
 log = structlog.get_logger()
 

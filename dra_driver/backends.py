@@ -11,7 +11,7 @@ from dra_driver.containers import cdi_hooks, host_files
 from dra_driver.device_sharing import driver_programs, mps_daemons
 from dra_driver.probe import host, pci, probes, roots
 from dra_driver.simulation import real_devices, simulated_host, simulated_probe
-from scheduler.model import devices, nodes
+from scheduler.core.model import devices, nodes
 
 
 @dataclass(frozen=True)

@@ -9,8 +9,8 @@ from typing import Annotated, Literal
 import pydantic
 
 from dra_driver.kubelet import sockets
-from scheduler.model import claims
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import claims
+from scheduler.core.model.machine_models import catalog
 
 KUBELET = Path("/var/lib/kubelet")
 

@@ -15,7 +15,7 @@ from dra_driver import driver_roots
 from dra_driver.containers import driver_libraries, host_files
 from dra_driver.findings import Check, Finding, Verdict
 from dra_driver.probe import roots, sysfs
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 FABRIC_MANAGER = "nv-fabricmanage"
 """As the kernel cuts the name of the process."""

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from enum import Enum
 
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 
 class Verdict(Enum):

@@ -14,8 +14,8 @@ from dra_driver.claim_lifecycle import claim_owner, lasting_conditions, mig_owne
 from dra_driver.device_sharing import mig_instances
 from dra_driver.publish import publisher
 from scheduler.common.tasks import wait_for_event
-from scheduler.model import claims, devices, mig_modes, nodes
-from scheduler.model.resource_slices import device_attributes
+from scheduler.core.model import claims, devices, mig_modes, nodes
+from scheduler.core.model.resource_slices import device_attributes
 
 FOREIGN_MIG = {"key": "muster.dev/foreign-mig-instance", "effect": "NoSchedule"}
 """Marks a GPU that has a MIG instance which Muster did not create, and the partitions that overlap that instance.

@@ -10,8 +10,8 @@ import enum
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
-from scheduler.model import other_owners
-from scheduler.model.resource_slices import nvidia_reader
+from scheduler.core.model import other_owners
+from scheduler.core.model.resource_slices import nvidia_reader
 
 ADOPT_MIG_INSTANCES = "muster.dev/adopt-mig-instances"
 """Allows Muster's driver to delete MIG instances on this node that the driver did not create and that no claim is

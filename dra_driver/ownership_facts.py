@@ -8,8 +8,8 @@ from dataclasses import dataclass
 
 from dra_driver import ownership
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import quantities
-from scheduler.model.resource_slices import nvidia_reader
+from scheduler.core.model import quantities
+from scheduler.core.model.resource_slices import nvidia_reader
 
 FINISHED = ("Succeeded", "Failed")
 

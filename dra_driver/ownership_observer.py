@@ -19,7 +19,7 @@ from dra_driver.claims import allocated_claims
 from scheduler.common.apiserver import client, errors, paths, watch
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.tasks import wait_for_event
-from scheduler.model import claims
+from scheduler.core.model import claims
 
 T = TypeVar("T")
 

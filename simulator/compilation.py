@@ -2,10 +2,10 @@
 
 import functools
 
-from scheduler import policies
-from scheduler.gang import queue_config
-from scheduler.placement import scorings
-from scheduler.snapshot import topologies
+from scheduler.core.gang import queue_config
+from scheduler.core.placement import scorings
+from scheduler.core.snapshot import topologies
+from scheduler.inputs import policies
 from simulator import compiled, kernel, pieces
 from simulator.fleet import fleets
 from simulator.trace import jobs, pods

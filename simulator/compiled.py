@@ -11,17 +11,17 @@ from typing import Self
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import machine_state, queue_config
-from scheduler.gang.constraints import one_model
-from scheduler.gang.tenants import quotas
-from scheduler.model import reasons, requests
-from scheduler.model.gangs import Gang, Role, TopologyConstraint
-from scheduler.placement import bandwidths, engine, learned_mixes, paces, scorings, searches
-from scheduler.placement.feasibility import domain_capacity, node_capacity
-from scheduler.placement.packing import gang_prices, model_prices
-from scheduler.placement.pricing import targets
-from scheduler.placement.score import fragmentation
-from scheduler.snapshot import demands, snapshots
+from scheduler.core.gang import machine_state, queue_config
+from scheduler.core.gang.constraints import one_model
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import reasons, requests
+from scheduler.core.model.gangs import Gang, Role, TopologyConstraint
+from scheduler.core.placement import bandwidths, engine, learned_mixes, paces, scorings, searches
+from scheduler.core.placement.feasibility import domain_capacity, node_capacity
+from scheduler.core.placement.packing import gang_prices, model_prices
+from scheduler.core.placement.pricing import targets
+from scheduler.core.placement.score import fragmentation
+from scheduler.core.snapshot import demands, snapshots
 from simulator import faults, kernel, outcomes, peers, pieces, replay
 from simulator.collectives import crossings, runtimes
 from simulator.collectives.speeds import EQUAL, Speeds

@@ -4,10 +4,10 @@ import functools
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
-from scheduler import policies
-from scheduler.gang import queue_config
-from scheduler.placement import scoring_policies
-from scheduler.service import config, queue_settings
+from scheduler.core.gang import queue_config
+from scheduler.core.placement import scoring_policies
+from scheduler.inputs import policies
+from scheduler.programs.service import config, queue_settings
 
 INSTALLED = replace(queue_settings.of(config.Config()), awaits_pods=False, reservation_s=0.0, offers=())
 """The queue of a scheduler without settings, less what needs real pods or only produces Events."""

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 from scheduler.common import lazy_imports
 
 with lazy_imports.deferred():
-    from scheduler import policies
-    from scheduler.model import fabrics, graph_exports
-    from scheduler.placement import scoring_policies
+    from scheduler.core.model import fabrics, graph_exports
+    from scheduler.core.placement import scoring_policies
+    from scheduler.inputs import policies
     from simulator import defaults, demo_cases, scenario
     from simulator.report import provenance
 

@@ -13,11 +13,11 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler import policies
-from scheduler.model import fabrics
-from scheduler.model.machine_models import catalog
-from scheduler.placement import scoring_policies
-from scheduler.placement.pricing import targets
+from scheduler.core.model import fabrics
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import scoring_policies
+from scheduler.core.placement.pricing import targets
+from scheduler.inputs import policies
 from simulator import defaults, scenario, workers
 from simulator.collectives import runtimes
 from simulator.fleet import build

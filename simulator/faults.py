@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from scheduler.gang import events
-from scheduler.model import health_signals
-from scheduler.snapshot import topologies
+from scheduler.core.gang import events
+from scheduler.core.model import health_signals
+from scheduler.core.snapshot import topologies
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field
 import numpy as np
 from scipy import optimize, sparse
 
-from scheduler.model import gangs, requests
-from scheduler.snapshot import snapshots, topologies
+from scheduler.core.model import gangs, requests
+from scheduler.core.snapshot import snapshots, topologies
 
 
 class OracleError(RuntimeError):

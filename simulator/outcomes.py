@@ -9,10 +9,10 @@ from operator import itemgetter
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.accounting import accounts
-from scheduler.model import reasons
-from scheduler.placement import placements
-from scheduler.snapshot import topologies
+from scheduler.core.accounting import accounts
+from scheduler.core.model import reasons
+from scheduler.core.placement import placements
+from scheduler.core.snapshot import topologies
 from simulator.trace.jobs import Trace, gpus_of, gpus_of_role
 
 Floats = NDArray[np.float64]

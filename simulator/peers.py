@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.model import gangs
-from scheduler.placement import engine, gpu_speeds, scoring_policies, scorings
-from scheduler.snapshot import fleet_caches, snapshots, topologies
+from scheduler.core.model import gangs
+from scheduler.core.placement import engine, gpu_speeds, scoring_policies, scorings
+from scheduler.core.snapshot import fleet_caches, snapshots, topologies
 from simulator import defaults
 from simulator.trace import jobs
 

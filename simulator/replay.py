@@ -14,16 +14,16 @@ from typing import Any
 
 import numpy as np
 
-from scheduler.accounting import accounts, gpu_meters
-from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.gang.parts import queues
-from scheduler.gang.queries import resumable_gangs
-from scheduler.messages import notice_messages, refusal_messages
-from scheduler.model import gangs, reasons
-from scheduler.placement import bandwidths, engine, learned_mixes, placements, scoring_policies, scorings
-from scheduler.placement.pricing import targets
-from scheduler.placement.score import fragmentation
-from scheduler.snapshot import demands, fleet_caches, snapshots, topologies
+from scheduler.controller.messages import notice_messages, refusal_messages
+from scheduler.core.accounting import accounts, gpu_meters
+from scheduler.core.gang import decision_machine, effects, events, queue_config
+from scheduler.core.gang.parts import queues
+from scheduler.core.gang.queries import resumable_gangs
+from scheduler.core.model import gangs, reasons
+from scheduler.core.placement import bandwidths, engine, learned_mixes, placements, scoring_policies, scorings
+from scheduler.core.placement.pricing import targets
+from scheduler.core.placement.score import fragmentation
+from scheduler.core.snapshot import demands, fleet_caches, snapshots, topologies
 from simulator import clock, faults, outcomes, peers, pieces, shrunk_jobs
 from simulator.collectives import crossings, recordings, runtimes
 from simulator.collectives.speeds import EQUAL, Speeds

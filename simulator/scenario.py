@@ -8,13 +8,13 @@ from dataclasses import dataclass, field
 from types import FrameType
 
 from scheduler.common import lazy_imports
-from scheduler.gang import effects, events, queue_config
-from scheduler.gang.parts import holdings
-from scheduler.messages import calendar_states, refusal_messages
-from scheduler.model import fabrics
-from scheduler.placement import scoring_policies, scorings
-from scheduler.placement.pricing import targets
-from scheduler.snapshot import snapshots, topologies
+from scheduler.controller.messages import calendar_states, refusal_messages
+from scheduler.core.gang import effects, events, queue_config
+from scheduler.core.gang.parts import holdings
+from scheduler.core.model import fabrics
+from scheduler.core.placement import scoring_policies, scorings
+from scheduler.core.placement.pricing import targets
+from scheduler.core.snapshot import snapshots, topologies
 from simulator import faults, outcomes, peers, pieces, replay
 from simulator.collectives import crossings, runtimes
 from simulator.collectives.speeds import EQUAL, Speeds

@@ -6,8 +6,8 @@ from typing import Annotated, Literal
 import pydantic
 
 from scheduler.common import bad_input, document
-from scheduler.gang import queue_config, tenant_specs
-from scheduler.policies import quota_documents, tenant_documents
+from scheduler.core.gang import queue_config, tenant_specs
+from scheduler.inputs.policies import quota_documents, tenant_documents
 from simulator import faults, recorded_faults
 from simulator.fleet import cluster_queues
 from simulator.trace import content, jobs

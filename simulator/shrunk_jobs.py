@@ -2,11 +2,11 @@
 
 from dataclasses import dataclass
 
-from scheduler.gang import decision_machine, events
-from scheduler.gang.queries import demands, exclusions
-from scheduler.gang.ways import repairs
-from scheduler.model import gangs
-from scheduler.placement import placements
+from scheduler.core.gang import decision_machine, events
+from scheduler.core.gang.queries import demands, exclusions
+from scheduler.core.gang.ways import repairs
+from scheduler.core.model import gangs
+from scheduler.core.placement import placements
 
 
 @dataclass(slots=True)

@@ -18,16 +18,16 @@ TESTS = Path(__file__).parent
 TIERS = ("quick", "ci", "long")
 STAGES = ("computing", "waiting", "released", "testbed", "installation")
 COMPUTING = (
-    "accounting/",
-    *("architecture/", "bench/", "claims/", "cluster/", "forecast/", "gang/", "kueue/", "lifecycle/", "messages/"),
-    *("model/", "node_rules/", "objects/", "placement/", "record/", "scenarios/", "simulator/", "snapshot/"),
-    *("workloads/", "writer/test_killed.py", "writer/test_pins.py", "service/replica/test_starvation.py"),
+    *("architecture/", "benchmarks/", "core/", "inputs/", "record/", "scenarios/", "simulator/"),
+    *("controller/kueue/", "controller/lifecycle/", "controller/messages/"),
+    *("controller/writer/test_killed.py", "controller/writer/test_pins.py"),
+    "programs/service/replica/test_starvation.py",
 )
 """Tests that wait for nothing, so they pass however little of a core they get. Asynchronous ones run in virtual time."""
 REAL_TIME = (
-    "bench/cluster/test_live.py",
-    "bench/cluster/test_takeovers.py",
-    "kueue/test_kueue_records.py",
+    "benchmarks/cluster/test_live.py",
+    "benchmarks/cluster/test_takeovers.py",
+    "controller/kueue/test_kueue_records.py",
     "record/test_simulated.py",
     "simulator/test_cli.py",
     "simulator/test_workers.py",
@@ -35,7 +35,7 @@ REAL_TIME = (
 """The exceptions in those folders: they wait for other processes, or for real time to pass."""
 IN_CI = (
     # The rules of the source tree, and what the releases stored and offered.
-    *("architecture/", "manual/test_reference.py", "released/"),
+    *("architecture/", "tools/manual/test_reference.py", "released/"),
     # Many of these scenarios reproduce a fault that Muster once had.
     *("scenarios/device_plugin/", "scenarios/episodes/", "scenarios/lost_pods/", "scenarios/node_failures/"),
     *("scenarios/preemption/", "scenarios/waiting/"),

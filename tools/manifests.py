@@ -23,13 +23,13 @@ import yaml
 
 from dra_driver import config as driver_config
 from muster_gateway import config as gateway_config
-from scheduler.documents import definitions, registry
+from scheduler.controller.documents import definitions, registry
+from scheduler.core.model import claims
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import vendors
+from scheduler.inputs.workloads import operators
 from scheduler.kubectl.assess import permissions
-from scheduler.model import claims
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import vendors
-from scheduler.service import config as scheduler_config
-from scheduler.workloads import operators
+from scheduler.programs.service import config as scheduler_config
 
 DEPLOY = Path(__file__).parents[1] / "deploy"
 CHART = DEPLOY / "chart"

@@ -85,7 +85,7 @@ def define(
     folders = [os.path.relpath(path) for path in only] or FOLDERS
     released = [RELEASED] if "tests" in folders else [path for path in folders if path.startswith(RELEASED)]
     others = [path for path in folders if not path.startswith(RELEASED)]
-    replays = any(path == "tests" or path.startswith(("tests/simulator", "tests/bench")) for path in folders)
+    replays = any(path == "tests" or path.startswith(("tests/simulator", "tests/benchmarks")) for path in folders)
     prepared = ["collection", "kernels"] if replays and "long" in tiers else ["collection"]
     parts = [*MAKE, "parts", f"TIERS={' '.join(tiers)}"]
     parts += ["PARTS=--without-cluster"] if "long" in tiers and {"parts", *ON_CLUSTERS}.isdisjoint(names) else []

@@ -20,11 +20,11 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.cluster import plan_progress
 from scheduler.common import heap
-from scheduler.model import names
-from scheduler.service.loop import control_loop
-from scheduler.workloads import derivations, well_known
+from scheduler.core.model import names
+from scheduler.inputs.cluster import plan_progress
+from scheduler.inputs.workloads import derivations, well_known
+from scheduler.programs.service.loop import control_loop
 from tests.support import clocks, live, mock_clusters
 
 NODES, BATCH, ARRIVALS = 16, 500, 50

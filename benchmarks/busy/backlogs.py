@@ -16,10 +16,10 @@ from collections.abc import Callable, Iterator
 from concurrent import futures
 from pathlib import Path
 
-from benchmarks import figure
+from benchmarks import figure, former_layout
 from benchmarks.busy import backlog_trials
-from scheduler.web import webhook
-from tests.installation_on_nodes import former_release
+from scheduler.endpoints.webhook import webhook
+from tests.deploy.installation_on_nodes import former_release
 from tests.support import live, mock_clusters
 
 RELEASE = "9960d510"
@@ -44,6 +44,7 @@ def _trial(play: str, size: int, release: str) -> dict[str, float]:
             if problem := former_release.lacking(release):
                 raise figure.Missing(problem)
             former_release.unpack(release, Path(folder))
+            former_layout.adapt(Path(folder))
         argv = [sys.executable, "-P", backlog_trials.__file__, play, str(size), str(1 if release else REPEATS)]
         env = os.environ | {"PYTHONPATH": folder if release else str(Path(__file__).parents[2])}
         return dict(json.loads(subprocess.run(argv, env=env, stdout=subprocess.PIPE, check=True).stdout))

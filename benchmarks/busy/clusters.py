@@ -9,13 +9,13 @@ import random
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from scheduler import policies
-from scheduler.gang import decision_machine, effects, events, queue_config, tenant_specs
-from scheduler.model import advance_reservations, fabrics, gangs, requests
-from scheduler.model.machine_models import catalog
-from scheduler.placement import engine, placements, scorings
-from scheduler.placement.pricing import targets
-from scheduler.snapshot import topologies
+from scheduler.core.gang import decision_machine, effects, events, queue_config, tenant_specs
+from scheduler.core.model import advance_reservations, fabrics, gangs, requests
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import engine, placements, scorings
+from scheduler.core.placement.pricing import targets
+from scheduler.core.snapshot import topologies
+from scheduler.inputs import policies
 
 HOUR = 3600.0
 START = 24 * HOUR

@@ -11,7 +11,7 @@ import numpy as np
 from benchmarks import figure
 from benchmarks.busy import clusters
 from scheduler.common import heap
-from scheduler.gang.passes import scheduling_pass
+from scheduler.core.gang.passes import scheduling_pass
 
 EVENTS = 600
 """The number of events that are measured, after a tenth as many to warm up."""

@@ -10,9 +10,9 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from benchmarks import figure
+from benchmarks import figure, former_layout
 from benchmarks.busy import trials
-from tests.installation_on_nodes import former_release
+from tests.deploy.installation_on_nodes import former_release
 
 RELEASE = "458c109b"
 SEEDS = 5
@@ -37,6 +37,7 @@ def _now_and_before(kind: str, number: int) -> tuple[Result, Result]:
         raise figure.Missing(problem)
     with tempfile.TemporaryDirectory() as folder:
         former_release.unpack(RELEASE, Path(folder))
+        former_layout.adapt(Path(folder))
         now = _trial(Path(__file__).parents[2], "benchmarks.busy", kind, number)
         return now, _trial(Path(folder), "tests.bench.busy", kind, number)
 

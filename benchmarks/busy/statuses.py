@@ -17,16 +17,16 @@ from unittest import mock
 
 from benchmarks import figure
 from benchmarks.busy import clusters
-from scheduler.cluster import caches, fleet, mirrored_objects
-from scheduler.forecast import past_gangs, start_times
-from scheduler.gang import decision_machine, effects, events
-from scheduler.gang.diagnosis import diagnoses
-from scheduler.messages import cause_finders, forecast_grounds, wait_summaries, waits
-from scheduler.objects import pods
-from scheduler.service.loop import capacity_offers
-from scheduler.service.replica import forecast_workers, forecasts
-from scheduler.workloads import observed_gangs
-from scheduler.writer import start_bursts
+from scheduler.controller.messages import cause_finders, forecast_grounds, wait_summaries, waits
+from scheduler.controller.writer import start_bursts
+from scheduler.core.forecast import past_gangs, start_times
+from scheduler.core.gang import decision_machine, effects, events
+from scheduler.core.gang.diagnosis import diagnoses
+from scheduler.inputs.cluster import caches, fleet, mirrored_objects
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import observed_gangs
+from scheduler.programs.service.loop import capacity_offers
+from scheduler.programs.service.replica import forecast_workers, forecasts
 
 FIRST = 100
 WATCHED_S = 300.0

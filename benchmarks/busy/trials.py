@@ -14,7 +14,7 @@ from collections import Counter
 import numpy as np
 
 from scheduler.common import heap
-from scheduler.gang import effects, events
+from scheduler.core.gang import effects, events
 
 WARM_UP_S, DAY_S = 2 * 3600.0, 24 * 3600.0
 BACKLOGGED = ("team-0", "team-1", "team-3", "team-4")

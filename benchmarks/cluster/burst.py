@@ -13,7 +13,7 @@ import orjson
 import psutil
 
 from scheduler.common.apiserver import client, errors, watch
-from scheduler.model import claims, names
+from scheduler.core.model import claims, names
 
 PODS, GPUS = 500, 2
 AT_ONCE = 32

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from benchmarks import figure
 from benchmarks.cluster import jobs, product, stock, usage
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.model import claims, names
+from scheduler.core.model import claims, names
 from tests.live import sites
 from tests.testbed import clusters
 from tests.testbed.fleet import create, presets

@@ -19,9 +19,9 @@ from typing import Any
 from benchmarks import figure
 from benchmarks.cluster import still
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.service import app
-from scheduler.snapshot import snapshots
-from scheduler.web import server
+from scheduler.core.snapshot import snapshots
+from scheduler.endpoints import server
+from scheduler.programs.service import app
 from tests.testbed.fleet import presets
 from tests.testbed.machine import ports
 

@@ -15,8 +15,8 @@ from pathlib import Path
 import click
 import pytest
 
-from scheduler.forecast import start_times
-from scheduler.service.loop import control_loop
+from scheduler.core.forecast import start_times
+from scheduler.programs.service.loop import control_loop
 from tests.support import clocks, live, mock_clusters
 
 NODES = 8

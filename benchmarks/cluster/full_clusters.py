@@ -15,10 +15,10 @@ import psutil
 
 from benchmarks import figure
 from benchmarks.cluster import starts, still
-from scheduler.cluster import caches
 from scheduler.common.apiserver import watch
-from scheduler.service import app, config
-from scheduler.service.loop import control_loop
+from scheduler.inputs.cluster import caches
+from scheduler.programs.service import app, config
+from scheduler.programs.service.loop import control_loop
 from tests.testbed.fleet import presets
 
 OTHER_PODS, DAEMONS, ENDING = 29, 10, 200

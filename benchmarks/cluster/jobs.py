@@ -4,8 +4,8 @@ from dataclasses import dataclass
 
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import claims
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import claims
+from scheduler.core.model.machine_models import catalog
 from tests.support import live
 from tests.testbed.controllers import manifests
 

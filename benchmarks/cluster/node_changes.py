@@ -20,10 +20,10 @@ from benchmarks import figure
 from benchmarks.cluster import full_clusters, starts, still
 from scheduler.common.apiserver import paths, watch
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import claims, names
-from scheduler.service import app, config
-from scheduler.service.loop import control_loop
-from scheduler.service.replica import forecasts
+from scheduler.core.model import claims, names
+from scheduler.programs.service import app, config
+from scheduler.programs.service.loop import control_loop
+from scheduler.programs.service.replica import forecasts
 from tests.testbed.fleet import nodes, presets
 
 SOURCES = {"Muster's driver": claims.DRIVER, "device plugin": presets.DEVICE_PLUGIN}

@@ -16,8 +16,8 @@ from prometheus_client import parser
 
 from benchmarks import figure
 from benchmarks.cluster import stock
-from scheduler.cluster import mirror
 from scheduler.common.apiserver import client, watch
+from scheduler.inputs.cluster import mirror
 from tests.live import sites
 from tests.support import live
 from tests.testbed import clusters

@@ -15,10 +15,10 @@ from benchmarks import figure
 from benchmarks.cluster import still
 from scheduler.common.apiserver import errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
-from scheduler.service import app, config
-from scheduler.service.loop import control_loop
-from scheduler.workloads import derivations
+from scheduler.core.model import names
+from scheduler.inputs.workloads import derivations
+from scheduler.programs.service import app, config
+from scheduler.programs.service.loop import control_loop
 from tests.testbed.fleet import presets
 
 RECORDS = paths.of(names.API_VERSION, names.PLURAL)

@@ -14,11 +14,11 @@ from typing import Any, NoReturn
 import orjson
 
 from benchmarks.cluster import burst
-from scheduler.cluster import caches
 from scheduler.common.apiserver import access, client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import claims, names
-from scheduler.service import app, config
+from scheduler.core.model import claims, names
+from scheduler.inputs.cluster import caches
+from scheduler.programs.service import app, config
 from tests.live import sites
 from tests.testbed.fleet import nodes, presets
 

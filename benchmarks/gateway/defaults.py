@@ -27,9 +27,9 @@ import yaml
 
 from benchmarks import figure
 from benchmarks.gateway import hooks
+from tests.deploy.installation_on_nodes import former_release
 from tests.gateway import chains
 from tests.gateway.principals import authorities
-from tests.installation_on_nodes import former_release
 from tests.patience import patient
 from tests.testbed.machine import ports, process
 from tests.testbed.parts import envoy

@@ -12,10 +12,10 @@ from benchmarks.node import served, site
 from dra_driver.claims import allocated_claims
 from dra_driver.publish import publisher
 from scheduler.common.apiserver import paths
-from scheduler.model import devices, nodes
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
-from scheduler.snapshot import subsets, wiring
+from scheduler.core.model import devices, nodes
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
+from scheduler.core.snapshot import subsets, wiring
 from tests.driver.publish import first_fit
 
 ROUNDS = 300

@@ -21,10 +21,10 @@ from benchmarks import figure
 from benchmarks.node import served, synced
 from dra_driver.claims import allocated_claims
 from scheduler.common.apiserver import client, paths
-from scheduler.model import claims, nodes
+from scheduler.core.model import claims, nodes
 from tests.driver import kubelet_client
+from tests.driver.hardware import library, machine, sysfs
 from tests.driver.metrics import samples
-from tests.hardware import library, machine, sysfs
 from tests.testbed import bodies
 from tests.testbed.machine import ports, process
 

@@ -4,11 +4,11 @@ import math
 from dataclasses import dataclass, field, fields, replace
 from typing import Self
 
-from scheduler.gang import events
-from scheduler.gang.parts.reserved_capacity import Purpose
-from scheduler.kueue import waiting_workloads
-from scheduler.messages import reservation_answer
-from scheduler.model import gangs
+from scheduler.controller.kueue import waiting_workloads
+from scheduler.controller.messages import reservation_answer
+from scheduler.core.gang import events
+from scheduler.core.gang.parts.reserved_capacity import Purpose
+from scheduler.core.model import gangs
 from simulator import clock, faults, replay
 
 ADMISSION = gangs.QueueAdmission("main")

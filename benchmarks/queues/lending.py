@@ -12,14 +12,14 @@ from unittest import mock
 import numpy as np
 
 from benchmarks import figure
-from scheduler import policies
-from scheduler.gang import queue_config, tenant_specs
-from scheduler.model import gangs, requests
-from scheduler.placement import scorings
+from scheduler.core.gang import queue_config, tenant_specs
+from scheduler.core.model import gangs, requests
+from scheduler.core.placement import scorings
+from scheduler.inputs import policies
 from simulator import outcomes, replay
 from simulator.report import figures
 from simulator.trace import jobs
-from tests.placement import fleets
+from tests.core.placement import fleets
 
 SEEDS = 3
 TENANTS = ("asia", "europe", "america")
@@ -81,7 +81,7 @@ def measurements(seeds: int = SEEDS) -> Iterator[tuple[str, figure.Measurement]]
 
     @functools.cache
     def result(case: str, lends_all: bool) -> dict[str, float]:
-        baseline = mock.patch("scheduler.gang.reservations.nominal_quotas.update", return_value=False)
+        baseline = mock.patch("scheduler.core.gang.reservations.nominal_quotas.update", return_value=False)
         with baseline if lends_all else contextlib.nullcontext():
             return replayed(*CASES[case], seeds)
 

@@ -16,9 +16,9 @@ import numpy as np
 
 from benchmarks import figure
 from benchmarks.queues import waits
-from scheduler import policies
-from scheduler.model import fabrics
-from scheduler.placement.pricing import targets
+from scheduler.core.model import fabrics
+from scheduler.core.placement.pricing import targets
+from scheduler.inputs import policies
 from simulator import compiled, defaults, demo, outcomes, scenario, workers
 from simulator.collectives import runtimes
 from simulator.fleet import fleets

@@ -17,12 +17,12 @@ import numpy as np
 
 from benchmarks import figure, inputs
 from benchmarks.queues import behind_kueue, mixed_fleets, steady_arrivals, steady_waits, waits
-from scheduler import policies
-from scheduler.gang import queue_config
-from scheduler.model import fabrics
-from scheduler.model.machine_models import catalog
-from scheduler.placement import scoring_policies
-from scheduler.placement.pricing import targets
+from scheduler.core.gang import queue_config
+from scheduler.core.model import fabrics
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import scoring_policies
+from scheduler.core.placement.pricing import targets
+from scheduler.inputs import policies
 from simulator import defaults, metrics, outcomes, peers, scenario, workers
 from simulator.collectives import runtimes, speeds
 from simulator.fleet import build

@@ -15,7 +15,7 @@ from benchmarks import figure, inputs
 from benchmarks.queues import steady_arrivals, steady_waits, waits
 from benchmarks.queues.steady_arrivals import Cell
 from benchmarks.queues.steady_waits import DECLARED, GROUPS, LARGE, MEAN, PEER, UNDECLARED, WEIGHTED, WORST
-from scheduler import policies
+from scheduler.inputs import policies
 from simulator import defaults, replay, resumable_jobs
 from simulator.trace import jobs
 

@@ -10,9 +10,9 @@ from typing import NamedTuple
 import numpy as np
 
 from benchmarks.queues import waits
-from scheduler.model import fabrics
-from scheduler.model.machine_models import catalog
-from scheduler.snapshot import topologies
+from scheduler.core.model import fabrics
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.snapshot import topologies
 from simulator.trace import jobs, pods, samples, synthetic
 
 GENERATED = "generated"

@@ -16,8 +16,8 @@ import numpy as np
 from benchmarks import figure, inputs
 from benchmarks.queues import behind_kueue, steady_arrivals, waits
 from benchmarks.queues.steady_arrivals import Cell
-from scheduler import policies
-from scheduler.placement import scorings
+from scheduler.core.placement import scorings
+from scheduler.inputs import policies
 from simulator import compiled, defaults, outcomes, peers, workers
 from simulator.trace import jobs
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import numpy as np
 
-from scheduler.snapshot import topologies
+from scheduler.core.snapshot import topologies
 from simulator.fleet import fleets
 from simulator.planning import demands
 from simulator.report import figures

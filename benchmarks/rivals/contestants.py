@@ -9,7 +9,7 @@ import yaml
 from benchmarks.cluster import jobs, product
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import claims, names
+from scheduler.core.model import claims, names
 from tests.live import sites
 from tests.testbed import build, clusters
 from tests.testbed.controllers import controller, kueue, manifests, volcano

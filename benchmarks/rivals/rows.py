@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from benchmarks.cluster import jobs
-from scheduler.model import claims
+from scheduler.core.model import claims
 from tests.testbed.fleet import presets
 
 NODES, RACKS, GANG_PODS, LARGE_PODS = 500, 5, 4, 256

@@ -17,14 +17,14 @@ import polars as pl
 from benchmarks import figure, inputs
 from benchmarks.serving import kube_models
 from benchmarks.serving.kube_models import NODE_GPUS, Work
-from scheduler import policies
-from scheduler.gang import decision_machine, effects, events
-from scheduler.model import fabrics, gangs, requests
-from scheduler.model.machine_models import catalog
-from scheduler.placement import scale_downs, scorings
-from scheduler.service import config, queue_settings
-from scheduler.service.loop import mix_updates
-from scheduler.snapshot import topologies
+from scheduler.core.gang import decision_machine, effects, events
+from scheduler.core.model import fabrics, gangs, requests
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import scale_downs, scorings
+from scheduler.core.snapshot import topologies
+from scheduler.inputs import policies
+from scheduler.programs.service import config, queue_settings
+from scheduler.programs.service.loop import mix_updates
 from simulator.trace import pools, tables
 from simulator.trace.formats import azure, mooncake
 

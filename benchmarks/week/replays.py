@@ -15,13 +15,13 @@ from pathlib import Path
 import yaml
 
 from benchmarks.week import clusters, demand, kueue, measures
-from scheduler import policies
-from scheduler.gang import tenant_specs
-from scheduler.model import fabrics, gangs
-from scheduler.model.machine_models import catalog
-from scheduler.placement import scoring_policies
-from scheduler.placement.pricing import targets
-from scheduler.service import config, queue_settings
+from scheduler.core.gang import tenant_specs
+from scheduler.core.model import fabrics, gangs
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import scoring_policies
+from scheduler.core.placement.pricing import targets
+from scheduler.inputs import policies
+from scheduler.programs.service import config, queue_settings
 from simulator import faults, outcomes, scenario, settings
 from simulator.fleet import build
 from simulator.trace import job_names, jobs, pods

@@ -27,7 +27,7 @@ spec:
   - name: is-for-kube-scheduler
     expression: >-
       !(object.spec.?schedulerName.orValue('') in ['muster'] + ['yunikorn', 'volcano', 'kai-scheduler', 'runai-scheduler'])
-  # The rule is that of scheduler/workloads/services.py, as far as the pod alone shows it. DaemonSets do not wait either.
+  # The rule is that of scheduler/inputs/workloads/services.py, as far as the pod alone shows it. DaemonSets do not wait either.
   - name: is-no-service
     expression: >-
       object.metadata.?annotations[?'muster.dev/workload-type'].orValue('') in ['job', 'service']
@@ -40,7 +40,7 @@ spec:
       || object.spec.restartPolicy == 'Always'
       && !(owner.kind in ['JAXJob', 'Job', 'JobSet', 'MPIJob', 'PaddleJob', 'PyTorchJob', 'RayCluster', 'RayJob', 'TFJob', 'XGBoostJob']))))
   variables:
-  # The pattern is that of scheduler/model/plugin_resources.py. An extended resource always has a limit.
+  # The pattern is that of scheduler/core/model/plugin_resources.py. An extended resource always has a limit.
   - name: accelerators
     expression: >-
       '^(nvidia[.]com/gpu|amd[.]com/gpu|gpu[.]intel[.]com/i915|gpu[.]intel[.]com/xe|habana[.]ai/gaudi|aws[.]amazon[.]com/neuron|aws[.]amazon[.]com/neurondevice|google[.]com/tpu|nvidia[.]com/(mig-.+|gpu[.]shared)|amd[.]com/[a-z]px_nps[0-9]|aws[.]amazon[.]com/neuroncore)$'
@@ -92,7 +92,7 @@ spec:
           + (size(variables.planned) > 0 && has(object.metadata.labels) && 'muster.dev/gang' in object.metadata.labels
             ? ['/metadata/labels/muster.dev~1gang'] : [])
         ).map(path, JSONPatch{op: 'remove', path: path})
-  # As scheduler/web/pod_rules/pinned_spreads.py. Kueue's webhook comes later, and adds a gate to pods with its label.
+  # As scheduler/endpoints/webhook/pod_rules/pinned_spreads.py. Kueue's webhook comes later, and adds a gate to pods with its label.
   - patchType: JSONPatch
     jsonPatch:
       expression: >-

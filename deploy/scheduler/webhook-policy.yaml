@@ -30,7 +30,7 @@ spec:
       object.spec.?schedulerName.orValue('') != 'muster'
       || object.metadata.?annotations.orValue({}).exists(key, key.matches('^muster[.]dev/planned-'))
   variables:
-  # The pattern is that of scheduler/model/plugin_resources.py. An extended resource always has a limit.
+  # The pattern is that of scheduler/core/model/plugin_resources.py. An extended resource always has a limit.
   - name: accelerators
     expression: >-
       '^(nvidia[.]com/gpu|amd[.]com/gpu|gpu[.]intel[.]com/i915|gpu[.]intel[.]com/xe|habana[.]ai/gaudi|aws[.]amazon[.]com/neuron|aws[.]amazon[.]com/neurondevice|google[.]com/tpu|nvidia[.]com/(mig-.+|gpu[.]shared)|amd[.]com/[a-z]px_nps[0-9]|aws[.]amazon[.]com/neuroncore)$'
@@ -82,7 +82,7 @@ spec:
           + (size(variables.planned) > 0 && has(object.metadata.labels) && 'muster.dev/gang' in object.metadata.labels
             ? ['/metadata/labels/muster.dev~1gang'] : [])
         ).map(path, JSONPatch{op: 'remove', path: path})
-  # As scheduler/web/pod_rules/pinned_spreads.py. Kueue's webhook comes later, and adds a gate to pods with its label.
+  # As scheduler/endpoints/webhook/pod_rules/pinned_spreads.py. Kueue's webhook comes later, and adds a gate to pods with its label.
   - patchType: JSONPatch
     jsonPatch:
       expression: >-

@@ -26,7 +26,7 @@ from dra_driver.claims.allocated_claims import ClaimUid
 from dra_driver.containers import cdi_files, contents, device_metadata, host_files, namespace_nodes
 from dra_driver.device_sharing import driver_programs, imex_daemons, mig_instances, mps_daemons, unfinished_gpus
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import devices, nodes
+from scheduler.core.model import devices, nodes
 
 Step = preparation.Step  # inside the class, `prepare` is a method for the type checker
 

@@ -18,7 +18,7 @@ from dra_driver.containers import cdi_files
 from dra_driver.device_sharing import mig_instances
 from scheduler.common.apiserver import backoffs, client, errors, timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import claims, mig_modes, nodes
+from scheduler.core.model import claims, mig_modes, nodes
 
 GROUP = "/apis/resource.k8s.io/v1"
 GET_S = 10.0  # of the kubelet's 45 s for a whole call

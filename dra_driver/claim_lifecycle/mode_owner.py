@@ -13,7 +13,7 @@ from dra_driver import faultpoint
 from dra_driver.claim_lifecycle import mig_owner
 from dra_driver.claims import checkpoints, preparation, prepared_claims
 from dra_driver.device_sharing import mig_hardware
-from scheduler.model import devices, nodes
+from scheduler.core.model import devices, nodes
 
 STUCK_S = 900.0
 """How long a GPU is not offered in a mode to which it could not be switched: until a refused pod is long replaced."""

@@ -19,7 +19,7 @@ from dra_driver.claims.allocated_claims import ClaimUid
 from dra_driver.containers import cdi_hooks
 from dra_driver.device_sharing import driver_programs, mig_instances
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 log = structlog.get_logger()
 

@@ -11,7 +11,7 @@ from dra_driver import findings
 from dra_driver.claims import preparation, prepared_claims
 from dra_driver.containers import host_files
 from dra_driver.device_sharing import driver_programs
-from scheduler.model import devices, nodes
+from scheduler.core.model import devices, nodes
 
 Checks = Callable[[tuple[devices.Gpu, ...], bool], Sequence[findings.Check]]
 """Runs `cuda_checks` for some GPUs, given whether ``nvidia-modprobe`` has failed."""

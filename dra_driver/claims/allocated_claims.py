@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, NewType
 
-from scheduler.model import claims, names
-from scheduler.objects import sharing_configs
+from scheduler.core.model import claims, names
+from scheduler.inputs.objects import sharing_configs
 
 ClaimUid = NewType("ClaimUid", str)
 

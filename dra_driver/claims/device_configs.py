@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterator, Sequence
 
 from dra_driver.claims import allocated_claims
-from scheduler.objects import sharing_configs
+from scheduler.inputs.objects import sharing_configs
 
 
 class OpaqueError(allocated_claims.ClaimError):

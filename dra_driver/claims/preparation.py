@@ -10,8 +10,8 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from dra_driver.claims import allocated_claims, device_configs, prepared_claims
-from scheduler.model import claims, devices, mig_modes, nodes, quantities
-from scheduler.objects import sharing_configs
+from scheduler.core.model import claims, devices, mig_modes, nodes, quantities
+from scheduler.inputs.objects import sharing_configs
 
 OTHER_GPUS = 'switch MIG mode off, or select GPUs with !device.attributes["gpu.muster.dev"].migEnabled'
 

@@ -10,8 +10,8 @@ from dataclasses import dataclass, field, replace
 
 from dra_driver.claims import allocated_claims
 from dra_driver.claims.allocated_claims import ClaimUid
-from scheduler.model.devices import WHOLE_GPU_MILLI
-from scheduler.objects import sharing_configs
+from scheduler.core.model.devices import WHOLE_GPU_MILLI
+from scheduler.inputs.objects import sharing_configs
 
 
 class Phase(enum.StrEnum):

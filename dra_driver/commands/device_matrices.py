@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from scheduler.common import lazy_imports
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 with lazy_imports.deferred():
-    from scheduler.model import distances, nodes
+    from scheduler.core.model import distances, nodes
 
 Place = devices.Gpu | devices.Nic | devices.Accelerator
 

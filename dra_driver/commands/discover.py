@@ -11,7 +11,7 @@ import click
 
 from dra_driver.commands.device_matrices import Place, matrix, places
 from scheduler.common import lazy_imports
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 with lazy_imports.deferred():
     import rich.console
@@ -21,7 +21,7 @@ with lazy_imports.deferred():
     from dra_driver.commands import picture
     from dra_driver.device_sharing import mig_instances
     from dra_driver.probe import host, probes, roots
-    from scheduler.model import graph_exports, nodes
+    from scheduler.core.model import graph_exports, nodes
 
 LEGEND = """
 Legend:

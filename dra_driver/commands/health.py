@@ -16,7 +16,7 @@ from dra_driver.devices import known_devices
 from dra_driver.health import clearing, kept, releases, report, taints
 from dra_driver.kubelet import sockets
 from scheduler.common.apiserver import timestamps
-from scheduler.model import devices, nodes
+from scheduler.core.model import devices, nodes
 
 LOOK_S = 0.1
 """Between two looks whether the driver took a request."""

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from xml.sax import saxutils
 
-from scheduler.model import devices, nodes
+from scheduler.core.model import devices, nodes
 
 Place = devices.Gpu | devices.Nic | devices.Accelerator
 

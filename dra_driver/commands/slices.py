@@ -9,15 +9,15 @@ from typing import Any
 import click
 
 from scheduler.common import lazy_imports
-from scheduler.model import claims
+from scheduler.core.model import claims
 
 with lazy_imports.deferred():
     from dra_driver.commands import discover
     from dra_driver.device_sharing import mig_instances
     from dra_driver.probe import host, probes, roots
     from dra_driver.publish import server
-    from scheduler.model import reasons
-    from scheduler.model.resource_slices import node_slices
+    from scheduler.core.model import reasons
+    from scheduler.core.model.resource_slices import node_slices
 
 
 @click.command("slices")

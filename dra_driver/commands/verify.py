@@ -15,7 +15,7 @@ from dra_driver.commands import doctor
 from dra_driver.commands.diagnosis import assumptions, cuda_starts, hardware, link_matrices, proofs, recordings, trials
 from dra_driver.device_sharing import mig_hardware
 from dra_driver.findings import Finding, Verdict
-from scheduler.model import reasons
+from scheduler.core.model import reasons
 
 STDOUT = Path("-")
 

@@ -9,8 +9,8 @@ from dra_driver import searches
 from dra_driver.claims import container_edits, preparation, prepared_claims
 from dra_driver.containers import device_metadata, gpudirect_files, graphics_files, host_files
 from dra_driver.device_sharing import mig_instances, mps_daemons
-from scheduler.model import claims, devices, nodes
-from scheduler.model.resource_slices import device_attributes
+from scheduler.core.model import claims, devices, nodes
+from scheduler.core.model.resource_slices import device_attributes
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from dra_driver import driver_roots
 from dra_driver.device_sharing import host_units
-from scheduler.model import nodes
-from scheduler.objects import sharing_configs
+from scheduler.core.model import nodes
+from scheduler.inputs.objects import sharing_configs
 
 COMMAND_S = 10.0
 MAX_OUTPUT = 4096

@@ -9,7 +9,7 @@ import re
 from pathlib import Path
 
 from dra_driver.device_sharing import driver_programs
-from scheduler.model import nodes
+from scheduler.core.model import nodes
 
 DAEMON, CONTROL = nodes.IMEX, "nvidia-imex-ctl"
 SOCKET = "etc/nvidia-imex/imex_ctrl.sock"

@@ -13,7 +13,7 @@ import structlog
 from dra_driver.device_sharing import mig_instances
 from dra_driver.devices import known_devices, naming
 from dra_driver.probe import probes
-from scheduler.model import nodes
+from scheduler.core.model import nodes
 
 RETRY_S = 5.0  # as long as nothing was found
 FIRST_S = 20.0

@@ -16,8 +16,8 @@ import structlog
 
 from dra_driver.claims import checkpoints, prepared_claims
 from scheduler.common import files
-from scheduler.model import nodes
-from scheduler.model.devices import whole_name
+from scheduler.core.model import nodes
+from scheduler.core.model.devices import whole_name
 
 log = structlog.get_logger()
 

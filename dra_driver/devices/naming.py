@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from dra_driver.devices import known_devices
 from dra_driver.probe import roots
-from scheduler.model import devices, nodes
+from scheduler.core.model import devices, nodes
 
 Other = TypeVar("Other", devices.Nic, devices.Accelerator)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from dra_driver.health import model
-from scheduler.model import claims, nodes
+from scheduler.core.model import claims, nodes
 
 Taint = Mapping[str, str]
 

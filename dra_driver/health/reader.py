@@ -11,7 +11,7 @@ import structlog
 
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import probes
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 log = structlog.get_logger()
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from dra_driver.health import model, places, severity, taints
-from scheduler.model import devices, nodes
+from scheduler.core.model import devices, nodes
 
 ENDS = {
     "gpu-lost": "the GPU answers again",

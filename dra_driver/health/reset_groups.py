@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from scheduler.model import devices, nodes
+from scheduler.core.model import devices, nodes
 
 
 def with_peers(machine: nodes.NodeTopology, uuids: Collection[str]) -> frozenset[str]:

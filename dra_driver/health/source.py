@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from dra_driver.health import model
 from dra_driver.kubelet import health_stream
-from scheduler.model import claims, devices, nodes
+from scheduler.core.model import claims, devices, nodes
 
 Health = health_stream.Health
 

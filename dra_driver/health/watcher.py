@@ -23,7 +23,7 @@ from dra_driver.device_sharing import mig_instances
 from dra_driver.health import clearing, kept, model, places, reader, releases, reset_groups, source, taints
 from dra_driver.kubelet import health_stream
 from dra_driver.probe import probes
-from scheduler.model import devices, nodes
+from scheduler.core.model import devices, nodes
 
 log = structlog.get_logger()
 

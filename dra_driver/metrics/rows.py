@@ -9,7 +9,7 @@ from dra_driver.device_sharing import mig_instances
 from dra_driver.health import model
 from dra_driver.metrics import users
 from dra_driver.probe import probes
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 MIB = 1 << 20
 

@@ -7,8 +7,8 @@ from dataclasses import replace
 
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import offers, probes, roots, sysfs
-from scheduler.model import devices, nodes
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import devices, nodes
+from scheduler.core.model.machine_models import catalog
 
 CLIQUE_LABEL = "nvidia.com/gpu.clique"
 

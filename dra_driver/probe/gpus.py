@@ -12,9 +12,9 @@ import pynvml  # type: ignore[import-untyped]
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import calls, mig, probes, roots, sysfs
 from dra_driver.probe.nvlinks import fabrics, links
-from scheduler.model import devices, nodes
-from scheduler.model.machine_models import gpu_models
-from scheduler.model.resource_slices import device_attributes
+from scheduler.core.model import devices, nodes
+from scheduler.core.model.machine_models import gpu_models
+from scheduler.core.model.resource_slices import device_attributes
 
 T = TypeVar("T")
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from dra_driver import driver_roots
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import nvml, offers, pci, probes, roots, sysfs
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 LIBRARY = driver_roots.NVML
 

@@ -12,7 +12,7 @@ import pynvml  # type: ignore[import-untyped]
 
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import calls
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 SKIPPED = (pynvml.NVML_ERROR_NOT_SUPPORTED, pynvml.NVML_ERROR_INVALID_ARGUMENT)
 MAX_PLACEMENTS = 64

@@ -32,7 +32,7 @@ from dra_driver.probe import (
     sysfs,
 )
 from dra_driver.probe.nvlinks import fabrics, neighbours
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 T = TypeVar("T")
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from dra_driver.containers import host_files
 from dra_driver.probe import probes, roots, sysfs
-from scheduler.model import devices, nodes, rails
+from scheduler.core.model import devices, nodes, rails
 
 NIC_REASONS = {
     probes.Reason.MANAGEMENT: ("it manages the NVSwitches", ""),

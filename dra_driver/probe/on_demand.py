@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dra_driver.probe import probes
-from scheduler.model import devices, nodes
+from scheduler.core.model import devices, nodes
 
 BRANCH = 550
 """Earlier branches of the GPU driver list a GPU's partitions only while it is in MIG mode."""

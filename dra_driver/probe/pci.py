@@ -12,7 +12,7 @@ import yaml
 
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import discovery, offers, probes, roots, sysfs
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 MAPPING = Path(__file__).with_name("pci.yaml")
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Literal, Protocol, runtime_checkable
 
 from dra_driver.device_sharing import mig_hardware
-from scheduler.model import devices, nodes
+from scheduler.core.model import devices, nodes
 
 
 class UncountedError(mig_hardware.HardwareError):

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dra_driver.probe import probes, roots
-from scheduler.model import devices
-from scheduler.model.resource_slices import device_attributes
+from scheduler.core.model import devices
+from scheduler.core.model.resource_slices import device_attributes
 
 ADDRESS = re.compile(r"[0-9a-f]{4,8}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f]")
 DIGEST = 12

@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 from fractions import Fraction
 from typing import Any
 
-from scheduler.model.resource_slices import fields, muster_reader
+from scheduler.core.model.resource_slices import fields, muster_reader
 
 Slice = dict[str, Any]
 

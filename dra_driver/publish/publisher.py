@@ -17,8 +17,8 @@ import structlog
 from dra_driver.publish import pace, plan, publish_locks, server
 from scheduler.common.apiserver import backoffs, client, errors, watch
 from scheduler.common.tasks import wait_for_event
-from scheduler.model import claims, names, nodes
-from scheduler.model.resource_slices import fields, node_slices
+from scheduler.core.model import claims, names, nodes
+from scheduler.core.model.resource_slices import fields, node_slices
 
 log = structlog.get_logger()
 

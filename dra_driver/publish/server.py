@@ -15,7 +15,7 @@ import structlog
 
 from dra_driver.publish import plan
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model.resource_slices import node_slices
 
 log = structlog.get_logger()
 

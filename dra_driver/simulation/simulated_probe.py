@@ -9,8 +9,8 @@ from dataclasses import replace
 
 from dra_driver.device_sharing import mig_hardware
 from dra_driver.probe import discovery, probes
-from scheduler.model import devices, levels, nodes
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import devices, levels, nodes
+from scheduler.core.model.machine_models import catalog
 
 RELEASE, CUDA = "580.65.06", "13.0.0"
 """What selectors find as the versions of the GPU driver and of CUDA."""

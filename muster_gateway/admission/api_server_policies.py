@@ -17,7 +17,7 @@ from muster_gateway.admission import gpu_requirements
 from muster_gateway.policies.policy_documents import GatewayPolicy, PolicySpec, Requirements
 from scheduler.common.admission_names import APPROVALS, POOLS, REQUIREMENTS
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 
 ADMISSION = "admissionregistration.k8s.io/v1"
 

@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from muster_gateway.admission.pods import Pod
 from muster_gateway.admission.reviews import Operation
 from muster_gateway.policies.policy_documents import Pool
-from scheduler.model import names
+from scheduler.core.model import names
 
 Selectors = Mapping[str, Mapping[str, str]]
 """The labels that each InferencePool selects, by its namespace and name."""

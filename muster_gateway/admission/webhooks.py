@@ -19,7 +19,7 @@ from muster_gateway.admission.pods import Pod
 from muster_gateway.admission.reviews import ReviewRequest
 from muster_gateway.policies.compiled_policies import CompiledPolicy
 from scheduler.common.http import admission_review, extender_messages, request_bodies
-from scheduler.model import names
+from scheduler.core.model import names
 
 
 class Signatures(Protocol):

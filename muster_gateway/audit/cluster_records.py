@@ -15,7 +15,7 @@ import orjson
 
 from muster_gateway.audit import records
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import names
+from scheduler.core.model import names
 
 Record = dict[str, Any]
 

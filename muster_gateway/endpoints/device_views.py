@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import devices, names, node_constraints
-from scheduler.model.machine_models import gpu_models
-from scheduler.model.resource_slices import fields
+from scheduler.core.model import devices, names, node_constraints
+from scheduler.core.model.machine_models import gpu_models
+from scheduler.core.model.resource_slices import fields
 
 DeviceId = tuple[str, str, str]
 """Driver, pool and device."""

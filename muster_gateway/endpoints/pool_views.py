@@ -15,7 +15,7 @@ import msgspec
 
 from muster_gateway.endpoints import device_views
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import claims, devices, levels, names, plugin_resources
+from scheduler.core.model import claims, devices, levels, names, plugin_resources
 
 ACTIVE_PORTS = ("llm-d.ai/active-ports", "inference.networking.k8s.io/active-ports")
 """Annotations of pods that name the ports in use; the first that is there counts."""

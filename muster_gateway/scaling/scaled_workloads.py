@@ -10,7 +10,7 @@ import orjson
 from muster_gateway.scaling import disaggregated_roles, priority_classes, sandbox_pools
 from scheduler.common import bad_input
 from scheduler.common.apiserver import client, paths
-from scheduler.model import names
+from scheduler.core.model import names
 
 KINDS = {
     "Deployment": ("apps/v1", "deployments"),

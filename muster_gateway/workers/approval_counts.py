@@ -16,7 +16,7 @@ from muster_gateway.policies.approval_uses import Use
 from muster_gateway.policies.approvals import Answer
 from muster_gateway.workers import approval_objects
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.model import names
+from scheduler.core.model import names
 
 USES = "muster.dev/uses"
 """How many times the approved action has been performed.

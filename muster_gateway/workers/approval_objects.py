@@ -26,7 +26,7 @@ from muster_gateway.workers import state_files, tickets
 from scheduler.common.apiserver import client, errors, paths, timestamps, watch
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.common.tasks import wait_for_event
-from scheduler.model import names
+from scheduler.core.model import names
 
 KIND, PLURAL = "Approval", "approvals"
 

@@ -9,7 +9,7 @@ import structlog
 
 from muster_gateway.audit import cluster_logs
 from scheduler.common.apiserver import client, errors, paths, served_versions, watch
-from scheduler.model import names
+from scheduler.core.model import names
 
 KINDS = (
     ("ResourceSlice", "resource.k8s.io/v1", "resourceslices"),  # first: the others name devices, these their UUIDs

@@ -7,8 +7,7 @@ from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from types import SimpleNamespace
 from typing import Any
 
-from scheduler.cluster import caches
-from scheduler.messages import (
+from scheduler.controller.messages import (
     device_holders,
     empty_domains,
     eviction_advice,
@@ -20,8 +19,9 @@ from scheduler.messages import (
     unavailable_nodes,
     wording,
 )
-from scheduler.model import causes, reasons
-from scheduler.writer import kubernetes_events
+from scheduler.controller.writer import kubernetes_events
+from scheduler.core.model import causes, reasons
+from scheduler.inputs.cluster import caches
 
 UNKNOWN: dict[str, object] = {
     "refusal": reasons.Rejection("", reasons.Reason.GPUS),

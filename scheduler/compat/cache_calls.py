@@ -4,8 +4,8 @@ import functools
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from scheduler.cluster import caches
 from scheduler.compat.members import of_part
+from scheduler.inputs.cluster import caches
 
 wake = of_part("pending", "wake")
 moved_pods = of_part("pending", "moved_pods")

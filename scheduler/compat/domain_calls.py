@@ -5,10 +5,10 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import cast
 
-from scheduler.gang.constraints import excluded_domains, followed_gangs
-from scheduler.gang.parts import holdings
-from scheduler.model import gangs
-from scheduler.snapshot import snapshots, topologies, trees
+from scheduler.core.gang.constraints import excluded_domains, followed_gangs
+from scheduler.core.gang.parts import holdings
+from scheduler.core.model import gangs
+from scheduler.core.snapshot import snapshots, topologies, trees
 
 
 def of_others(gang: gangs.Gang, held: Iterable[holdings.Holding], tree: trees.CompiledTree) -> Iterator[str]:

@@ -9,11 +9,11 @@ from dataclasses import replace
 
 import msgspec
 
-from scheduler.gang.constraints import replacements, soft_constraints, spread_replacements
-from scheduler.gang.parts import deadlines, holdings
-from scheduler.model import gangs
-from scheduler.placement import placements
-from scheduler.snapshot import snapshots, topologies
+from scheduler.core.gang.constraints import replacements, soft_constraints, spread_replacements
+from scheduler.core.gang.parts import deadlines, holdings
+from scheduler.core.model import gangs
+from scheduler.core.placement import placements
+from scheduler.core.snapshot import snapshots, topologies
 
 EDITION = 24
 MOST_GRADES = 3

@@ -4,13 +4,13 @@ import bisect
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.gang import effects, machine_state
-from scheduler.gang.parts import holdings
-from scheduler.gang.preemption import eviction_contexts
-from scheduler.model import gangs
-from scheduler.placement import engine, placements, searches
-from scheduler.placement.evictions import preemption, victim_search
-from scheduler.placement.feasibility import refusals
+from scheduler.core.gang import effects, machine_state
+from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.preemption import eviction_contexts
+from scheduler.core.model import gangs
+from scheduler.core.placement import engine, placements, searches
+from scheduler.core.placement.evictions import preemption, victim_search
+from scheduler.core.placement.feasibility import refusals
 
 
 @dataclass(frozen=True, slots=True)

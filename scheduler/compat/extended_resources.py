@@ -1,10 +1,10 @@
-"""Released helpers for GPUs that are an extended resource. `scheduler.model.plugin_resources` replaces them."""
+"""Released helpers for GPUs that are an extended resource. `scheduler.core.model.plugin_resources` replaces them."""
 
 from collections.abc import Mapping
 
-from scheduler.model import devices, nodes
-from scheduler.objects import node_devices
-from scheduler.objects.nodes import Node
+from scheduler.core.model import devices, nodes
+from scheduler.inputs.objects import node_devices
+from scheduler.inputs.objects.nodes import Node
 
 GPU_RESOURCE = "nvidia.com/gpu"
 PRODUCT_LABEL = "nvidia.com/gpu.product"

@@ -6,6 +6,14 @@ FILE = Path(__file__).with_suffix(".txt")
 PACKAGES = ("scheduler", "dra_driver", "simulator", "muster_gateway")
 ARROW = " -> "
 
+DOCUMENTED = (
+    *("scheduler.gang.decision_machine", "scheduler.gang.events", "scheduler.messages.refusal_messages"),
+    *("scheduler.model.gangs", "scheduler.model.reasons", "scheduler.model.requests", "scheduler.policies"),
+    *("scheduler.placement.engine", "scheduler.placement.score.published", "scheduler.placement.scorings"),
+    *("scheduler.snapshot.snapshots", "scheduler.snapshot.topologies"),
+)
+"""Former paths that the Python reference of a release listed. Importing them gives no warning."""
+
 PROTOCOLS = "proto"
 """The former name of `dra_driver.protocols`."""
 JSON_OBJECT = "scheduler.common.apiserver.json_objects.JsonObject"

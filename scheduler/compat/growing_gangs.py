@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from scheduler.gang import effects, state_views
-from scheduler.gang.queries import demands
-from scheduler.gang.ways import repairs
-from scheduler.model import gangs
-from scheduler.placement.evictions import victim_search
+from scheduler.core.gang import effects, state_views
+from scheduler.core.gang.queries import demands
+from scheduler.core.gang.ways import repairs
+from scheduler.core.model import gangs
+from scheduler.core.placement.evictions import victim_search
 
 Victims = Sequence[victim_search.Running]
 

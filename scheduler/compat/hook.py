@@ -1,7 +1,8 @@
 """The import hook that serves the table of former names.
 
 A module that moved is the same object under its former path, and a former name is looked up when its module does not have it.
-Both warn with a DeprecationWarning. A real file always goes before a row, so another project's package ``proto`` is not hidden.
+Both warn with a DeprecationWarning, except for the modules in `former_names.DOCUMENTED`. A real file always goes before a
+row, so another project's package ``proto`` is not hidden.
 """
 
 import functools
@@ -82,7 +83,8 @@ class _Moved(importlib.abc.Loader):
         self._new = new
 
     def exec_module(self, module: ModuleType) -> None:
-        warnings.warn(f"{module.__name__} is {self._new} now", DeprecationWarning, stacklevel=2)
+        if module.__name__ not in former_names.DOCUMENTED:
+            warnings.warn(f"{module.__name__} is {self._new} now", DeprecationWarning, stacklevel=2)
         sys.modules[module.__name__] = importlib.import_module(self._new)
 
     def get_code(self, name: str) -> CodeType | None:

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from scheduler.lifecycle import adoptions, cooldowns, node_shortages, transitions, unschedulable_nodes
-from scheduler.lifecycle.detectors import unstartable_pods
-from scheduler.lifecycle.holds import (
+from scheduler.controller.lifecycle import adoptions, cooldowns, node_shortages, transitions, unschedulable_nodes
+from scheduler.controller.lifecycle.detectors import unstartable_pods
+from scheduler.controller.lifecycle.holds import (
     gated_members,
     group_minimum,
     outranked_gangs,
@@ -17,7 +17,7 @@ from scheduler.lifecycle.holds import (
     stale_gangs,
     unplaced_members,
 )
-from scheduler.lifecycle.phases import (
+from scheduler.controller.lifecycle.phases import (
     bindings,
     gang_ends,
     incomplete_gangs,
@@ -26,14 +26,14 @@ from scheduler.lifecycle.phases import (
     pending_followers,
     running_gangs,
 )
-from scheduler.lifecycle.views import gang_views
-from scheduler.lifecycle.views.capacity import wanted_capacity
-from scheduler.lifecycle.views.eviction import last_checkpoints
-from scheduler.lifecycle.views.planning import occupied_devices, plan_members
-from scheduler.messages import gang_messages, missing_pod_messages, step_messages
-from scheduler.model import reasons
-from scheduler.model.causes import Cause
-from scheduler.service.loop import gang_updates
+from scheduler.controller.lifecycle.views import gang_views
+from scheduler.controller.lifecycle.views.capacity import wanted_capacity
+from scheduler.controller.lifecycle.views.eviction import last_checkpoints
+from scheduler.controller.lifecycle.views.planning import occupied_devices, plan_members
+from scheduler.controller.messages import gang_messages, missing_pod_messages, step_messages
+from scheduler.core.model import reasons
+from scheduler.core.model.causes import Cause
+from scheduler.programs.service.loop import gang_updates
 
 NOT_FOR_ROOM = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
 

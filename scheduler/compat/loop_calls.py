@@ -4,13 +4,13 @@ import operator
 from collections.abc import Callable, Iterator
 from typing import Any, cast
 
-from scheduler.gang.effects import Eviction
-from scheduler.lifecycle.views.eviction import retry_limits
-from scheduler.lifecycle.views.planning import plan_members
-from scheduler.messages import eviction_messages, gang_messages
-from scheduler.messages.eviction_messages import EvictionFacts
-from scheduler.service.loop import reporters
-from scheduler.writer import kubernetes_events, report_channels
+from scheduler.controller.lifecycle.views.eviction import retry_limits
+from scheduler.controller.lifecycle.views.planning import plan_members
+from scheduler.controller.messages import eviction_messages, gang_messages
+from scheduler.controller.messages.eviction_messages import EvictionFacts
+from scheduler.controller.writer import kubernetes_events, report_channels
+from scheduler.core.gang.effects import Eviction
+from scheduler.programs.service.loop import reporters
 
 EVICTIONS = {reason: reason.rule.why for reason in Eviction}
 ALONE = Eviction.NODE_REMOVED.rule.pod_condition

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import Any
 
 from scheduler.common.apiserver import timestamps
-from scheduler.lifecycle import patience
-from scheduler.lifecycle.views.binding import scheduler_signs
+from scheduler.controller.lifecycle import patience
+from scheduler.controller.lifecycle.views.binding import scheduler_signs
 
 Init = Callable[..., None]
 

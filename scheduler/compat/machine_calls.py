@@ -7,11 +7,11 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.compat import members, record_views
-from scheduler.gang import machine_state
-from scheduler.gang.capacity import cluster_capacity, node_health
-from scheduler.gang.parts import gang_memory, shared_budgets
-from scheduler.gang.tenants import quotas
-from scheduler.model import gangs
+from scheduler.core.gang import machine_state
+from scheduler.core.gang.capacity import cluster_capacity, node_health
+from scheduler.core.gang.parts import gang_memory, shared_budgets
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import gangs
 
 State = machine_state.MachineState
 

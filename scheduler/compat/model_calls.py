@@ -1,11 +1,11 @@
-"""Released classes and functions of `scheduler.model` that Muster itself no longer uses."""
+"""Released classes and functions of `scheduler.core.model` that Muster itself no longer uses."""
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from scheduler.model import fabrics, nodes, requests
-from scheduler.model.claims import DRIVER, MAX_RESULTS, MILLI, Allocation, ClaimError, Holding, find_partition
-from scheduler.model.devices import WHOLE_GPU_MILLI
+from scheduler.core.model import fabrics, nodes, requests
+from scheduler.core.model.claims import DRIVER, MAX_RESULTS, MILLI, Allocation, ClaimError, Holding, find_partition
+from scheduler.core.model.devices import WHOLE_GPU_MILLI
 
 PROXY_SCHEMES = ("http", "https")
 MIG_CLASS = "mig.muster.dev"

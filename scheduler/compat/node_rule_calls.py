@@ -4,12 +4,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any, cast
 
-from scheduler.cluster import caches, fleet, gang_index, subscriptions, unpinned_pods
-from scheduler.cluster.indexes import pod_terms
-from scheduler.lifecycle.views import gang_views, held_devices
-from scheduler.lifecycle.views.planning import write_checks
-from scheduler.model.node_constraints import NodeConstraints, Requirement
-from scheduler.node_rules import (
+from scheduler.controller.lifecycle.views import gang_views, held_devices
+from scheduler.controller.lifecycle.views.planning import write_checks
+from scheduler.core.model.node_constraints import NodeConstraints, Requirement
+from scheduler.inputs.cluster import caches, fleet, gang_index, subscriptions, unpinned_pods
+from scheduler.inputs.cluster.indexes import pod_terms
+from scheduler.inputs.node_rules import (
     dynamic_resources,
     framework,
     inter_pod_affinity,
@@ -27,9 +27,9 @@ from scheduler.node_rules import (
     storage_capacity,
     volume_binding,
 )
-from scheduler.objects.pods import Pod
-from scheduler.workloads import plans
-from scheduler.workloads.observed_gangs import Identity, Member, ObservedGang
+from scheduler.inputs.objects.pods import Pod
+from scheduler.inputs.workloads import plans
+from scheduler.inputs.workloads.observed_gangs import Identity, Member, ObservedGang
 
 _VOLUMES = volume_binding.VolumeBinding.wake_ups
 

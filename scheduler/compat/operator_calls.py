@@ -5,12 +5,12 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Se
 from dataclasses import dataclass, replace
 from typing import Any
 
-from scheduler.cluster import foreign_devices, gang_index, mirror, mirrored_objects
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.lifecycle.views import gang_views
-from scheduler.model import names
-from scheduler.objects import kueue, pods
-from scheduler.workloads import (
+from scheduler.controller.lifecycle.views import gang_views
+from scheduler.core.model import names
+from scheduler.inputs.cluster import foreign_devices, gang_index, mirror, mirrored_objects
+from scheduler.inputs.objects import kueue, pods
+from scheduler.inputs.workloads import (
     holds,
     identities,
     interfaces,
@@ -20,8 +20,8 @@ from scheduler.workloads import (
     replacements,
     well_known,
 )
-from scheduler.workloads.groups import batch_pod_groups, group_objects, task_minimums, unread_keys
-from scheduler.workloads.operators import (
+from scheduler.inputs.workloads.groups import batch_pod_groups, group_objects, task_minimums, unread_keys
+from scheduler.inputs.workloads.operators import (
     coscheduling,
     jobs,
     jobsets,
@@ -33,7 +33,7 @@ from scheduler.workloads.operators import (
     volcano,
     yunikorn,
 )
-from scheduler.workloads.operators.spark import driver_gates, drivers, executors
+from scheduler.inputs.workloads.operators.spark import driver_gates, drivers, executors
 
 Identity = observed_gangs.Identity
 Members = Sequence[pods.Pod]

@@ -4,11 +4,11 @@ from collections.abc import Callable
 
 import numpy as np
 
-from scheduler.placement import placements, searches
-from scheduler.placement.packing import gang_prices, model_prices, packs
-from scheduler.placement.pricing.coverings import Covering, Floats, Ints
-from scheduler.placement.score import cost_rows
-from scheduler.snapshot import demands, topologies
+from scheduler.core.placement import placements, searches
+from scheduler.core.placement.packing import gang_prices, model_prices, packs
+from scheduler.core.placement.pricing.coverings import Covering, Floats, Ints
+from scheduler.core.placement.score import cost_rows
+from scheduler.core.snapshot import demands, topologies
 
 TERAFLOPS = {"7.0": 125, "7.5": 65, "8.0": 312, "8.6": 150, "8.9": 362, "9.0": 989, "10.0": 2250}
 

@@ -1,4 +1,4 @@
-"""The quota file watcher of earlier releases. The scheduler now watches files with `scheduler.documents.files`."""
+"""The quota file watcher of earlier releases. The scheduler now watches files with `scheduler.controller.documents.files`."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from pathlib import Path
 
 import structlog
 
-from scheduler.gang import queue_config
-from scheduler.policies import quota_documents
+from scheduler.core.gang import queue_config
+from scheduler.inputs.policies import quota_documents
 
 REREAD_S = 10.0
 

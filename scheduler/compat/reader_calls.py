@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from scheduler.claims import constraints, device_catalog, needs, pod_requests
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.objects import claims, device_classes
+from scheduler.inputs.claims import constraints, device_catalog, needs, pod_requests
+from scheduler.inputs.objects import claims, device_classes
 
 Values = list[Any]
 

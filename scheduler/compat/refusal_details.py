@@ -7,7 +7,7 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
-from scheduler.model.causes import Cause
+from scheduler.core.model.causes import Cause
 
 POSITION = 8
 """The former position of the ``detail`` argument, counting ``self`` as 0. ``causes`` is there now."""

@@ -4,13 +4,13 @@ from collections.abc import Iterator
 from typing import Any
 
 from scheduler.compat import refusal_details, removed_parameters
-from scheduler.gang.diagnosis import diagnoses
-from scheduler.gang.passes import better_placements
-from scheduler.messages import refusal_messages, wording
-from scheduler.model import causes, gangs, reasons, requests
-from scheduler.model.causes import Cause
-from scheduler.placement import explanations, placements
-from scheduler.placement.feasibility import unsuited_nodes
+from scheduler.controller.messages import refusal_messages, wording
+from scheduler.core.gang.diagnosis import diagnoses
+from scheduler.core.gang.passes import better_placements
+from scheduler.core.model import causes, gangs, reasons, requests
+from scheduler.core.model.causes import Cause
+from scheduler.core.placement import explanations, placements
+from scheduler.core.placement.feasibility import unsuited_nodes
 
 detail = property(refusal_messages.detail)
 

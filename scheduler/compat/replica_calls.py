@@ -2,11 +2,11 @@
 
 import asyncio
 
-from scheduler.cluster import caches
-from scheduler.gang import events, queue_config
-from scheduler.service.loop import control_loop
-from scheduler.service.replica import missed_pods, run_time_records
-from scheduler.writer import evictors, fenced_client
+from scheduler.controller.writer import evictors, fenced_client
+from scheduler.core.gang import events, queue_config
+from scheduler.inputs.cluster import caches
+from scheduler.programs.service.loop import control_loop
+from scheduler.programs.service.replica import missed_pods, run_time_records
 
 
 async def replace_missed(evictor: evictors.Evictor, known: caches.ClusterCache) -> None:

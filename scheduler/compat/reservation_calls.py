@@ -5,14 +5,14 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from scheduler.gang import machine_state
-from scheduler.gang.parts import holdings, queues, reserved_capacity
-from scheduler.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.gang.queries import exclusions, queue_order
-from scheduler.gang.reservations import node_choice, reserved_nodes, reserved_quotas
-from scheduler.model import gangs, reasons, requests
-from scheduler.placement import searches
-from scheduler.snapshot import snapshots
+from scheduler.core.gang import machine_state
+from scheduler.core.gang.parts import holdings, queues, reserved_capacity
+from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation
+from scheduler.core.gang.queries import exclusions, queue_order
+from scheduler.core.gang.reservations import node_choice, reserved_nodes, reserved_quotas
+from scheduler.core.model import gangs, reasons, requests
+from scheduler.core.placement import searches
+from scheduler.core.snapshot import snapshots
 
 State = machine_state.MachineState
 

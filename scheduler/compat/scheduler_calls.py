@@ -4,23 +4,23 @@ from collections.abc import Callable, Container, Iterator
 from types import SimpleNamespace
 from typing import Any
 
-from scheduler.claims import claim_drivers, device_assignment, device_catalog
-from scheduler.cluster import foreign_usage
 from scheduler.common.apiserver import timestamps
 from scheduler.compat import search_calls
-from scheduler.gang import events
-from scheduler.gang.parts import run_times
-from scheduler.gang.preemption import candidates, eviction_contexts, eviction_offers, move_search
-from scheduler.gang.tenants import quotas
-from scheduler.kueue import check_controller
-from scheduler.lifecycle.views.capacity import used_quotas
-from scheduler.lifecycle.views.planning import plan_builder
-from scheduler.messages import resource_quotas
-from scheduler.model import gangs, reasons
-from scheduler.placement import bandwidths, searches
-from scheduler.placement.evictions import defragmentation, preemption, victim_search
-from scheduler.placement.packing import bound_gangs, default_rule, role_choice
-from scheduler.writer import event_recorder, evictors, fenced_client
+from scheduler.controller.kueue import check_controller
+from scheduler.controller.lifecycle.views.capacity import used_quotas
+from scheduler.controller.lifecycle.views.planning import plan_builder
+from scheduler.controller.messages import resource_quotas
+from scheduler.controller.writer import event_recorder, evictors, fenced_client
+from scheduler.core.gang import events
+from scheduler.core.gang.parts import run_times
+from scheduler.core.gang.preemption import candidates, eviction_contexts, eviction_offers, move_search
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import gangs, reasons
+from scheduler.core.placement import bandwidths, searches
+from scheduler.core.placement.evictions import defragmentation, preemption, victim_search
+from scheduler.core.placement.packing import bound_gangs, default_rule, role_choice
+from scheduler.inputs.claims import claim_drivers, device_assignment, device_catalog
+from scheduler.inputs.cluster import foreign_usage
 
 CHECK_AGAIN_S = (check_controller.PAUSES.first_s, check_controller.PAUSES.longest_s)
 EVENT_AGAIN_S = event_recorder.PAUSES.first_s

@@ -4,16 +4,16 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 
 from scheduler.compat import members
-from scheduler.gang import machine_state, queue_config
-from scheduler.gang.constraints import blocking_gangs, followed_gangs, plain_gpus, separate_roles, spread_placement
-from scheduler.gang.constraints.label_values import Answer
-from scheduler.gang.parts import holdings, queues
-from scheduler.gang.preemption import candidates, eviction_offers, eviction_search, move_search, partial_victims
-from scheduler.gang.preemption.eviction_contexts import EvictionContext
-from scheduler.gang.queries import demands, placing
-from scheduler.model import gangs, reasons
-from scheduler.placement import placements, searches
-from scheduler.placement.evictions import preemption, victim_search
+from scheduler.core.gang import machine_state, queue_config
+from scheduler.core.gang.constraints import blocking_gangs, followed_gangs, plain_gpus, separate_roles, spread_placement
+from scheduler.core.gang.constraints.label_values import Answer
+from scheduler.core.gang.parts import holdings, queues
+from scheduler.core.gang.preemption import candidates, eviction_offers, eviction_search, move_search, partial_victims
+from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
+from scheduler.core.gang.queries import demands, placing
+from scheduler.core.model import gangs, reasons
+from scheduler.core.placement import placements, searches
+from scheduler.core.placement.evictions import preemption, victim_search
 
 OFFER_TRIALS = 60
 VICTIMS = 32

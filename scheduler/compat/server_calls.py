@@ -4,10 +4,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import TypeVar
 
-from scheduler.cluster import fleet, mirror
-from scheduler.explain import unavailable_gpus
-from scheduler.snapshot import snapshots
-from scheduler.web import admission
+from scheduler.core.snapshot import snapshots
+from scheduler.endpoints.explain import unavailable_gpus
+from scheduler.endpoints.webhook import admission
+from scheduler.inputs.cluster import fleet, mirror
 
 _Value = TypeVar("_Value")
 

@@ -4,11 +4,11 @@ import math
 from collections.abc import Iterable, Sequence
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.gang.constraints import pool_replicas, separate_roles
-from scheduler.gang.parts import holdings
-from scheduler.model import gangs
-from scheduler.objects import service_specs
-from scheduler.placement import placements, searches
+from scheduler.core.gang.constraints import pool_replicas, separate_roles
+from scheduler.core.gang.parts import holdings
+from scheduler.core.model import gangs
+from scheduler.core.placement import placements, searches
+from scheduler.inputs.objects import service_specs
 
 
 def read_ordinals(item: JsonObject) -> range:

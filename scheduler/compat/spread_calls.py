@@ -3,10 +3,10 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from scheduler.gang.constraints import domain_counts, spread_distribution
-from scheduler.gang.parts import holdings
-from scheduler.model import gangs, topology_spread
-from scheduler.snapshot import topologies, trees
+from scheduler.core.gang.constraints import domain_counts, spread_distribution
+from scheduler.core.gang.parts import holdings
+from scheduler.core.model import gangs, topology_spread
+from scheduler.core.snapshot import topologies, trees
 
 
 @dataclass(frozen=True, slots=True, eq=False)

@@ -4,11 +4,11 @@ import functools
 from collections.abc import Callable
 from typing import Any
 
-from scheduler.lifecycle.views import queued_groups
-from scheduler.lifecycle.views.binding import unattached_devices
-from scheduler.lifecycle.views.planning import write_checks
-from scheduler.messages import kueue_messages, resource_quotas, step_messages, wording
-from scheduler.model.causes import Cause
+from scheduler.controller.lifecycle.views import queued_groups
+from scheduler.controller.lifecycle.views.binding import unattached_devices
+from scheduler.controller.lifecycle.views.planning import write_checks
+from scheduler.controller.messages import kueue_messages, resource_quotas, step_messages, wording
+from scheduler.core.model.causes import Cause
 
 
 def _worded(find: Callable[..., Cause | None]) -> Callable[..., str]:

@@ -5,10 +5,10 @@ from collections import ChainMap
 from typing import Any
 
 from scheduler.compat import record_views
-from scheduler.lifecycle import gang_phases
-from scheduler.lifecycle.detectors import unstartable_pods
-from scheduler.lifecycle.tracked_gangs import State, TrackedGang
-from scheduler.messages import wording
+from scheduler.controller.lifecycle import gang_phases
+from scheduler.controller.lifecycle.detectors import unstartable_pods
+from scheduler.controller.lifecycle.tracked_gangs import State, TrackedGang
+from scheduler.controller.messages import wording
 
 
 def _field(part: str, name: str, default: Any = None, kind: type[Any] = object, start: Any = None) -> property:

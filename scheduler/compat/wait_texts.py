@@ -2,11 +2,11 @@
 
 from typing import Any
 
-from scheduler.cluster import fleet
-from scheduler.lifecycle import tracked_gangs
-from scheduler.messages import deciding_causes, gang_messages, refusal_messages, wait_summaries, wording
-from scheduler.model import gangs, names, node_constraints, reasons
-from scheduler.snapshot import node_masks
+from scheduler.controller.lifecycle import tracked_gangs
+from scheduler.controller.messages import deciding_causes, gang_messages, refusal_messages, wait_summaries, wording
+from scheduler.core.model import gangs, names, node_constraints, reasons
+from scheduler.core.snapshot import node_masks
+from scheduler.inputs.cluster import fleet
 
 
 def remedy(rejection: reasons.Rejection, gang: tracked_gangs.TrackedGang | None = None) -> str:

@@ -3,8 +3,8 @@
 from scheduler.common import approval_details, scheduler_client, short_times
 from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.core.model import names
 from scheduler.kubectl import tables
-from scheduler.model import names
 
 PLURAL = "approvals"
 DETAILS = ("target", "headers", "body", "context")

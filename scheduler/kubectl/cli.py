@@ -32,6 +32,7 @@ with lazy_imports.deferred():
 
     from scheduler.common import exit_errors
     from scheduler.common.apiserver import client, errors
+    from scheduler.inputs.policies import proposals
     from scheduler.kubectl import (
         agent_tools,
         approvals,
@@ -43,7 +44,6 @@ with lazy_imports.deferred():
         usage_views,
         views,
     )
-    from scheduler.policies import proposals
 
 FAILED, UNREACHABLE, MISSING, NO_CAPACITY = 1, 3, 4, 5
 
@@ -664,7 +664,7 @@ def bypass(undo: bool, **values: Any) -> None:
 
     Exits with 1 if a step has failed.
     """
-    from scheduler.installation import gate_bypass  # the other commands start sooner without it
+    from scheduler.programs.installation import gate_bypass  # the other commands start sooner without it
 
     call = Call(values)
 
@@ -706,8 +706,8 @@ def history(
 
     A job that was evicted has a row for each run. Needs access to the record; see docs/reference/observe.md.
     """
+    from scheduler.core.model import time_limits
     from scheduler.kubectl import finished_jobs, record_files  # the other commands start sooner without them
-    from scheduler.model import time_limits
 
     try:
         since_s = time.time() - time_limits.duration_s(since) if since else 0.0

@@ -16,8 +16,8 @@ from aiohttp import web
 
 from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import errors
+from scheduler.endpoints.console import files
 from scheduler.kubectl import finished_jobs, record_files
-from scheduler.web.console import files
 
 UNANSWERED = (scheduler_client.Unreachable, *errors.FAILED)
 

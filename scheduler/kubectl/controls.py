@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.common.scheduler_client import Answer, Refused
+from scheduler.controller.messages import control_messages
+from scheduler.core.model import names, reasons
+from scheduler.core.model.queue_controls import QueueStop
 from scheduler.kubectl.owned_objects import Finder, Object
-from scheduler.messages import control_messages
-from scheduler.model import names, reasons
-from scheduler.model.queue_controls import QueueStop
 
 STOPS, OVERRIDES = (paths.of(names.API_VERSION, plural) for plural in ("queuestops", "priorityoverrides"))
 

@@ -9,13 +9,13 @@ from urllib import parse
 
 from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import client, errors
-from scheduler.installation import gate_bypass, kueue_findings, observer_findings
-from scheduler.installation.findings import Finding
+from scheduler.controller.messages import scale_up_messages
+from scheduler.inputs.workloads import well_known
 from scheduler.kubectl import health_checks, installation_preview, preemption_checks, support_bundles, tables
 from scheduler.kubectl.assess import runs
-from scheduler.messages import scale_up_messages
-from scheduler.service.replica import node_autoscalers
-from scheduler.workloads import well_known
+from scheduler.programs.installation import gate_bypass, kueue_findings, observer_findings
+from scheduler.programs.installation.findings import Finding
+from scheduler.programs.service.replica import node_autoscalers
 
 MARKS = {"ok": "ok", "warn": "warning", "fail": "BROKEN"}
 

@@ -7,8 +7,8 @@ from collections.abc import Mapping
 
 from scheduler.common import bad_input, scheduler_client, short_times
 from scheduler.common.apiserver import timestamps
+from scheduler.core.model import reasons
 from scheduler.kubectl import record_files, tables
-from scheduler.model import reasons
 
 COLUMNS = (
     "name",

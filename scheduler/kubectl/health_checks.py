@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.installation import connections, findings
-from scheduler.installation.findings import Finding
+from scheduler.core.model import reasons
 from scheduler.kubectl import views
-from scheduler.model import reasons
+from scheduler.programs.installation import connections, findings
+from scheduler.programs.installation.findings import Finding
 
 OLDEST = (1, 34, 2)
 """The oldest supported Kubernetes version. Earlier ones could give a pod devices that were already in use."""

@@ -6,7 +6,9 @@ from typing import Any
 
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
-from scheduler.installation import (
+from scheduler.core.model import claims, names, reasons
+from scheduler.kubectl import health_checks, tables
+from scheduler.programs.installation import (
     chart_defaults,
     device_protection,
     findings,
@@ -14,9 +16,7 @@ from scheduler.installation import (
     node_owners,
     ownership_findings,
 )
-from scheduler.installation.findings import Finding
-from scheduler.kubectl import health_checks, tables
-from scheduler.model import claims, names, reasons
+from scheduler.programs.installation.findings import Finding
 
 LISTED = (
     ("v1", "nodes"),

@@ -9,10 +9,10 @@ from urllib import parse
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.common.scheduler_client import Refused
-from scheduler.model import names
-from scheduler.model.queue_controls import Target
-from scheduler.objects import pods
-from scheduler.workloads import operators, services
+from scheduler.core.model import names
+from scheduler.core.model.queue_controls import Target
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import operators, services
 
 USUAL = ("v1", "batch/v1", "apps/v1")
 DEEPEST = 8

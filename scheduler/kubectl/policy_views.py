@@ -1,8 +1,8 @@
 """Terminal output of `kubectl muster whatif --policy` and `kubectl muster mix`."""
 
+from scheduler.core.model import reasons
 from scheduler.kubectl import tables
 from scheduler.kubectl.views import Answer
-from scheduler.model import reasons
 
 LISTED = 20
 

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.installation.findings import Finding
 from scheduler.kubectl.assess import lost_priorities, report_types
+from scheduler.programs.installation.findings import Finding
 
 
 async def is_on(api: client.Client, namespace: str) -> bool | None:

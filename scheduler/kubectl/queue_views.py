@@ -6,10 +6,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 import click
 
 from scheduler.common import scheduler_client
-from scheduler.explain.queue import cells
+from scheduler.core.model import reasons
+from scheduler.endpoints.explain.queue import cells
 from scheduler.kubectl import tables
 from scheduler.kubectl.views import Answer
-from scheduler.model import reasons
 
 WIDTH = 120
 GAP = "  "

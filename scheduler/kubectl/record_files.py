@@ -10,7 +10,7 @@ import click
 
 from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import errors, port_forwards
-from scheduler.installation import observer_findings
+from scheduler.programs.installation import observer_findings
 
 TRACE = "trace.csv"
 FILES = (TRACE, "fleet.json", "state.json")

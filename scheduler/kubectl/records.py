@@ -5,7 +5,7 @@ from typing import Any
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import names, reasons
+from scheduler.core.model import names, reasons
 
 NOTE = (
     "from GangPlacements and Events; only the scheduler knows gangs without a GangPlacement, and preemption candidates"

@@ -10,8 +10,8 @@ from pathlib import Path
 import click
 
 from scheduler.common import bad_input, scheduler_client
-from scheduler.installation import programs
 from scheduler.kubectl import record_files, tables
+from scheduler.programs.installation import programs
 
 QUIET_S = 2.0
 """The minimum interval between progress lines."""

@@ -17,11 +17,11 @@ import orjson
 
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.documents import registry
-from scheduler.installation import connections
-from scheduler.installation.findings import Finding
+from scheduler.controller.documents import registry
+from scheduler.core.model import names
 from scheduler.kubectl import health_checks
-from scheduler.model import names
+from scheduler.programs.installation import connections
+from scheduler.programs.installation.findings import Finding
 
 LOG_LINES = 5000
 REMOVED = "REMOVED"

@@ -5,9 +5,9 @@ from typing import Any
 
 from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.short_times import age
+from scheduler.controller.messages import wording
+from scheduler.core.model import reasons
 from scheduler.kubectl import tables
-from scheduler.messages import wording
-from scheduler.model import reasons
 
 Answer = Mapping[str, Any]
 

@@ -12,9 +12,9 @@ import msgspec
 import numpy as np
 
 from scheduler.common import lazy_imports
-from scheduler.model import fabrics
-from scheduler.model.nodes import NodeTopology
-from scheduler.snapshot import topologies, trees
+from scheduler.core.model import fabrics
+from scheduler.core.model.nodes import NodeTopology
+from scheduler.core.snapshot import topologies, trees
 
 with lazy_imports.deferred():  # Reading a log's lines needs no graph.
     import networkx as nx

@@ -16,9 +16,9 @@ from typing import Any
 
 import msgspec
 
-from scheduler.gang import effects, events
-from scheduler.model import causes, gangs, node_constraints, plugin_resources, reasons
-from scheduler.placement import placements
+from scheduler.core.gang import effects, events
+from scheduler.core.model import causes, gangs, node_constraints, plugin_resources, reasons
+from scheduler.core.placement import placements
 from scheduler.record import journals, lines, logs
 
 BLOCK_BYTES = 1 << 20

@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO
 
-from scheduler.gang import decision_machine, effects, events
+from scheduler.core.gang import decision_machine, effects, events
+from scheduler.core.snapshot import topologies
 from scheduler.record import fleet_files, write_queues
 from scheduler.record.lines import encode, head
-from scheduler.snapshot import topologies
 
 PART_BYTES = 64 << 20
 """A log continues in a new file after this many bytes."""

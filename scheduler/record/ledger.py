@@ -9,11 +9,11 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from scheduler.gang import effects, events, queue_config, tenant_specs
-from scheduler.gang.tenants import cluster_models, quotas, tenant_trees
-from scheduler.model import gangs, nodes, plugin_resources, reasons
+from scheduler.core.gang import effects, events, queue_config, tenant_specs
+from scheduler.core.gang.tenants import cluster_models, quotas, tenant_trees
+from scheduler.core.model import gangs, nodes, plugin_resources, reasons
+from scheduler.core.snapshot import snapshots, topologies
 from scheduler.record import lines, logs
-from scheduler.snapshot import snapshots, topologies
 
 
 @dataclass(frozen=True, slots=True)

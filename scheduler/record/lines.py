@@ -13,10 +13,10 @@ from typing import Any
 import msgspec
 import numpy as np
 
-from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.model import gangs
-from scheduler.placement import bandwidths, placements, scoring_policies, scorings
-from scheduler.placement.pricing import targets
+from scheduler.core.gang import decision_machine, effects, events, queue_config
+from scheduler.core.model import gangs
+from scheduler.core.placement import bandwidths, placements, scoring_policies, scorings
+from scheduler.core.placement.pricing import targets
 from scheduler.record import fleet_files
 
 VERSION = 3

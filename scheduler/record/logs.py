@@ -10,9 +10,9 @@ from pathlib import Path
 
 import msgspec
 
-from scheduler.gang import decision_machine, effects, events
+from scheduler.core.gang import decision_machine, effects, events
+from scheduler.core.snapshot import snapshots, topologies
 from scheduler.record import fleet_files, journals, lines
-from scheduler.snapshot import snapshots, topologies
 
 EFFECTS: dict[str, type] = {kind.__name__: kind for kind in typing.get_args(effects.Effect)}
 

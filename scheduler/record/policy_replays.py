@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from scheduler.forecast import policy_trials
-from scheduler.gang import effects, events
-from scheduler.model import requests
+from scheduler.core.forecast import policy_trials
+from scheduler.core.gang import effects, events
+from scheduler.core.model import requests
 from scheduler.record import logs
 
 SAMPLES = 200

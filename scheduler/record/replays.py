@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from scheduler.gang import decision_machine, effects
+from scheduler.core.gang import decision_machine, effects
+from scheduler.core.snapshot import snapshots, topologies
 from scheduler.record import lines, logs
-from scheduler.snapshot import snapshots, topologies
 
 
 @dataclass(frozen=True, slots=True)

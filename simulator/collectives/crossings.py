@@ -9,10 +9,10 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler import policies
-from scheduler.model import gangs
-from scheduler.placement import engine, placements, scorings, slowdowns
-from scheduler.snapshot import fleet_caches, snapshots, topologies
+from scheduler.core.model import gangs
+from scheduler.core.placement import engine, placements, scorings, slowdowns
+from scheduler.core.snapshot import fleet_caches, snapshots, topologies
+from scheduler.inputs import policies
 from simulator.collectives import recordings
 
 Costs = slowdowns.Stated

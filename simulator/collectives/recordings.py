@@ -16,10 +16,10 @@ from scheduler.common import lazy_imports
 with lazy_imports.deferred():
     import numpy as np
 
-    from scheduler.model import gangs, nodes
-    from scheduler.model.machine_models import catalog
-    from scheduler.placement import bandwidths
-    from scheduler.snapshot import shapes, subsets, topologies
+    from scheduler.core.model import gangs, nodes
+    from scheduler.core.model.machine_models import catalog
+    from scheduler.core.placement import bandwidths
+    from scheduler.core.snapshot import shapes, subsets, topologies
     from simulator.trace import jobs
 
 DEFAULT = "hgx-h100"

@@ -29,7 +29,7 @@ NOMINAL_MB_S = {
     ("a100", "nvlink"): 300_000,  # 12 links x 25 GB/s, through NVSwitch or bridges
     ("h100", "nvlink"): 478_116,  # 18 links x 26.562 GB/s through NVSwitch
     ("h100 pair", "nvlink"): 318_744,  # 12 links x 26.562 GB/s over bridges
-    ("a100", "pcie"): 24_000,  # generation 4 x16, as scheduler.model.node_graphs counts it
+    ("a100", "pcie"): 24_000,  # generation 4 x16, as scheduler.core.model.node_graphs counts it
     ("h100", "pcie"): 48_000,  # generation 5 x16
     ("h100", "network"): 50_000,  # one 400 Gb/s NIC per GPU: an assumption, the files do not name the network
 }

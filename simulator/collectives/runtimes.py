@@ -13,8 +13,8 @@ from typing import Any, Protocol, TypedDict, Unpack
 
 import yaml
 
-from scheduler.model.machine_models import catalog
-from scheduler.snapshot import topologies
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.snapshot import topologies
 from simulator.collectives import recordings
 from simulator.trace import jobs
 

@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from scheduler.model import fabrics, nodes
-from scheduler.model.machine_models import catalog
-from scheduler.placement import gpu_speeds, scoring_policies
-from scheduler.snapshot import topologies
+from scheduler.core.model import fabrics, nodes
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import gpu_speeds, scoring_policies
+from scheduler.core.snapshot import topologies
 from simulator.trace import jobs
 
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import click
 
-from scheduler.forecast import policy_trials
-from scheduler.model import reasons
-from scheduler.policies import proposals
+from scheduler.core.forecast import policy_trials
+from scheduler.core.model import reasons
+from scheduler.inputs.policies import proposals
 from scheduler.record import ledger, logs, policy_replays, replays
 from simulator.commands import console
 from simulator.report import sheet, units

@@ -16,8 +16,8 @@ from scheduler.common import lazy_imports
 from simulator.commands import console, inputs, saved_records
 
 with lazy_imports.deferred():
-    from scheduler.placement import scoring_policies, slowdowns
-    from scheduler.snapshot import trees
+    from scheduler.core.placement import scoring_policies, slowdowns
+    from scheduler.core.snapshot import trees
     from simulator import compare, defaults, scenario, workers
     from simulator.commands import replay
     from simulator.planning import demands

@@ -13,10 +13,10 @@ from simulator.commands import console, inputs
 with lazy_imports.deferred():
     import numpy as np
 
-    from scheduler.gang import effects
-    from scheduler.messages import refusal_messages
-    from scheduler.placement import explanations, placements
-    from scheduler.snapshot import demands, snapshots
+    from scheduler.controller.messages import refusal_messages
+    from scheduler.core.gang import effects
+    from scheduler.core.placement import explanations, placements
+    from scheduler.core.snapshot import demands, snapshots
     from simulator import replay
     from simulator.report import sheet, units
 

@@ -11,7 +11,7 @@ from scheduler.common import lazy_imports
 from simulator.commands import console
 
 with lazy_imports.deferred():
-    from scheduler.model import fabrics, graph_exports
+    from scheduler.core.model import fabrics, graph_exports
     from simulator import whole_files
     from simulator.fleet import export, fleets
     from simulator.report.sheets import fleet_sheets

@@ -12,25 +12,25 @@ from typing import Any, get_args
 import click
 
 from scheduler.common import duration_flags, lazy_imports
-from scheduler.model import time_limits
-from scheduler.model.machine_models import catalog
-from scheduler.service import config
+from scheduler.core.model import time_limits
+from scheduler.core.model.machine_models import catalog
+from scheduler.programs.service import config
 from simulator.collectives import recordings
 from simulator.commands import saved_records
 
 with lazy_imports.deferred():
     import numpy as np
 
-    from scheduler import policies
     from scheduler.common import bad_input, document
-    from scheduler.gang import events, queue_config, tenant_specs
-    from scheduler.gang.tenants import cluster_models, tenant_trees
-    from scheduler.messages import tenant_messages
-    from scheduler.model import fabrics, graph_exports
-    from scheduler.placement import scoring_policies
-    from scheduler.placement.pricing import targets
-    from scheduler.policies import reservation_documents
-    from scheduler.snapshot import topologies
+    from scheduler.controller.messages import tenant_messages
+    from scheduler.core.gang import events, queue_config, tenant_specs
+    from scheduler.core.gang.tenants import cluster_models, tenant_trees
+    from scheduler.core.model import fabrics, graph_exports
+    from scheduler.core.placement import scoring_policies
+    from scheduler.core.placement.pricing import targets
+    from scheduler.core.snapshot import topologies
+    from scheduler.inputs import policies
+    from scheduler.inputs.policies import reservation_documents
     from simulator import defaults, faults, resumable_jobs, scenario, settings
     from simulator.collectives import runtimes, speeds
     from simulator.commands import console

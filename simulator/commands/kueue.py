@@ -13,7 +13,7 @@ from scheduler.common import lazy_imports
 from simulator.commands import console
 
 with lazy_imports.deferred():
-    from scheduler.messages import refusal_messages
+    from scheduler.controller.messages import refusal_messages
     from simulator import scenario
     from simulator.fleet import fleets
     from simulator.planning.kueue import admissions, device_places, documents, fleet_levels, objects, timelines

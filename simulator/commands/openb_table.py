@@ -12,7 +12,7 @@ from scheduler.common import lazy_imports
 from simulator.commands import console
 
 with lazy_imports.deferred():
-    from scheduler import policies
+    from scheduler.inputs import policies
     from simulator import scenario
     from simulator.commands import replay
     from simulator.packing_study import inflation, published_results, studies

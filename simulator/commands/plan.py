@@ -19,8 +19,8 @@ from simulator.commands import console, inputs, saved_records
 with lazy_imports.deferred():
     import numpy as np
 
-    from scheduler import policies
-    from scheduler.model import fabrics
+    from scheduler.core.model import fabrics
+    from scheduler.inputs import policies
     from simulator import defaults, faults, scenario, settings, whole_files
     from simulator.collectives import runtimes
     from simulator.commands import replay, slow_paths

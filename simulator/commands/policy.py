@@ -13,9 +13,9 @@ from simulator.commands import console
 with lazy_imports.deferred():
     import yaml
 
-    from scheduler import policies
-    from scheduler.placement import expected_pods, scoring_policies
-    from scheduler.policies import proposals
+    from scheduler.core.placement import expected_pods, scoring_policies
+    from scheduler.inputs import policies
+    from scheduler.inputs.policies import proposals
     from simulator.report import sheet
     from simulator.trace import pods, traces
 

@@ -16,8 +16,8 @@ from simulator.commands import console, inputs
 with lazy_imports.deferred():
     import rich.progress
 
-    from scheduler.messages import calendar_states
-    from scheduler.model import reasons
+    from scheduler.controller.messages import calendar_states
+    from scheduler.core.model import reasons
     from simulator import compiled, pieces, scenario, whole_files
     from simulator.commands import audit, slow_paths
     from simulator.report import provenance, results, sheet, story, units, usage

@@ -9,11 +9,11 @@ import click
 from scheduler.common import lazy_imports
 
 with lazy_imports.deferred():
-    from scheduler import policies
     from scheduler.common import document
-    from scheduler.observer import records
-    from scheduler.placement import scoring_policies
-    from scheduler.policies import scoring_documents
+    from scheduler.core.placement import scoring_policies
+    from scheduler.inputs import policies
+    from scheduler.inputs.policies import scoring_documents
+    from scheduler.programs.observer import records
     from simulator.commands import console
     from simulator.fleet import recorded
 

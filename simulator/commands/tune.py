@@ -14,8 +14,8 @@ from simulator.commands import console, inputs, plan, saved_records
 with lazy_imports.deferred():
     import yaml
 
-    from scheduler.policies import proposals, scoring_documents
-    from scheduler.service import config
+    from scheduler.inputs.policies import proposals, scoring_documents
+    from scheduler.programs.service import config
     from simulator import scenario, whole_files, workers
     from simulator.commands import replay, slow_paths
     from simulator.planning import cases, goals, plan_answers, plan_documents, tunings

@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 import networkx as nx
 
 from scheduler.common import document
-from scheduler.model import fabrics, nodes
-from scheduler.model.machine_models import catalog, gpu_products
+from scheduler.core.model import fabrics, nodes
+from scheduler.core.model.machine_models import catalog, gpu_products
 from simulator.fleet import fleet_documents, machines
 
 MAX_NODES = 100_000

@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from scheduler.common import document
-from scheduler.gang import queue_config
-from scheduler.model import plugin_resources, quantities
+from scheduler.core.gang import queue_config
+from scheduler.core.model import plugin_resources, quantities
 from simulator.trace import caveats
 from simulator.trace.formats import kubernetes
 

@@ -5,9 +5,16 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from scheduler.model import accelerator_cards, claims, nodes, reasons
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import fields, muster_reader, node_slices, nvidia_reader, vendors, whole_reader
+from scheduler.core.model import accelerator_cards, claims, nodes, reasons
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import (
+    fields,
+    muster_reader,
+    node_slices,
+    nvidia_reader,
+    vendors,
+    whole_reader,
+)
 
 Item = Mapping[str, Any]
 

@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
-from scheduler.model import fabrics, levels, nodes, plugin_resources, quantities, reasons
-from scheduler.model.resource_slices import fields
+from scheduler.core.model import fabrics, levels, nodes, plugin_resources, quantities, reasons
+from scheduler.core.model.resource_slices import fields
 from simulator.fleet import device_sources, fleet_documents
 from simulator.trace import caveats, content
 from simulator.trace.dumps import gpu_requests

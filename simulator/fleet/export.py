@@ -4,8 +4,8 @@ from typing import Any
 
 import yaml
 
-from scheduler.model import fabrics, nodes
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import fabrics, nodes
+from scheduler.core.model.machine_models import catalog
 from simulator.fleet import fleet_documents, machines
 
 

@@ -9,7 +9,7 @@ from typing import Annotated, Literal, Self
 import pydantic
 
 from scheduler.common import bad_input, document
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
 
 MAX_COUNT = 100_000
 
@@ -55,7 +55,7 @@ class NodeGroup(_Frozen):
     Attributes
     ----------
     machine : str
-        A kind of ``scheduler.model.machine_models.catalog``, or a name from `Spec.machines`.
+        A kind of ``scheduler.core.model.machine_models.catalog``, or a name from `Spec.machines`.
     name : str
         Of the node; numbered where the group makes several. "" names nodes after their domain.
     path : list of str

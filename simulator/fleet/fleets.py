@@ -4,8 +4,8 @@ import json
 from pathlib import Path
 
 from scheduler.common import document
-from scheduler.model import fabrics
-from scheduler.observer import records
+from scheduler.core.model import fabrics
+from scheduler.programs.observer import records
 from simulator.fleet import build, dump, fleet_documents, inventories, openb, presets, recorded, slurm_nodes
 from simulator.trace import content, jobs
 from simulator.trace.formats import kubernetes

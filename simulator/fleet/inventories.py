@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.model import fabrics, nodes, plugin_resources
-from scheduler.model.machine_models import catalog, gpu_products
+from scheduler.core.model import fabrics, nodes, plugin_resources
+from scheduler.core.model.machine_models import catalog, gpu_products
 from simulator.fleet import dump, fleet_documents, machines, openb
 from simulator.trace import caveats, column_maps, content, jobs, layouts, tables, tres
 

@@ -4,9 +4,9 @@ from collections import Counter
 from collections.abc import Iterable
 from dataclasses import replace
 
-from scheduler.model import nodes, reasons
-from scheduler.model.machine_models import catalog, gpu_products
-from scheduler.snapshot import wiring
+from scheduler.core.model import nodes, reasons
+from scheduler.core.model.machine_models import catalog, gpu_products
+from scheduler.core.snapshot import wiring
 
 CLIQUE_LABEL = "nvidia.com/gpu.clique"
 

@@ -3,8 +3,8 @@
 import contextlib
 from collections.abc import Iterator
 
-from scheduler.model import fabrics
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import fabrics
+from scheduler.core.model.machine_models import catalog
 from simulator.fleet import fleet_documents
 from simulator.trace import jobs, tables
 

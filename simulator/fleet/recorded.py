@@ -5,8 +5,8 @@ import math
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from scheduler.model import fabrics, reasons
-from scheduler.observer import records
+from scheduler.core.model import fabrics, reasons
+from scheduler.programs.observer import records
 from simulator.fleet import dump
 from simulator.trace import caveats, content
 

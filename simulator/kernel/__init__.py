@@ -1,6 +1,6 @@
 """The engine's hot loops, compiled. Optional: without numba the same decisions come from the NumPy engine, slower.
 
-Every function here has a twin, an uncompiled equivalent, in ``scheduler.placement`` or ``scheduler.gang``, and tests
+Every function here has a twin, an uncompiled equivalent, in ``scheduler.core.placement`` or ``scheduler.core.gang``, and tests
 check that both make identical decisions. Nodes are numbered by their tie rank, so that the first of several equal costs
 is the one that the total order wants.
 

@@ -7,11 +7,11 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model.requests import PodRequest, RequestKind
-from scheduler.placement import bandwidths, scoring_policies, scorings
-from scheduler.placement.pricing import speed_prices
-from scheduler.placement.score import fragmentation
-from scheduler.snapshot import snapshots, topologies
+from scheduler.core.model.requests import PodRequest, RequestKind
+from scheduler.core.placement import bandwidths, scoring_policies, scorings
+from scheduler.core.placement.pricing import speed_prices
+from scheduler.core.placement.score import fragmentation
+from scheduler.core.snapshot import snapshots, topologies
 
 Ints = NDArray[np.int64]
 

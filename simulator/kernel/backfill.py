@@ -10,9 +10,9 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import queue_config
-from scheduler.gang.passes import timetables
-from scheduler.model.gangs import Gang
+from scheduler.core.gang import queue_config
+from scheduler.core.gang.passes import timetables
+from scheduler.core.model.gangs import Gang
 from simulator.kernel import jit, references, replay
 from simulator.kernel.quick import states
 from simulator.kernel.replay import NO_ROOM, NOBODY, NOW

@@ -1,4 +1,4 @@
-"""Fragmentation of one node, compiled: twin of ``scheduler.placement.score.fragmentation``."""
+"""Fragmentation of one node, compiled: twin of ``scheduler.core.placement.score.fragmentation``."""
 
 from simulator.kernel import jit
 

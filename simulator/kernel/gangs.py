@@ -12,8 +12,8 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.placement.bandwidths import EXCHANGE_PERCENT, HALF_PACE_MB_S
-from scheduler.placement.packing import default_rule
+from scheduler.core.placement.bandwidths import EXCHANGE_PERCENT, HALF_PACE_MB_S
+from scheduler.core.placement.packing import default_rule
 from simulator.kernel import jit, rules, tree
 from simulator.kernel.rows import is_lost, logged
 

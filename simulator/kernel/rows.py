@@ -1,7 +1,8 @@
 """Cost rows, compiled: one row per request, re-scored where nodes changed, with minima per block of nodes.
 
-Twin of ``scheduler.placement.score.cost_rows`` and of the choice in ``scheduler.placement.scorings``. Touched and untouched nodes
-have separate minima, since the scarcity price, which changes with every placement, falls on untouched nodes only.
+Twin of ``scheduler.core.placement.score.cost_rows`` and of the choice in ``scheduler.core.placement.scorings``.
+Touched and untouched nodes have separate minima, since the scarcity price, which changes with every placement, falls on
+untouched nodes only.
 """
 
 from typing import NamedTuple

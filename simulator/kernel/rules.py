@@ -1,4 +1,4 @@
-"""Cost of one pod on one node, compiled: twins of ``scheduler.placement.score``, integer for integer.
+"""Cost of one pod on one node, compiled: twins of ``scheduler.core.placement.score``, integer for integer.
 
 Rule numbers are those of ``arrays.RULE_NUMBERS``. ``scratch`` is a caller's buffer of one node's GPUs.
 """

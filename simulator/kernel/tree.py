@@ -8,12 +8,12 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.placement import bandwidths, gpu_speeds, scoring_policies, scorings, slowdowns
-from scheduler.placement.feasibility import domain_capacity
-from scheduler.placement.packing import gang_prices, model_prices
-from scheduler.placement.pricing import speed_prices
-from scheduler.placement.score import broken_domains
-from scheduler.snapshot import fabrics, topologies
+from scheduler.core.placement import bandwidths, gpu_speeds, scoring_policies, scorings, slowdowns
+from scheduler.core.placement.feasibility import domain_capacity
+from scheduler.core.placement.packing import gang_prices, model_prices
+from scheduler.core.placement.pricing import speed_prices
+from scheduler.core.placement.score import broken_domains
+from scheduler.core.snapshot import fabrics, topologies
 from simulator.kernel import arrays, jit
 
 Ints = NDArray[np.int64]

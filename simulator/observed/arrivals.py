@@ -16,11 +16,11 @@ from enum import StrEnum
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.messages import differences
-from scheduler.model import gangs, requests
-from scheduler.observer import records
-from scheduler.placement import engine, scorings
-from scheduler.snapshot import node_masks, topologies
+from scheduler.controller.messages import differences
+from scheduler.core.model import gangs, requests
+from scheduler.core.placement import engine, scorings
+from scheduler.core.snapshot import node_masks, topologies
+from scheduler.programs.observer import records
 from simulator.observed import histories
 
 STARTUP_S = 60

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from scheduler.placement import scoring_policies
+from scheduler.core.placement import scoring_policies
 from simulator.observed import arrivals, figures, histories, replays
 from simulator.observed.arrivals import Treatment
 from simulator.report import units

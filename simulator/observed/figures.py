@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from scheduler.model import fabrics
+from scheduler.core.model import fabrics
 from simulator.observed import arrivals, histories, replays
 
 HOUR_S = 3600

@@ -6,8 +6,8 @@ from pathlib import PurePath
 
 import msgspec
 
-from scheduler.model import fabrics, gangs
-from scheduler.observer import records
+from scheduler.core.model import fabrics, gangs
+from scheduler.programs.observer import records
 from simulator.fleet import dump
 from simulator.trace import content, jobs, tables
 from simulator.trace.formats import muster_columns, observed

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from scheduler.observer import records
+from scheduler.programs.observer import records
 from simulator.observed import figures, histories, verdicts
 from simulator.report import units
 from simulator.trace import requeues

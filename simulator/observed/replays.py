@@ -9,12 +9,12 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler import policies
-from scheduler.gang import effects, events
-from scheduler.model import fabrics, gangs, node_constraints, requests
-from scheduler.observer import records
-from scheduler.placement import scoring_policies, scorings
-from scheduler.snapshot import node_masks, topologies
+from scheduler.core.gang import effects, events
+from scheduler.core.model import fabrics, gangs, node_constraints, requests
+from scheduler.core.placement import scoring_policies, scorings
+from scheduler.core.snapshot import node_masks, topologies
+from scheduler.inputs import policies
+from scheduler.programs.observer import records
 from simulator import defaults, faults, replay, resumable_jobs
 from simulator.collectives import crossings
 from simulator.observed import arrivals, histories

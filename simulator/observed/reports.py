@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from scheduler import policies
-from scheduler.messages import differences
-from scheduler.observer import records
+from scheduler.controller.messages import differences
+from scheduler.inputs import policies
+from scheduler.programs.observer import records
 from simulator import resumable_jobs
 from simulator.observed import arrivals, assumptions, figures, histories, periods, replays, verdicts
 from simulator.report import units

@@ -4,13 +4,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from scheduler import policies
 from scheduler.common import document
-from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.model import fabrics, gangs, reasons
-from scheduler.observer import records
-from scheduler.placement import scorings
-from scheduler.snapshot import topologies
+from scheduler.core.gang import decision_machine, effects, events, queue_config
+from scheduler.core.model import fabrics, gangs, reasons
+from scheduler.core.placement import scorings
+from scheduler.core.snapshot import topologies
+from scheduler.inputs import policies
+from scheduler.programs.observer import records
 from simulator import faults, settings
 from simulator.fleet import recorded
 from simulator.report import units

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from scheduler.messages import differences
+from scheduler.controller.messages import differences
 from simulator.observed import arrivals, figures
 from simulator.report import units
 

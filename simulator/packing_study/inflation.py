@@ -10,12 +10,12 @@ from dataclasses import dataclass, replace
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import fabrics, gangs
-from scheduler.model.requests import PodRequest, RequestKind
-from scheduler.placement import learned_mixes, scoring_policies, scorings
-from scheduler.placement.pricing import targets
-from scheduler.placement.score import broken_domains, tables
-from scheduler.snapshot import snapshots, topologies
+from scheduler.core.model import fabrics, gangs
+from scheduler.core.model.requests import PodRequest, RequestKind
+from scheduler.core.placement import learned_mixes, scoring_policies, scorings
+from scheduler.core.placement.pricing import targets
+from scheduler.core.placement.score import broken_domains, tables
+from scheduler.core.snapshot import snapshots, topologies
 from simulator import kernel
 from simulator.trace import jobs
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.model import fabrics
-from scheduler.placement import scoring_policies
+from scheduler.core.model import fabrics
+from scheduler.core.placement import scoring_policies
 from simulator import compare, workers
 from simulator.fleet import fleets
 from simulator.packing_study import inflation, published_results

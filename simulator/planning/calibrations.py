@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from scheduler.gang import queue_config
+from scheduler.core.gang import queue_config
 from simulator import workers
 from simulator.collectives import runtimes
 from simulator.planning import cases, machine_terms, unexplained_waits

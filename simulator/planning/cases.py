@@ -6,10 +6,10 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.gang import queue_config
-from scheduler.model import fabrics
-from scheduler.placement import scoring_policies, scorings
-from scheduler.placement.pricing import targets
+from scheduler.core.gang import queue_config
+from scheduler.core.model import fabrics
+from scheduler.core.placement import scoring_policies, scorings
+from scheduler.core.placement.pricing import targets
 from simulator import compiled, defaults, faults, outcomes, pieces, replay, scenario
 from simulator.collectives import runtimes, speeds
 from simulator.planning import demands, goals, machine_terms

@@ -4,9 +4,9 @@ import collections
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from scheduler.model import fabrics, nodes
-from scheduler.model.machine_models import catalog
-from scheduler.placement import scoring_policies
+from scheduler.core.model import fabrics, nodes
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import scoring_policies
 from simulator.collectives import crossings
 from simulator.collectives.speeds import EQUAL, Speeds, of_policy
 from simulator.planning import plan_documents, purchases

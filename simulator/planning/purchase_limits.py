@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.gang.tenants import cluster_models, tenant_trees
+from scheduler.core.gang.tenants import cluster_models, tenant_trees
 from simulator.planning import cases, mixes
 from simulator.report import units
 

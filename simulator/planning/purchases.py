@@ -6,8 +6,8 @@ from collections.abc import Mapping
 import networkx as nx
 import numpy as np
 
-from scheduler.model import fabrics, nodes
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import fabrics, nodes
+from scheduler.core.model.machine_models import catalog
 from simulator.fleet import build, fleet_documents
 
 RACKS = {"gb200-nvl72": catalog.TRAYS_PER_RACK}

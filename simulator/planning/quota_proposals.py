@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import numpy as np
 import yaml
 
-from scheduler.gang import queue_config
+from scheduler.core.gang import queue_config
 from simulator.trace import jobs
 
 NAME = "proposed quotas"

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.model import fabrics
+from scheduler.core.model import fabrics
 from simulator import workers
 from simulator.planning import cases, goals, purchases
 

@@ -7,8 +7,8 @@ repeat those of the last day.
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from scheduler.forecast import past_forecasts, past_gangs, start_times
-from scheduler.gang import effects, events
+from scheduler.core.forecast import past_forecasts, past_gangs, start_times
+from scheduler.core.gang import effects, events
 from simulator import replay
 
 

@@ -5,9 +5,9 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.gang import queue_config
-from scheduler.gang.parts import deadlines
-from scheduler.placement import expected_pods, scoring_policies
+from scheduler.core.gang import queue_config
+from scheduler.core.gang.parts import deadlines
+from scheduler.core.placement import expected_pods, scoring_policies
 from simulator import compare, workers
 from simulator.planning import cases, demands, goals
 from simulator.report import figures, units

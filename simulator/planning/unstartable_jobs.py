@@ -5,9 +5,9 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 
-from scheduler.messages import refusal_messages
-from scheduler.model import gangs
-from scheduler.placement import engine, scorings
+from scheduler.controller.messages import refusal_messages
+from scheduler.core.model import gangs
+from scheduler.core.placement import engine, scorings
 from simulator import workers
 from simulator.planning import cases, goals
 from simulator.report import units

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang.parts import holdings
-from scheduler.snapshot import snapshots
+from scheduler.core.gang.parts import holdings
+from scheduler.core.snapshot import snapshots
 
 WIDTH = 1160
 CELL, GAP = 9, 2

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from scheduler.common import bad_input
-from scheduler.messages import refusal_messages
+from scheduler.controller.messages import refusal_messages
 from simulator import compare, scenario, whole_files
 from simulator.report import figures, page, plots, provenance, series, usage
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import numpy as np
 import polars as pl
 
-from scheduler.messages import refusal_messages
+from scheduler.controller.messages import refusal_messages
 from simulator import metrics, outcomes, scenario, whole_files
 from simulator.trace import spreadsheets
 

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from scheduler.accounting import accounts, statements
+from scheduler.core.accounting import accounts, statements
 from simulator import outcomes
 from simulator.report import sheet
 

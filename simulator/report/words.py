@@ -1,6 +1,6 @@
 """What each reason for waiting means, in one sentence that a user can act on."""
 
-from scheduler.model import reasons
+from scheduler.core.model import reasons
 
 MEANING = {
     reasons.Reason.TOO_LARGE: "the gang requests more than the whole fleet has, so it can never start",

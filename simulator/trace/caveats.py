@@ -3,7 +3,7 @@
 import unicodedata
 from collections.abc import Iterable
 
-from scheduler.model import reasons
+from scheduler.core.model import reasons
 
 EXAMPLES = 3
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from scheduler.model import plugin_resources, requests
+from scheduler.core.model import plugin_resources, requests
 
 SHARED = plugin_resources.NVIDIA_GPU + plugin_resources.SHARED
 

@@ -2,7 +2,7 @@
 
 import polars as pl
 
-from scheduler.workloads import templates
+from scheduler.inputs.workloads import templates
 
 
 def templates_of(names: list[str]) -> list[str]:

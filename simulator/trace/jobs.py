@@ -15,9 +15,9 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from scheduler.common import bad_input
-from scheduler.model import gangs
-from scheduler.model.machine_models import catalog, gpu_models
-from scheduler.model.requests import PodRequest
+from scheduler.core.model import gangs
+from scheduler.core.model.machine_models import catalog, gpu_models
+from scheduler.core.model.requests import PodRequest
 from simulator.trace import backlogs, caveats
 
 Floats = NDArray[np.float64]

@@ -5,8 +5,8 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from scheduler.model import gangs, nodes, plugin_resources, requests
-from scheduler.model.machine_models import gpu_models
+from scheduler.core.model import gangs, nodes, plugin_resources, requests
+from scheduler.core.model.machine_models import gpu_models
 from simulator.trace import jobs
 from simulator.trace.jobs import Assumed
 
@@ -77,7 +77,7 @@ def of_fleet(machines: Iterable[nodes.NodeTopology], gpus_per_pod: int = 0) -> P
 
     Examples
     --------
-    >>> from scheduler.model.machine_models import catalog
+    >>> from scheduler.core.model.machine_models import catalog
     >>> hgx, tray = catalog.build("hgx-h100", "a"), catalog.build("gb200-nvl72", "b")
     >>> [of_fleet(machines).gpus_per_node for machines in ([hgx], [hgx, tray], [hgx] * 9 + [tray])]
     [8, 4, 8]

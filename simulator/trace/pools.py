@@ -12,7 +12,7 @@ from typing import Annotated, Self
 import numpy as np
 import pydantic
 
-from scheduler.model import gangs
+from scheduler.core.model import gangs
 from simulator.trace import pods
 from simulator.trace.jobs import Floats, Ints, JobShape, Trace, TraceError, build
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from scheduler.observer import records
+from scheduler.programs.observer import records
 
 RECREATED_S = 3600
 """The longest time from an eviction until a controller has recreated the pods."""

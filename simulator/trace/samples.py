@@ -1,6 +1,6 @@
 """Built-in workloads: one with every kind of job, and the one of the benchmarks."""
 
-from scheduler.model.machine_models import gpu_models
+from scheduler.core.model.machine_models import gpu_models
 from simulator.trace import pools, workloads
 
 HOUR_S = 3600.0

@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 
 from scheduler.common import document
-from scheduler.model import gangs, requests
+from scheduler.core.model import gangs, requests
 from simulator.trace import jobs, pods, pools, workloads
 
 GRID = 4096

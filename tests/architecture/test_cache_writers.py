@@ -1,4 +1,4 @@
-"""Code outside ``scheduler/cluster/`` changes the cache and its parts only by calling their methods."""
+"""Code outside ``scheduler/inputs/cluster/`` changes the cache and its parts only by calling their methods."""
 
 import ast
 from collections.abc import Iterator
@@ -57,7 +57,8 @@ def writes(source: str) -> Iterator[int]:
 
 def test_only_the_cluster_folder_writes_fields_of_the_cache() -> None:
     paths = (path.relative_to(SCHEDULER) for path in SCHEDULER.rglob("*.py"))
-    sources = {path: (SCHEDULER / path).read_text() for path in paths if path.parts[0] not in ("cluster", "compat")}
+    others = (path for path in paths if not path.as_posix().startswith(("inputs/cluster/", "compat/")))
+    sources = {path: (SCHEDULER / path).read_text() for path in others}
     assert [f"{path}:{line}" for path, text in sources.items() if "cache." in text for line in writes(text)] == []
 
 

@@ -8,7 +8,7 @@ WRITERS = re.compile(r"(?<!spreadsheets)\.(write|sink|to)_csv\(|csv\.(writer|Dic
 ALLOWED = {
     "simulator/trace/spreadsheets.py",
     "simulator/trace/tables.py",
-    "scheduler/observer/records.py",
+    "scheduler/programs/observer/records.py",
     "scheduler/kubectl/usage_views.py",
 }
 """The table reader turns a workbook into CSV in memory. The observer and the plugin have no polars, and use `csv_cells`."""

@@ -15,9 +15,9 @@ import pytest
 from click.testing import CliRunner
 
 from benchmarks import figure
-from scheduler.gang import decision_machine, effects, events
+from scheduler.core.gang import decision_machine, effects, events
 from tests import stages
-from tests.placement import fleets
+from tests.core.placement import fleets
 from tests.support import transcripts
 
 ROOT = Path(__file__).parents[2]
@@ -82,8 +82,9 @@ def test_paths_exist(name: str) -> None:
 def test_the_architecture_page_or_the_package_above_names_every_folder() -> None:
     programs = ("scheduler", "dra_driver", "simulator", "muster_gateway")
     tracked = subprocess.run(["git", "ls-files", *programs], cwd=ROOT, capture_output=True, check=True, text=True)
-    folders = {"/".join(path.split("/")[:depth]) for path in tracked.stdout.split() for depth in (2, 3)}
-    grouped = {"scheduler/placement"}  # its folders have a list of their own
+    folders = {"/".join(path.split("/")[:depth]) for path in tracked.stdout.split() for depth in (2, 3, 4)}
+    groups = ("core", "inputs", "controller", "endpoints", "programs", "core/placement")
+    grouped = {f"scheduler/{name}" for name in groups}  # their folders must be named too
     wanted = {
         name
         for name in folders
@@ -109,7 +110,7 @@ def test_make_targets_exist(name: str) -> None:
 
 
 PROGRAMS = {
-    "muster-scheduler": "scheduler.service.cli",
+    "muster-scheduler": "scheduler.programs.service.cli",
     "muster-dra-driver": "dra_driver.cli",
     "muster-sim": "simulator.cli",
     "muster-gateway": "muster_gateway.cli",
@@ -215,7 +216,7 @@ def test_the_waits_for_users_are_those_of_recorded_runs(row: str, name: str, tri
 
 def test_every_invariant_that_a_test_names_is_listed() -> None:
     listed = set(re.findall(r"^\| (S\d+) \|", PAGES["docs/contributing/architecture.md"], re.M))
-    tests = "\n".join(path.read_text() for path in (ROOT / "tests/gang").glob("*.py"))
+    tests = "\n".join(path.read_text() for path in (ROOT / "tests/core/gang").glob("*.py"))
     named = set(re.findall(r"\b(S\d+)\b", tests))
     assert named and named <= listed
 

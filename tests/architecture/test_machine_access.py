@@ -4,9 +4,9 @@ import inspect
 import re
 from pathlib import Path
 
-from scheduler.gang import decision_machine
-from scheduler.gang.capacity import cluster_capacity, foreign_pods, node_health
-from scheduler.gang.parts import (
+from scheduler.core.gang import decision_machine
+from scheduler.core.gang.capacity import cluster_capacity, foreign_pods, node_health
+from scheduler.core.gang.parts import (
     disruption_limits,
     gang_memory,
     holdings,
@@ -15,19 +15,25 @@ from scheduler.gang.parts import (
     reserved_capacity,
     run_times,
 )
-from scheduler.gang.tenants import quotas
-from scheduler.snapshot import snapshots
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.snapshot import snapshots
 
 SCHEDULER = Path(__file__).resolve().parents[2] / "scheduler"
 
 DRIVE_COPIES = (
-    "forecast/capacities",
-    "forecast/futures",
-    "forecast/policy_trials",
-    "explain/explain_capacities",
-    "explain/explain_whatif",
+    "core/forecast/capacities",
+    "core/forecast/futures",
+    "core/forecast/policy_trials",
+    "endpoints/explain/explain_capacities",
+    "endpoints/explain/explain_whatif",
 )
-DRIVERS = (*DRIVE_COPIES, "record/", "kubectl/assess/starts", "service/offline/usage", "service/replica/terms")
+DRIVERS = (
+    *DRIVE_COPIES,
+    "record/",
+    "kubectl/assess/starts",
+    "programs/service/offline/usage",
+    "programs/service/replica/terms",
+)
 """The control loop drives the live machine through its journal, for which a bare machine may stand in."""
 
 PARTS = {
@@ -57,8 +63,10 @@ def found(pattern: str, below: str = "", but: tuple[str, ...] = ()) -> list[str]
 
 def test_only_drivers_have_more_than_a_view() -> None:
     whole = r"(?<!Journal \| )decision_machine\.Machine\b|machine_state\.MachineState"
-    assert found(whole, but=("gang/", "compat/", *DRIVERS)) == []
-    assert found(whole, "gang/queries") == found(whole, "gang/ways") == found(whole, "gang/diagnosis") == []
+    assert found(whole, but=("core/gang/", "compat/", *DRIVERS)) == []
+    assert (
+        found(whole, "core/gang/queries") == found(whole, "core/gang/ways") == found(whole, "core/gang/diagnosis") == []
+    )
 
 
 def test_no_part_is_changed_through_a_view() -> None:
@@ -69,9 +77,9 @@ def test_no_part_is_changed_through_a_view() -> None:
         if CHANGES.match(name) or inspect.signature(method).return_annotation is None
     )
     call = rf"\b(machine|state)(\.capacity)?\.({'|'.join(changes)})\("
-    assert found(call, "gang/handlers")
-    assert found(call, but=("gang/", "compat/", *DRIVE_COPIES)) == []
-    assert found(call, "gang/queries") == found(call, "gang/ways") == found(call, "gang/diagnosis") == []
+    assert found(call, "core/gang/handlers")
+    assert found(call, but=("core/gang/", "compat/", *DRIVE_COPIES)) == []
+    assert found(call, "core/gang/queries") == found(call, "core/gang/ways") == found(call, "core/gang/diagnosis") == []
 
 
 def test_no_part_knows_the_machine() -> None:

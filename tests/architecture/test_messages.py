@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.messages import wording
+from scheduler.controller.messages import wording
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -22,7 +22,12 @@ VARIABLES = {"detail", "problem", "why", "advice", "message", "sentence"}
 IN_REPORTS = {"text", "words", "reason"}
 """These hold sentences in the packages that report, and the user's input elsewhere."""
 
-REPORTING = ("scheduler/messages/", "scheduler/writer/", "scheduler/service/loop/", "scheduler/lifecycle/phases/")
+REPORTING = (
+    "scheduler/controller/messages/",
+    "scheduler/controller/writer/",
+    "scheduler/programs/service/loop/",
+    "scheduler/controller/lifecycle/phases/",
+)
 METHODS = {
     "startswith",
     "endswith",
@@ -37,8 +42,11 @@ METHODS = {
 REGEX = {"search", "match", "fullmatch", "sub", "findall"}
 
 ALLOWED = {
-    ("scheduler/explain/manifest.py", "parse"): "shortens a message of the YAML parser",
-    ("scheduler/writer/gang_reports.py", "_is_news"): "compares a whole message with the last one, but for numbers",
+    ("scheduler/endpoints/explain/manifest.py", "parse"): "shortens a message of the YAML parser",
+    (
+        "scheduler/controller/writer/gang_reports.py",
+        "_is_news",
+    ): "compares a whole message with the last one, but for numbers",
 }
 
 
@@ -115,27 +123,33 @@ def test_no_code_reads_a_sentence() -> None:
     assert ALLOWED.keys() <= found.keys()
 
 
-WITHOUT_PROSE = ("scheduler/lifecycle/", "scheduler/service/loop/")
+WITHOUT_PROSE = ("scheduler/controller/lifecycle/", "scheduler/programs/service/loop/")
 
 NAMING_TASKS = {"later", "until_written", "insist"}
 """The first argument of these names a task, for the log."""
 
 PROSE = {
-    ("lifecycle/actions.py", ""): "the values of enums describe them to developers",
-    ("lifecycle/tracked_gangs.py", "check"): "invariants, for developers",
-    ("lifecycle/holds/unplaced_members.py", ""): "kube-scheduler's words",
-    ("lifecycle/phases/bindings.py", ""): "kube-scheduler's words",
-    ("lifecycle/views/binding/storage_inputs.py", ""): "kube-scheduler's words",
+    ("controller/lifecycle/actions.py", ""): "the values of enums describe them to developers",
+    ("controller/lifecycle/tracked_gangs.py", "check"): "invariants, for developers",
+    ("controller/lifecycle/holds/unplaced_members.py", ""): "kube-scheduler's words",
+    ("controller/lifecycle/phases/bindings.py", ""): "kube-scheduler's words",
+    ("controller/lifecycle/views/binding/storage_inputs.py", ""): "kube-scheduler's words",
     (
-        "lifecycle/views/binding/scheduler_signs.py",
+        "controller/lifecycle/views/binding/scheduler_signs.py",
         "",
     ): "by these, any leader tells its own conditions from kube-scheduler's",
-    ("lifecycle/holds/self_affinity.py", ""): "the phrase of a constraint on nodes, as a node rule gives one",
-    ("lifecycle/holds/self_affinity.py", "confine_to_peer_volumes"): "the same",
-    ("lifecycle/views/gang_views.py", "_ignored"): "an error about the user's input",
-    ("lifecycle/views/gang_views.py", "submitted"): "an error about the user's input",
-    ("lifecycle/views/planning/plan_builder.py", "_terms"): "the empty value of a field of the GangPlacement",
-    ("service/loop/control_loop.py", "check"): "invariants, for developers",
+    (
+        "controller/lifecycle/holds/self_affinity.py",
+        "",
+    ): "the phrase of a constraint on nodes, as a node rule gives one",
+    ("controller/lifecycle/holds/self_affinity.py", "confine_to_peer_volumes"): "the same",
+    ("controller/lifecycle/views/gang_views.py", "_ignored"): "an error about the user's input",
+    ("controller/lifecycle/views/gang_views.py", "submitted"): "an error about the user's input",
+    (
+        "controller/lifecycle/views/planning/plan_builder.py",
+        "_terms",
+    ): "the empty value of a field of the GangPlacement",
+    ("programs/service/loop/control_loop.py", "check"): "invariants, for developers",
 }
 """Where these packages may have words all the same, by file and function."""
 
@@ -176,7 +190,7 @@ def test_the_life_cycle_and_the_loop_compose_no_sentences() -> None:
         for node in prose(code)
     }
     guilty = [line for place, line in found.items() if place not in PROSE]
-    assert not guilty, "\n".join(["give a Cause or a Report, and word it in scheduler/messages:", *guilty])
+    assert not guilty, "\n".join(["give a Cause or a Report, and word it in scheduler/controller/messages:", *guilty])
     assert PROSE.keys() <= found.keys()
 
 
@@ -196,7 +210,7 @@ def causes() -> Iterator[tuple[str, set[str] | None]]:
 
 
 def test_every_cause_has_a_wording_that_takes_its_facts_and_no_wording_is_unused() -> None:
-    importlib.import_module("scheduler.service.app")  # what the scheduler imports must define every wording
+    importlib.import_module("scheduler.programs.service.app")  # what the scheduler imports must define every wording
     made = list(causes())
     assert {reason for reason, _ in made} == wording.TEMPLATES.keys()
     for reason, facts in made:

@@ -5,12 +5,12 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from scheduler.workloads import identities, operators, well_known
+from scheduler.inputs.workloads import identities, operators, well_known
 from tools import manifests
 
 SCHEDULER = Path(__file__).parents[2] / "scheduler"
-FOLDER = SCHEDULER / "workloads" / "operators"
-PACKAGE = "scheduler.workloads.operators"
+FOLDER = SCHEDULER / "inputs/workloads/operators"
+PACKAGE = "scheduler.inputs.workloads.operators"
 
 BUILDS_ON = {
     "jobsets": {"jobs"},
@@ -38,9 +38,9 @@ PROJECTS = re.compile(
 )
 
 EXEMPT = {
-    "objects/pods.py": "reads pod templates below the operators, and needs the labels that controllers will add",
-    "model/other_owners.py": "knows the resource names of device plugins",
-    "installation/device_protection.py": "is part of the kubectl plugin, which starts without NumPy and the registry",
+    "inputs/objects/pods.py": "reads pod templates below the operators, and needs the labels that controllers will add",
+    "core/model/other_owners.py": "knows the resource names of device plugins",
+    "programs/installation/device_protection.py": "is part of the kubectl plugin, which starts without NumPy and the registry",
     "kubectl/assess/dump_fields.py": "lists whose annotations may leave the cluster in a dump; all others are dropped",
     "kubectl/assess/permissions.py": "requires Jobs beside nodes and pods, since every cluster serves them",
     "kubectl/finished_jobs.py": "has a field `jobs` in its JSON, which means jobs of any operator",
@@ -66,7 +66,7 @@ def imported_operators(tree: ast.Module) -> set[str]:
         if isinstance(node, ast.ImportFrom)
         for alias in node.names
     ]
-    return {path.split(".")[3] for path in paths if path.startswith(f"{PACKAGE}.")}
+    return {path.split(".")[4] for path in paths if path.startswith(f"{PACKAGE}.")}
 
 
 def words(tree: ast.Module) -> Iterator[str]:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.placement import scorings
+from scheduler.core.placement import scorings
 
 PAGE = (Path(__file__).parents[2] / "docs/reference/python.md").read_text(encoding="utf-8")
 

@@ -9,12 +9,12 @@ import pytest
 from click.testing import CliRunner
 
 import dra_driver.cli
-import scheduler.service.cli
+import scheduler.programs.service.cli
 from scheduler.common import options
-from scheduler.service import config
+from scheduler.programs.service import config
 from tools.manual import flags
 
-COMMANDS = {"muster-scheduler": scheduler.service.cli.group, "muster-dra-driver": dra_driver.cli.main}
+COMMANDS = {"muster-scheduler": scheduler.programs.service.cli.group, "muster-dra-driver": dra_driver.cli.main}
 
 
 def commands(group, path):

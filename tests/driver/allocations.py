@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from scheduler.common.apiserver import paths
-from scheduler.model import nodes
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import nodes
+from scheduler.core.model.resource_slices import node_slices
 from tests.driver import host, objects
 from tests.support import live
 

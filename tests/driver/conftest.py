@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dra_driver.kubelet import health_stream, instances, sockets
-from scheduler.model import nodes
+from scheduler.core.model import nodes
 from tests.driver import host, kubelet_client, zygote
 
 

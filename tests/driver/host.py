@@ -17,8 +17,8 @@ from dra_driver.claims import allocated_claims, checkpoints, locks
 from dra_driver.containers import cdi_files, contents, device_metadata, host_files
 from dra_driver.device_sharing import driver_programs, mig_instances, mps_daemons
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.model import nodes
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import nodes
+from scheduler.core.model.machine_models import catalog
 
 DRIVER = "gpu.muster.dev"
 PLUGINS = "plugins/gpu.muster.dev"

@@ -9,7 +9,7 @@ from pathlib import Path
 import yaml
 
 from dra_driver.claims import allocated_claims, device_configs
-from scheduler.model.machine_models import gpu_models
+from scheduler.core.model.machine_models import gpu_models
 
 TOP = Path(__file__).parents[2]
 PAGE = (TOP / "docs/reference/driver.md").read_text()

@@ -6,7 +6,7 @@ import pytest
 
 from dra_driver import ownership, ownership_facts
 from dra_driver.ownership import Kind
-from scheduler.model import other_owners
+from scheduler.core.model import other_owners
 
 OURS, NVIDIA, GPU = "gpu.muster.dev", "gpu.nvidia.com", "nvidia.com/gpu"
 

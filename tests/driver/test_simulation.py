@@ -14,9 +14,9 @@ from dra_driver.commands.diagnosis import hardware
 from dra_driver.device_sharing import mig_hardware
 from dra_driver.devices import inventories
 from dra_driver.simulation import simulated_probe
-from scheduler.model import levels
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import levels
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
 from tests.driver import host, objects, victim
 from tests.driver.on_nodes import live
 from tests.patience import until

@@ -19,11 +19,11 @@ from typing import Any
 from dra_driver import faultpoint
 from dra_driver.claims import allocated_claims
 from scheduler.common.apiserver import client, paths
-from scheduler.model import nodes
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import nodes
+from scheduler.core.model.machine_models import catalog
 from tests.driver import kubelet_client, zygote
+from tests.driver.hardware import library, machine, state, sysfs
 from tests.driver.on_nodes import live
-from tests.hardware import library, machine, state, sysfs
 from tests.patience import patient, until
 from tests.testbed import bodies, embedded
 

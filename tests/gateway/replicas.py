@@ -13,7 +13,7 @@ from typing import Any
 import aiohttp
 import yaml
 
-from tests.chart.releases import SPACE
+from tests.deploy.chart.releases import SPACE
 from tests.gateway import chains
 from tests.patience import patient
 from tests.testbed import clusters

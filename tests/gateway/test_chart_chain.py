@@ -23,7 +23,7 @@ from prometheus_client import parser
 from muster_gateway import cli
 from muster_gateway.costs import ledgers
 from muster_gateway.principals import api_keys
-from tests.chart.releases import SPACE, helm
+from tests.deploy.chart.releases import SPACE, helm
 from tests.gateway import chains, inference_servers, picked_chains, replicas
 from tests.gateway.envoy_gateway import proxies
 from tests.patience import patient

@@ -12,9 +12,9 @@ from starlette import routing
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from scheduler.web import server
+from scheduler.endpoints import server
+from tests.endpoints import given
 from tests.kubectl import plugin
-from tests.web import given
 
 BIN = Path(sys.executable).parent
 PROGRAM = (str(BIN / "kubectl_complete-muster"),)

@@ -8,10 +8,10 @@ import pytest
 import yaml
 
 from scheduler.common.apiserver import client
-from scheduler.installation import connections
-from tests.chart.releases import SPACE, helm
-from tests.installation import clusters_in_use
+from scheduler.programs.installation import connections
+from tests.deploy.chart.releases import SPACE, helm
 from tests.kubectl import plugin
+from tests.programs.installation import clusters_in_use
 from tests.testbed import clusters, fixtures
 from tools import manifests
 

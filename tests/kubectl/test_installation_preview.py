@@ -6,13 +6,13 @@ import pytest
 import yaml
 
 from scheduler.common.apiserver import client, paths
-from scheduler.installation import chart_defaults
+from scheduler.core.model import names
 from scheduler.kubectl import installation_preview
-from scheduler.model import names
-from tests.installation import clusters_in_use
-from tests.installation.clusters_in_use import NVIDIA
+from scheduler.programs.installation import chart_defaults
 from tests.kubectl import plugin
 from tests.kubectl.assess import dumps
+from tests.programs.installation import clusters_in_use
+from tests.programs.installation.clusters_in_use import NVIDIA
 from tests.testbed import build, embedded
 from tools import manifests
 

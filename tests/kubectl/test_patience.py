@@ -6,8 +6,8 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from scheduler.common import scheduler_client
-from scheduler.web import server
-from tests.web import given
+from scheduler.endpoints import server
+from tests.endpoints import given
 
 PROBLEM = {"type": "about:blank", "title": "Service Unavailable", "status": 503, "detail": "not synced yet"}
 

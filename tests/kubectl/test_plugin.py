@@ -11,9 +11,9 @@ import pytest
 import yaml
 
 from scheduler.common.apiserver import paths
-from scheduler.explain import answer_types
+from scheduler.endpoints.explain import answer_types
 from scheduler.kubectl import tables, views
-from tests.explain import questions
+from tests.endpoints.explain import questions
 from tests.kubectl import plugin
 from tests.support import calendars, live
 

@@ -20,7 +20,7 @@ import yaml
 
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from tests.console import browser
+from tests.endpoints.console import browser
 from tests.kubectl import plugin
 from tests.live import sites, teams, work
 from tests.patience import patient, until

@@ -15,12 +15,12 @@ import yaml
 
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import paths
-from scheduler.explain import explain_gangs
-from scheduler.explain.queue import listings
+from scheduler.core.model import names
+from scheduler.endpoints.explain import explain_gangs
+from scheduler.endpoints.explain.queue import listings
 from scheduler.kubectl import cli, controls, queue_views, records, tables
-from scheduler.model import names
-from tests.explain import questions
-from tests.explain.access_rights import Rights
+from tests.endpoints.explain import questions
+from tests.endpoints.explain.access_rights import Rights
 from tests.support import fake_kueue, live, owner_objects
 from tools.demo import jobset
 

@@ -1,10 +1,10 @@
 """Without a scheduler, the list of gangs counts GPUs from GangPlacements."""
 
+from scheduler.controller.writer import gang_placement
+from scheduler.core.model import gangs, requests
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import observed_gangs, operators
 from scheduler.kubectl import records
-from scheduler.model import gangs, requests
-from scheduler.objects import pods
-from scheduler.workloads import observed_gangs, operators
-from scheduler.writer import gang_placement
 
 
 def test_gpus_are_counted_with_and_without_claims_and_nics_are_not() -> None:

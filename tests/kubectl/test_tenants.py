@@ -1,7 +1,7 @@
 """Tenants in the plugin's tables."""
 
 from scheduler.common.apiserver import paths
-from tests.explain import questions
+from tests.endpoints.explain import questions
 from tests.kubectl import plugin
 from tests.support import live
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import client
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
 from tests.driver.on_nodes import live
 from tests.live import audit, sites, teams, work
 from tests.testbed import clusters, fixtures, versions

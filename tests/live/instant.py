@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names, quantities
+from scheduler.core.model import names, quantities
 from tests.live import teams
 
 POD, CLAIM, NODE = "pod", "claim", "node"

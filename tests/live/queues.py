@@ -12,8 +12,8 @@ import yaml
 
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.kueue import admission_check
-from scheduler.model import names
+from scheduler.controller.kueue import admission_check
+from scheduler.core.model import names
 from tests.live import sites, teams, work
 from tests.testbed.controllers import kueue, manifests
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any, Self
 
 from scheduler.common.apiserver import client, paths, watch
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.patience import patient
 
 POD, PLACEMENT, EVENT = "pod", "placement", "event"

@@ -98,7 +98,14 @@ class Site:
     def argv(self, *options: str) -> list[str | Path]:
         """Return the command."""
         pair = self.home.authority.issue(NAME, ("127.0.0.1", "localhost", f"{NAME}.{SPACE}.svc"))
-        command: list[str | Path] = [sys.executable, "-m", "scheduler.service.cli", "run", "--host", "127.0.0.1"]
+        command: list[str | Path] = [
+            sys.executable,
+            "-m",
+            "scheduler.programs.service.cli",
+            "run",
+            "--host",
+            "127.0.0.1",
+        ]
         command += [f"--port={self.port}", f"--webhook-port={self.webhook_port}", "--kubeconfig", self._kubeconfig()]
         command += ["--tls-certificate", pair.cert, "--tls-key", pair.key, "--client-ca", self.home.authority.ca]
         return [*command, "--audit-folder", self._audit_folder(), *options]

@@ -14,7 +14,7 @@ from typing import Any, Self
 
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import sites, work
 from tests.patience import patient, pause_s
 from tests.support import live

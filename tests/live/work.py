@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.testbed.fleet import nodes
 
 RACK = nodes.RACK_LABEL

@@ -16,8 +16,8 @@ from typing import Any
 import numpy as np
 import orjson
 
-from scheduler.gang import decision_machine, effects, events
-from scheduler.placement import scorings
+from scheduler.core.gang import decision_machine, effects, events
+from scheduler.core.placement import scorings
 from scheduler.record import journals, lines
 from simulator import outcomes, replay
 from simulator.trace import jobs

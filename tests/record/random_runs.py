@@ -4,10 +4,10 @@ import random
 from dataclasses import replace
 from pathlib import Path
 
-from scheduler.gang import effects, events, queue_config
-from scheduler.model import gangs
+from scheduler.core.gang import effects, events, queue_config
+from scheduler.core.model import gangs
+from scheduler.core.snapshot import snapshots
 from scheduler.record import journals
-from scheduler.snapshot import snapshots
 from tests.support import small_core
 
 

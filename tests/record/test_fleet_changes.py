@@ -11,13 +11,13 @@ import numpy as np
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler import policies
-from scheduler.gang import decision_machine, events
-from scheduler.model import fabrics, gangs, requests
-from scheduler.model.machine_models import catalog
-from scheduler.placement import scorings
+from scheduler.core.gang import decision_machine, events
+from scheduler.core.model import fabrics, gangs, requests
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import scorings
+from scheduler.core.snapshot import snapshots, topologies
+from scheduler.inputs import policies
 from scheduler.record import fleet_files, journals, ledger, logs, replays
-from scheduler.snapshot import snapshots, topologies
 
 POLICY = policies.load("muster")
 DISK = "ephemeral-storage"

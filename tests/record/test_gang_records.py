@@ -6,9 +6,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from scheduler.gang import effects, events
-from scheduler.messages import refusal_messages
-from scheduler.model import causes, gangs, node_constraints
+from scheduler.controller.messages import refusal_messages
+from scheduler.core.gang import effects, events
+from scheduler.core.model import causes, gangs, node_constraints
 from scheduler.record import gang_records, journals
 from tests.support import small_core
 

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from scheduler.gang import decision_machine, events, queue_config
-from scheduler.model import gangs, requests
+from scheduler.core.gang import decision_machine, events, queue_config
+from scheduler.core.model import gangs, requests
+from scheduler.core.snapshot import snapshots
 from scheduler.record import journals, ledger, logs
-from scheduler.snapshot import snapshots
-from tests.placement import fleets
+from tests.core.placement import fleets
 from tests.support.small_core import NAMES, compiled, core, elastic, gang
 
 Lines = list[dict[str, Any]]

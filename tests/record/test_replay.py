@@ -9,13 +9,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from scheduler.gang import events
-from scheduler.model import gangs, node_constraints, requests
-from scheduler.model.machine_models import catalog
-from scheduler.placement import scorings
+from scheduler.core.gang import events
+from scheduler.core.model import gangs, node_constraints, requests
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import scorings
+from scheduler.core.snapshot import snapshots
 from scheduler.record import fleet_files, journals, ledger, lines, logs, replays
-from scheduler.snapshot import snapshots
-from tests.placement import fleets
+from tests.core.placement import fleets
 from tests.record.random_runs import run
 from tests.support import small_core
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.gang import decision_machine, events
+from scheduler.core.gang import decision_machine, events
 from scheduler.record import replays
 from tests.record import arrivals
 from tests.support import clocks, live

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from scheduler.gang import effects, events
+from scheduler.core.gang import effects, events
 from scheduler.record import journals, replays, write_queues
 from tests.support import small_core
 

@@ -5,16 +5,16 @@ import dataclasses
 import numpy as np
 import pytest
 
-from scheduler.gang.constraints import followed_gangs
-from scheduler.gang.parts import deadlines, run_times
-from scheduler.gang.passes import ending_pods
-from scheduler.gang.preemption import rights, standings
-from scheduler.gang.ways import drafts
-from scheduler.model import gangs
-from scheduler.placement import bandwidths
-from scheduler.placement.pricing import machine_demand
-from scheduler.placement.score import broken_domains
-from scheduler.snapshot import wiring
+from scheduler.core.gang.constraints import followed_gangs
+from scheduler.core.gang.parts import deadlines, run_times
+from scheduler.core.gang.passes import ending_pods
+from scheduler.core.gang.preemption import rights, standings
+from scheduler.core.gang.ways import drafts
+from scheduler.core.model import gangs
+from scheduler.core.placement import bandwidths
+from scheduler.core.placement.pricing import machine_demand
+from scheduler.core.placement.score import broken_domains
+from scheduler.core.snapshot import wiring
 
 
 def use_former_links(monkeypatch: pytest.MonkeyPatch) -> None:

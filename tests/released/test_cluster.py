@@ -5,9 +5,9 @@ from pathlib import Path
 from typing import Any
 
 from scheduler.common.apiserver import paths
-from scheduler.gang.parts import run_times
-from scheduler.model import gangs, requests
-from scheduler.writer import gang_placement
+from scheduler.controller.writer import gang_placement
+from scheduler.core.gang.parts import run_times
+from scheduler.core.model import gangs, requests
 from tests.released import stored
 from tests.support import live
 

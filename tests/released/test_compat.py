@@ -118,9 +118,12 @@ atexit.register(lambda: print("wrappers:", sum(
     ("command", "is_own"),
     [
         ((str(Path(sys.executable).with_name("muster-scheduler")), "run", "--help"), True),
-        (("-m", "scheduler.service.cli", "run", "--help"), True),
-        (("-c", "from scheduler.service import cli; cli.main()", "run", "--help"), True),
-        (("-c", "import scheduler.service.cli; scheduler.service.cli.main(['run', '--help'])"), False),
+        (("-m", "scheduler.programs.service.cli", "run", "--help"), True),
+        (("-c", "from scheduler.programs.service import cli; cli.main()", "run", "--help"), True),
+        (
+            ("-c", "import scheduler.programs.service.cli; scheduler.programs.service.cli.main(['run', '--help'])"),
+            False,
+        ),
     ],
 )
 def test_the_programs_run_without_wrappers(command, is_own: bool, tmp_path: Path, monkeypatch) -> None:
@@ -129,6 +132,30 @@ def test_the_programs_run_without_wrappers(command, is_own: bool, tmp_path: Path
     output = python(*command)
     assert "Usage:" in output and "Traceback" not in output
     assert (int(output.rpartition("wrappers:")[2]) == 0) == is_own
+
+
+DOCUMENTED_IMPORTS = """
+from scheduler import policies
+from scheduler.gang import decision_machine, events
+from scheduler.messages import refusal_messages
+from scheduler.model import gangs, reasons, requests
+from scheduler.placement import engine, scorings
+from scheduler.placement.score import published
+from scheduler.record import journals, ledger, logs, replays
+from scheduler.snapshot import snapshots, topologies
+from scheduler.core.model.gangs import Gang
+from scheduler.inputs import policies as today
+print(gangs.Gang is Gang, policies.load("muster") == today.load("muster"))
+"""
+
+
+def test_the_imports_of_the_python_reference_of_0_6_0_give_no_warning() -> None:
+    assert python("-W", "error", "-c", DOCUMENTED_IMPORTS) == "True True\n"
+
+
+@pytest.mark.parametrize("module", ["scheduler.cli", "scheduler.service.cli"])
+def test_the_scheduler_starts_by_its_former_module_paths(module: str) -> None:
+    assert python("-W", "error", "-m", module, "--help").startswith("Usage:")
 
 
 FORMER_PROTOCOLS = """

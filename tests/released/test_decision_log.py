@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.gang import effects
-from scheduler.gang.constraints import followed_gangs, one_model
-from scheduler.gang.passes import queue_walks
-from scheduler.gang.queries import node_pools
-from scheduler.gang.reservations import nearest_nodes, overdue_starts, reserved_nodes
-from scheduler.messages import refusal_messages
-from scheduler.model import mig_modes
-from scheduler.placement.packing import several_roles
+from scheduler.controller.messages import refusal_messages
+from scheduler.core.gang import effects
+from scheduler.core.gang.constraints import followed_gangs, one_model
+from scheduler.core.gang.passes import queue_walks
+from scheduler.core.gang.queries import node_pools
+from scheduler.core.gang.reservations import nearest_nodes, overdue_starts, reserved_nodes
+from scheduler.core.model import mig_modes
+from scheduler.core.placement.packing import several_roles
 from scheduler.record import gang_records, journals, ledger, lines, logs, replays
 from tests.released import former_rules, stored
 

@@ -8,9 +8,9 @@ from typing import Any
 import numpy as np
 import pytest
 
-from scheduler import policies
-from scheduler.cluster import fabric_file
-from scheduler.model import graph_exports
+from scheduler.core.model import graph_exports
+from scheduler.inputs import policies
+from scheduler.inputs.cluster import fabric_file
 from simulator import settings
 from simulator.fleet import fleets
 from simulator.planning import plan_documents

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import events, queue_config
-from scheduler.gang.constraints import replacements, soft_constraints, spread_replacements
-from scheduler.gang.tenants import quotas
-from scheduler.model import gangs, requests
+from scheduler.core.gang import events, queue_config
+from scheduler.core.gang.constraints import replacements, soft_constraints, spread_replacements
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import gangs, requests
 from tests.support.small_core import core, gang, nodes_of
 
 

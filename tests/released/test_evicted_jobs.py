@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import timestamps
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.released import stored
 from tests.scenarios.differential import sites
 from tests.support import clocks, scenarios

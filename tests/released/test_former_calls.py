@@ -7,14 +7,14 @@ from unittest import mock
 
 import pytest
 
-from scheduler.claims import claim_drivers, device_catalog
-from scheduler.cluster import caches, foreign_usage
-from scheduler.gang import events
-from scheduler.lifecycle import tracked_gangs
-from scheduler.lifecycle.views.binding import refused_nodes, scheduler_signs
-from scheduler.model import gangs, requests
-from scheduler.objects import pods
-from scheduler.service.loop import executors
+from scheduler.controller.lifecycle import tracked_gangs
+from scheduler.controller.lifecycle.views.binding import refused_nodes, scheduler_signs
+from scheduler.core.gang import events
+from scheduler.core.model import gangs, requests
+from scheduler.inputs.claims import claim_drivers, device_catalog
+from scheduler.inputs.cluster import caches, foreign_usage
+from scheduler.inputs.objects import pods
+from scheduler.programs.service.loop import executors
 from simulator.planning.kueue import objects
 from tests.released import stored
 from tests.support.small_core import core

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import decision_machine, events, queue_config
-from scheduler.gang.constraints import excluded_domains
-from scheduler.gang.reservations import reserved_nodes, reserved_quotas
+from scheduler.core.gang import decision_machine, events, queue_config
+from scheduler.core.gang.constraints import excluded_domains
+from scheduler.core.gang.reservations import reserved_nodes, reserved_quotas
 from tests.support.small_core import NAMES, core, gang, led
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")

@@ -7,14 +7,14 @@ from unittest import mock
 
 import pytest
 
-from scheduler.cluster import caches, fleet
-from scheduler.kueue import reservations
-from scheduler.lifecycle import gang_registry, patience, tracked_gangs
-from scheduler.lifecycle.phases import gang_ends, missing_pods
-from scheduler.lifecycle.views import gang_views
-from scheduler.objects import pods
-from scheduler.service.loop import control_loop, decisions, executors
-from scheduler.workloads import observed_gangs
+from scheduler.controller.kueue import reservations
+from scheduler.controller.lifecycle import gang_registry, patience, tracked_gangs
+from scheduler.controller.lifecycle.phases import gang_ends, missing_pods
+from scheduler.controller.lifecycle.views import gang_views
+from scheduler.inputs.cluster import caches, fleet
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import observed_gangs
+from scheduler.programs.service.loop import control_loop, decisions, executors
 from tests.support import small_core, worlds
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")

@@ -22,8 +22,8 @@ from muster_gateway.admission import webhooks
 from muster_gateway.authorisation import evaluations
 from muster_gateway.scaling import room_metrics
 from muster_gateway.workers import operations
-from scheduler.model import names
-from scheduler.writer import kubernetes_events
+from scheduler.controller.writer import kubernetes_events
+from scheduler.core.model import names
 from tests.released import public_names, schemas, stored
 from tests.support import live
 from tests.testbed.machine import ports
@@ -33,7 +33,7 @@ DEPLOY = Path(__file__).parents[2] / "deploy"
 PROGRAMS = {
     "muster-sim": "simulator.cli:group",
     "muster-dra-driver": "dra_driver.cli:main",
-    "muster-scheduler": "scheduler.service.cli:group",
+    "muster-scheduler": "scheduler.programs.service.cli:group",
     "muster-gateway": "muster_gateway.cli:group",
     "kubectl-muster": "scheduler.kubectl.cli:group",
 }

@@ -1,6 +1,6 @@
 """The former members of the decision machine reach the parts that have their state today."""
 
-from scheduler.gang import decision_machine, events
+from scheduler.core.gang import decision_machine, events
 from tests.support.small_core import NAMES, core, gang
 
 

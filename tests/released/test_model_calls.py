@@ -5,11 +5,11 @@ import pytest
 from hypothesis import given
 from hypothesis.strategies import DrawFn, composite, integers, lists, sampled_from, sets
 
-from scheduler.model import claims, fabrics, nodes, requests
-from scheduler.model.machine_models import catalog
-from scheduler.objects import kueue
-from scheduler.snapshot import snapshots
-from tests.model import strategies
+from scheduler.core.model import claims, fabrics, nodes, requests
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.snapshot import snapshots
+from scheduler.inputs.objects import kueue
+from tests.core.model import strategies
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.cluster import caches, gang_index, mirror
-from scheduler.lifecycle.views import gang_views
-from scheduler.objects import pods
-from scheduler.workloads import outlines
+from scheduler.controller.lifecycle.views import gang_views
+from scheduler.inputs.cluster import caches, gang_index, mirror
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import outlines
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 

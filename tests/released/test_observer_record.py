@@ -8,9 +8,9 @@ from pathlib import Path
 import aiohttp
 import msgspec
 
-from scheduler.observer import observer_config, observers, record_folder
+from scheduler.programs.observer import observer_config, observers, record_folder
 from simulator.observed import histories
-from tests.observer import clusters
+from tests.programs.observer import clusters
 from tests.released import stored
 from tests.support import live
 from tests.testbed.machine import ports

@@ -4,7 +4,7 @@ import importlib
 
 import pytest
 
-from scheduler.workloads.operators import volcano
+from scheduler.inputs.workloads.operators import volcano
 from tests.support import bodies
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")

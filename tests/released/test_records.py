@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from scheduler.accounting import accounts
 from scheduler.common.apiserver import timestamps
-from scheduler.service.replica import usage_records
-from scheduler.service.replica.activity import pauses
+from scheduler.core.accounting import accounts
+from scheduler.programs.service.replica import usage_records
+from scheduler.programs.service.replica.activity import pauses
 from tests.released import stored
 from tests.support import clocks, live, mock_clusters
 

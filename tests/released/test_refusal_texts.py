@@ -5,13 +5,13 @@ import importlib
 
 import pytest
 
-from scheduler.gang import events
-from scheduler.gang.passes import better_placements, scheduling_pass
-from scheduler.messages import device_holders
-from scheduler.model import gangs, reasons
-from scheduler.placement import explanations
-from scheduler.snapshot import snapshots
-from tests.placement import fleets
+from scheduler.controller.messages import device_holders
+from scheduler.core.gang import events
+from scheduler.core.gang.passes import better_placements, scheduling_pass
+from scheduler.core.model import gangs, reasons
+from scheduler.core.placement import explanations
+from scheduler.core.snapshot import snapshots
+from tests.core.placement import fleets
 from tests.support.small_core import core, gang
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.kubectl import record_files
-from scheduler.observer import record_folder
+from scheduler.programs.observer import record_folder
 from simulator.observed import histories
 from tests.kubectl import plugin
 from tests.released import stored

@@ -10,10 +10,10 @@ import numpy as np
 import polars as pl
 import pytest
 
-from scheduler.model import fabrics, mig_modes
-from scheduler.placement import gpu_speeds
-from scheduler.placement.pricing import machine_demand, speed_prices
-from scheduler.placement.score import rings, tables
+from scheduler.core.model import fabrics, mig_modes
+from scheduler.core.placement import gpu_speeds
+from scheduler.core.placement.pricing import machine_demand, speed_prices
+from scheduler.core.placement.score import rings, tables
 from simulator import cli, settings
 from simulator.trace import traces
 from tests.released import former_rules, stored

@@ -3,9 +3,9 @@
 import numpy as np
 import pytest
 
-from scheduler.gang import events
-from scheduler.gang.constraints import excluded_domains, spread_distribution
-from scheduler.model import gangs
+from scheduler.core.gang import events
+from scheduler.core.gang.constraints import excluded_domains, spread_distribution
+from scheduler.core.model import gangs
 from tests.support.small_core import core, gang
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")

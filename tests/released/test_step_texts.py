@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from scheduler.lifecycle.views.binding import refused_nodes, unattached_devices
-from scheduler.lifecycle.views.capacity import used_quotas
-from scheduler.objects import pods
+from scheduler.controller.lifecycle.views.binding import refused_nodes, unattached_devices
+from scheduler.controller.lifecycle.views.capacity import used_quotas
+from scheduler.inputs.objects import pods
 
 
 def test_a_shortage_has_its_text() -> None:

@@ -6,13 +6,13 @@ from typing import Any
 import numpy as np
 from numpy.typing import ArrayLike
 
-from scheduler.gang import queue_config
-from scheduler.model import gangs, requests
-from scheduler.placement import scoring_policies, scorings
-from scheduler.snapshot import topologies
+from scheduler.core.gang import queue_config
+from scheduler.core.model import gangs, requests
+from scheduler.core.placement import scoring_policies, scorings
+from scheduler.core.snapshot import topologies
 from simulator import replay
 from simulator.trace import jobs
-from tests.placement import fleets
+from tests.core.placement import fleets
 
 POD = requests.PodRequest(gpus=1)
 

@@ -7,14 +7,14 @@ from typing import Any
 
 from hypothesis import strategies
 
-from scheduler.gang import queue_config
-from scheduler.model import gangs, nodes, requests
-from scheduler.placement import scoring_policies, scorings
-from scheduler.placement.pricing import targets
-from scheduler.snapshot import topologies
+from scheduler.core.gang import queue_config
+from scheduler.core.model import gangs, nodes, requests
+from scheduler.core.placement import scoring_policies, scorings
+from scheduler.core.placement.pricing import targets
+from scheduler.core.snapshot import topologies
 from simulator import outcomes, replay
 from simulator.trace.jobs import JobShape, Trace, build
-from tests.placement import fleets
+from tests.core.placement import fleets
 
 
 @dataclass(frozen=True)

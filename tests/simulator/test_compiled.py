@@ -8,18 +8,18 @@ import numpy as np
 import pytest
 
 from benchmarks.queues import steady_arrivals, waits
-from scheduler import policies
-from scheduler.gang import queue_config
-from scheduler.gang.parts import run_times, sweeps
-from scheduler.gang.queries import gang_times, node_pools
-from scheduler.model import devices, fabrics, requests
-from scheduler.model.gangs import Gang, Role, TopologyConstraint, single
-from scheduler.model.machine_models import catalog
-from scheduler.model.nodes import NodeTopology
-from scheduler.placement import scoring_policies, scorings
-from scheduler.placement.packing import several_roles
-from scheduler.placement.pricing import targets
-from scheduler.snapshot import snapshots, topologies
+from scheduler.core.gang import queue_config
+from scheduler.core.gang.parts import run_times, sweeps
+from scheduler.core.gang.queries import gang_times, node_pools
+from scheduler.core.model import devices, fabrics, requests
+from scheduler.core.model.gangs import Gang, Role, TopologyConstraint, single
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.nodes import NodeTopology
+from scheduler.core.placement import scoring_policies, scorings
+from scheduler.core.placement.packing import several_roles
+from scheduler.core.placement.pricing import targets
+from scheduler.core.snapshot import snapshots, topologies
+from scheduler.inputs import policies
 from simulator import compiled, defaults, faults, kernel, replay
 from simulator.collectives import runtimes, speeds
 from simulator.fleet import fleets

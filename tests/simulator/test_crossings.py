@@ -7,11 +7,11 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from scheduler import policies
-from scheduler.model import fabrics
-from scheduler.model.machine_models import catalog
-from scheduler.placement import scoring_policies
-from scheduler.placement.pricing import targets
+from scheduler.core.model import fabrics
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import scoring_policies
+from scheduler.core.placement.pricing import targets
+from scheduler.inputs import policies
 from simulator import kernel, metrics, scenario
 from simulator.collectives import runtimes, speeds
 from simulator.fleet import build

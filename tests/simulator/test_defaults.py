@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from scheduler import policies
-from scheduler.gang import queue_config
-from scheduler.placement import scoring_policies
+from scheduler.core.gang import queue_config
+from scheduler.core.placement import scoring_policies
+from scheduler.inputs import policies
 from simulator import defaults, demo
 from tests.simulator import command_line
 from tests.simulator.planning.small_fleet import FLEET

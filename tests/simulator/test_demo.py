@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from benchmarks.queues import placement, waits
-from scheduler import policies
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
+from scheduler.inputs import policies
 from simulator import cli, demo, demo_cases
 from simulator.fleet import fleets
 from simulator.report import demo_answers, figures

@@ -6,9 +6,9 @@ from typing import Any
 import numpy as np
 import pytest
 
-from scheduler.gang import events
+from scheduler.core.gang import events
 from simulator import clock, faults, outcomes
-from tests.placement import fleets
+from tests.core.placement import fleets
 from tests.simulator import runs
 
 STATE = outcomes.State

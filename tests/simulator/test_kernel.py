@@ -8,14 +8,14 @@ import numpy as np
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.model import requests
-from scheduler.placement import bandwidths, scoring_policies, scorings
-from scheduler.placement.pricing import targets
-from scheduler.placement.score import cost_rows, opportunity, tables
-from scheduler.placement.score.fragmentation import compile_fragmentation
-from scheduler.snapshot import snapshots
+from scheduler.core.model import requests
+from scheduler.core.placement import bandwidths, scoring_policies, scorings
+from scheduler.core.placement.pricing import targets
+from scheduler.core.placement.score import cost_rows, opportunity, tables
+from scheduler.core.placement.score.fragmentation import compile_fragmentation
+from scheduler.core.snapshot import snapshots
 from simulator import kernel
-from tests.placement import states
+from tests.core.placement import states
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not kernel.AVAILABLE, reason="numba is not installed")]
 

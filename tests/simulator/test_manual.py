@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
 from simulator import cli
 from simulator.commands import example
 

@@ -8,13 +8,13 @@ from typing import Any
 import numpy as np
 import pytest
 
-from scheduler.gang import effects, events, queue_config
+from scheduler.core.gang import effects, events, queue_config
 from simulator import faults, metrics, outcomes
 from simulator.collectives import runtimes
 from simulator.report import figures
 from simulator.report.sheets import run_sheets
 from simulator.scenario import Run
-from tests.placement import fleets
+from tests.core.placement import fleets
 from tests.simulator import runs
 
 

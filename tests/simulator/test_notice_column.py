@@ -2,7 +2,7 @@
 
 import pytest
 
-from scheduler.gang import queue_config
+from scheduler.core.gang import queue_config
 from simulator import faults, replay
 from simulator.trace import traces
 from tests.support import small_core

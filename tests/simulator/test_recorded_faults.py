@@ -5,7 +5,7 @@ import math
 
 import pytest
 
-from scheduler.gang import events
+from scheduler.core.gang import events
 from simulator import faults, recorded_faults, replay, settings
 from simulator.trace import jobs, traces
 from tests.support import small_core

@@ -13,14 +13,14 @@ from typing import Any
 import numpy as np
 import pytest
 
-from scheduler.gang import queue_config
-from scheduler.gang.queries import backfill
-from scheduler.model import gangs, reasons, requests
-from scheduler.snapshot import topologies
+from scheduler.core.gang import queue_config
+from scheduler.core.gang.queries import backfill
+from scheduler.core.model import gangs, reasons, requests
+from scheduler.core.snapshot import topologies
 from simulator import faults, outcomes, replay
 from simulator.collectives import runtimes
 from simulator.trace.jobs import JobShape
-from tests.placement import fleets
+from tests.core.placement import fleets
 from tests.simulator import runs
 
 MODES = ("fifo", "skip", "easy", "quick")

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from scheduler import policies
+from scheduler.inputs import policies
 from simulator import cli, scenario, workers
 from simulator.packing_study import studies
 from tests.patience import patient

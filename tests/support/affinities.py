@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from scheduler.model import levels
+from scheduler.core.model import levels
 from tests.support import live
 
 PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"

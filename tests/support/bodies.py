@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names, requests
-from scheduler.objects import pods
-from scheduler.workloads import identities, observed_gangs, operators, outlines, recognition
+from scheduler.core.model import names, requests
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines, recognition
 
 EIGHT = requests.PodRequest(gpus=8)
 

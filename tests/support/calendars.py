@@ -1,7 +1,7 @@
 """A reservation on a cluster of `live`."""
 
 from scheduler.common.apiserver import paths
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import live
 
 

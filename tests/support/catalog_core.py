@@ -1,12 +1,12 @@
 """A decision machine with machines from the catalog."""
 
-from scheduler import policies
-from scheduler.gang import decision_machine
-from scheduler.model import fabrics
-from scheduler.model.machine_models import catalog
-from scheduler.placement import scorings
-from scheduler.placement.pricing import targets
-from scheduler.snapshot import topologies
+from scheduler.core.gang import decision_machine
+from scheduler.core.model import fabrics
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import scorings
+from scheduler.core.placement.pricing import targets
+from scheduler.core.snapshot import topologies
+from scheduler.inputs import policies
 from tests.support import installed
 
 

@@ -15,8 +15,8 @@ from typing import Any, TypeVar
 import pytest
 
 from scheduler.common.apiserver import client
-from scheduler.service.loop import control_loop
-from scheduler.writer import lease
+from scheduler.controller.writer import lease
+from scheduler.programs.service.loop import control_loop
 from tests.testbed.embedded import direct
 
 Result = TypeVar("Result")

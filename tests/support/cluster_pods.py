@@ -3,7 +3,7 @@
 from typing import Any
 
 from scheduler.common.apiserver import paths
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import live
 from tests.support.cluster_nodes import nodes
 

@@ -4,8 +4,8 @@ import functools
 
 import pytest
 
-from scheduler.model import names
-from scheduler.service import config
+from scheduler.core.model import names
+from scheduler.programs.service import config
 from tests.testbed.embedded import objects
 
 

@@ -14,9 +14,9 @@ import aiohttp
 import yaml
 
 from scheduler.common.apiserver import paths
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
-from tests.explain import questions
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
+from tests.endpoints.explain import questions
 from tests.support import fleets, live
 from tests.testbed.embedded.requests import patches
 from tools.demo import jobset

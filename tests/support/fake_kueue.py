@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths, timestamps
-from scheduler.kueue import admission_check
-from scheduler.model import names
-from scheduler.objects import kueue
+from scheduler.controller.kueue import admission_check
+from scheduler.core.model import names
+from scheduler.inputs.objects import kueue
 from tests.support import live
 
 VERSION = f"{kueue.GROUP}/v1beta2"

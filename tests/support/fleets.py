@@ -3,12 +3,12 @@
 from collections.abc import Mapping
 from typing import Any
 
-from scheduler import policies
-from scheduler.cluster import fleet
-from scheduler.model.nodes import NodeTopology
-from scheduler.model.resource_slices import node_slices
-from scheduler.objects import claims, nodes, pods, resource_slices
-from scheduler.objects.device_classes import DeviceClass, read
+from scheduler.core.model.nodes import NodeTopology
+from scheduler.core.model.resource_slices import node_slices
+from scheduler.inputs import policies
+from scheduler.inputs.cluster import fleet
+from scheduler.inputs.objects import claims, nodes, pods, resource_slices
+from scheduler.inputs.objects.device_classes import DeviceClass, read
 
 CLASSES = {
     "gpu.muster.dev": "device.driver == 'gpu.muster.dev' && device.attributes['gpu.muster.dev'].type == 'gpu'",

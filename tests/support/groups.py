@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import custom_resources, invariants, live, mock_clusters, scenarios
 
 NATIVE, SIGS = "podgroups.scheduling.k8s.io", "podgroups.scheduling.x-k8s.io"

@@ -11,9 +11,9 @@ from typing import Any
 
 import yaml
 
-from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.gang.queries import resumable_gangs
-from scheduler.service import config, queue_settings
+from scheduler.core.gang import decision_machine, effects, events, queue_config
+from scheduler.core.gang.queries import resumable_gangs
+from scheduler.programs.service import config, queue_settings
 
 CHART = Path(__file__).parents[2] / "deploy/chart"
 MOST_REPORTS = 200

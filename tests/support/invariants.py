@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import mock_clusters
 from tests.testbed.embedded import controllers
 

@@ -16,13 +16,13 @@ import pytest
 import yaml
 
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.documents import definitions, registry
-from scheduler.model import names
-from scheduler.service import app, config
-from scheduler.service.loop import control_loop
-from scheduler.service.replica import defects
-from scheduler.workloads import derivations, recognition
-from scheduler.writer import background_writes
+from scheduler.controller.documents import definitions, registry
+from scheduler.controller.writer import background_writes
+from scheduler.core.model import names
+from scheduler.inputs.workloads import derivations, recognition
+from scheduler.programs.service import app, config
+from scheduler.programs.service.loop import control_loop
+from scheduler.programs.service.replica import defects
 from tests.patience import patient
 from tests.testbed import embedded
 from tests.testbed.fleet import nodes, presets

@@ -1,6 +1,6 @@
 """MIG profiles that differ in their media engines."""
 
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 FULL = {"1g.24gb": (14, 4), "2g.48gb": (5, 2), "4g.96gb": (0, 1)}
 OTHERS = {

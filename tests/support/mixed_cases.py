@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from scheduler.model import names
+from scheduler.core.model import names
 
 Item = dict[str, Any]
 

@@ -12,10 +12,10 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from scheduler.common.apiserver import served_versions, timestamps, watch
-from scheduler.documents import files
-from scheduler.model import names
-from scheduler.service import app, config
-from scheduler.service.replica import forecast_workers, forecasts, run_time_records
+from scheduler.controller.documents import files
+from scheduler.core.model import names
+from scheduler.programs.service import app, config
+from scheduler.programs.service.replica import forecast_workers, forecasts, run_time_records
 from tests.support import live
 from tests.testbed import embedded
 from tests.testbed.embedded import failure, watches

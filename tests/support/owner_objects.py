@@ -6,8 +6,8 @@ from typing import Any
 import orjson
 
 from scheduler.common.apiserver import paths
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import jobsets, leader_worker_sets
+from scheduler.inputs.workloads import well_known
+from scheduler.inputs.workloads.operators import jobsets, leader_worker_sets
 from tests.support import live, mock_clusters
 from tests.support.cluster_nodes import change, nodes
 from tools.demo import jobset

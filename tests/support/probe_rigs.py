@@ -10,11 +10,11 @@ import pytest
 
 from dra_driver.health import model
 from dra_driver.probe import nvml, probes, roots
-from scheduler.model import nodes
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import nodes
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
+from tests.driver.hardware import library, machine, sysfs
 from tests.driver.probe.machines import fixture
-from tests.hardware import library, machine, sysfs
 
 EVERY = pytest.mark.parametrize("branch", library.BRANCHES)
 KINDS = pytest.mark.parametrize("kind", catalog.KINDS)

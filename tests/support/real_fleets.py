@@ -1,10 +1,10 @@
 """Reads the fleet of a real API server as the scheduler does."""
 
-import scheduler.objects.nodes
-from scheduler.cluster import fleet
+import scheduler.inputs.objects.nodes
 from scheduler.common.apiserver import client, paths
-from scheduler.model.claims import DRIVER
-from scheduler.objects import device_classes, resource_slices
+from scheduler.core.model.claims import DRIVER
+from scheduler.inputs.cluster import fleet
+from scheduler.inputs.objects import device_classes, resource_slices
 from tests.support import fleets
 from tests.testbed import bodies
 from tests.testbed.fleet import nodes
@@ -16,7 +16,7 @@ async def seen(api: client.Client, name: str) -> fleet.Fleet:
     """Read a fleet as the scheduler does: lists through the projections."""
     live = fleet.Fleet()
     selector = {"labelSelector": f"{nodes.FLEET_LABEL}={name}"}
-    for path, read in ((nodes.NODES, scheduler.objects.nodes.read), (nodes.SLICES, resource_slices.read)):
+    for path, read in ((nodes.NODES, scheduler.inputs.objects.nodes.read), (nodes.SLICES, resource_slices.read)):
         items, _ = await api.list(path, **selector)
         for item in items:
             live.update(read(item))

@@ -4,11 +4,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from scheduler.gang import decision_machine, effects
-from scheduler.model import gangs, requests
-from scheduler.placement import placements, scoring_policies, scorings
-from scheduler.snapshot import snapshots
-from tests.placement import fleets
+from scheduler.core.gang import decision_machine, effects
+from scheduler.core.model import gangs, requests
+from scheduler.core.placement import placements, scoring_policies, scorings
+from scheduler.core.snapshot import snapshots
+from tests.core.placement import fleets
 from tests.support import installed
 
 NAMES = tuple(f"r{r}n{i}" for r in range(2) for i in range(3))

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 
 from scheduler.common.apiserver import client, watch
-from scheduler.service import app, config
+from scheduler.programs.service import app, config
 
 
 class Replica:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.lifecycle import patience
+from scheduler.controller.lifecycle import patience
 from tests.support import live
 
 

@@ -4,7 +4,7 @@ import random
 from dataclasses import replace
 from typing import Any
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import invariants, live, mock_clusters
 from tests.testbed.fleet import presets
 

@@ -1,6 +1,6 @@
 """Tolerations, and whether each tolerates the ownership taint."""
 
-from scheduler.model import names
+from scheduler.core.model import names
 
 TOLERATION = {"key": names.OWNED, "operator": "Exists"}
 TOLERATIONS = [

@@ -2,8 +2,8 @@
 
 from typing import Any, cast
 
-from scheduler.cluster import caches
 from scheduler.common.apiserver import client, watch
+from scheduler.inputs.cluster import caches
 
 
 def cache(**items: dict[str, Any]) -> caches.ClusterCache:

@@ -16,8 +16,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from scheduler.model import names
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import names
+from scheduler.core.model.machine_models import catalog
 from tests.driver.on_nodes.live import Driver
 from tests.live import sites, work
 from tests.patience import patient

@@ -21,7 +21,7 @@ from aiohttp import web
 from dra_driver.claims import allocated_claims
 from muster_gateway.principals import api_keys
 from scheduler.common.apiserver import paths
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.gateway import chains, inference_servers
 from tests.gateway.endpoints import objects
 from tests.support import live

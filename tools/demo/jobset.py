@@ -3,7 +3,7 @@
 from typing import Any
 
 from scheduler.common.apiserver import client, paths
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import live
 
 GROUP, VERSION = "jobset.x-k8s.io", "v1alpha2"

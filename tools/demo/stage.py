@@ -10,10 +10,10 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
 from tests.driver import kubelet_client
+from tests.driver.hardware import library
 from tests.driver.on_nodes.live import Driver
-from tests.hardware import library
 from tests.patience import patient
 from tests.support import live
 from tests.testbed.fleet import nodes, presets
@@ -108,7 +108,7 @@ def _scheduler(home: live.Cluster) -> Iterator[None]:
     log = home.folder / "scheduler.log"
     arguments = ("--kubeconfig", str(home.kubeconfig), "--no-leader-elect", "--host", "127.0.0.1", "--port", "0")
     audit = ("--audit-folder", str(home.folder / "audit"))
-    command = [sys.executable, "-m", "scheduler.service.cli", "run", *arguments, *audit]
+    command = [sys.executable, "-m", "scheduler.programs.service.cli", "run", *arguments, *audit]
     with log.open("ab") as out:
         process = subprocess.Popen(command, stderr=out, env=os.environ)
     try:

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 
 from tools.manual import markdown, sources
 
-SOURCE = "the docstrings in scheduler/model/names.py and of the other constants"
+SOURCE = "the docstrings in scheduler/core/model/names.py and of the other constants"
 PLACES = (
     *(f"{program}/**/*.py" for program in ("scheduler", "dra_driver", "muster_gateway", "simulator")),
     "deploy/chart/templates/**/*.*",
@@ -32,7 +32,7 @@ def entries(texts: Mapping[str, str]) -> list[sources.Entry]:
     for path, text in texts.items():
         if "muster.dev/" in text or "PREFIX" in text:
             for name in sorted(set(KEY.findall(text)) - known):
-                remedy = "define it in scheduler/model/names.py, with a docstring like those of its neighbours"
+                remedy = "define it in scheduler/core/model/names.py, with a docstring like those of its neighbours"
                 raise sources.Undocumented(f"{path} uses muster.dev/{name}; {remedy}")
     return sorted(found, key=lambda entry: _key(entry).partition("/")[2].lower())
 

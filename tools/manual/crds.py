@@ -6,7 +6,7 @@ from typing import Any
 
 import yaml
 
-from scheduler.documents import definitions, registry
+from scheduler.controller.documents import definitions, registry
 from tools.manual import markdown, sources
 
 SOURCE = "the descriptions in the chart's CRDs and in the models of the documents"

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from tools.manual import markdown, sources
 
-SCHEDULER = "scheduler/writer/kubernetes_events.py"
+SCHEDULER = "scheduler/controller/writer/kubernetes_events.py"
 DRIVER = "dra_driver/event_reasons.py"
 SOURCE = "the docstrings in kubernetes_events.py and event_reasons.py"
 RECORDING = {"attempt", "begin", "note", "_note", "warn", "_warn", "_record"}

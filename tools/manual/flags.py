@@ -13,7 +13,7 @@ from tools.manual import markdown, sources
 SOURCE = "the help texts of the commands and options"
 PROGRAMS = {
     "flags-kubectl": ("kubectl muster", "scheduler.kubectl.cli:group"),
-    "flags-scheduler": ("muster-scheduler", "scheduler.service.cli:group"),
+    "flags-scheduler": ("muster-scheduler", "scheduler.programs.service.cli:group"),
     "flags-driver": ("muster-dra-driver", "dra_driver.cli:main"),
     "flags-gateway": ("muster-gateway", "muster_gateway.cli:group"),
     "flags-simulator": ("muster-sim", "simulator.cli:group"),

@@ -6,8 +6,8 @@ from typing import NamedTuple
 from tools.manual import markdown, sources
 
 SOURCE = "the docstrings in the files that tools/manual/reasons.py lists"
-STATUS = "scheduler/writer/status_reasons.py"
-CONDITIONS = "scheduler/documents/condition_reasons.py"
+STATUS = "scheduler/controller/writer/status_reasons.py"
+CONDITIONS = "scheduler/controller/documents/condition_reasons.py"
 WRITING_A_STATUS = {
     "Channel",
     "_write_status",
@@ -38,7 +38,7 @@ SECTIONS = (
     Section(
         "Wait reasons",
         "wait",
-        "scheduler/model/reasons.py",
+        "scheduler/core/model/reasons.py",
         "Reason",
         "These reasons say why a gang does not fit. They appear in `status.reason` of its GangPlacement, in its "
         "`GangWaiting` and `GangRejected` Events, and in the metric `muster_waiting_gangs`. In the phase `Waiting`, the "
@@ -54,14 +54,14 @@ SECTIONS = (
     Section(
         "Phases of a gang",
         "phase",
-        "scheduler/writer/gang_placement.py",
+        "scheduler/controller/writer/gang_placement.py",
         "Phase",
         "These are the values of `status.phase`. When there is nothing else to report, the reason repeats the phase.",
     ),
     Section(
         "Eviction reasons",
         "eviction",
-        "scheduler/gang/effects.py",
+        "scheduler/core/gang/effects.py",
         "Eviction",
         "These reasons say why Muster evicted a pod. They appear in the pod's conditions `DisruptionTarget` and "
         "`muster.dev/Evicted`, and in the metric `muster_evictions_total`.",
@@ -91,7 +91,7 @@ SECTIONS = (
     Section(
         "Reasons of the admission check",
         "AdmissionCheck",
-        "scheduler/kueue/admission_check.py",
+        "scheduler/controller/kueue/admission_check.py",
         "",
         "These reasons appear in the condition `Active` of Muster's AdmissionCheck in Kueue.",
     ),
@@ -99,11 +99,11 @@ SECTIONS = (
 
 
 def blocks() -> Iterator[str]:
-    writers = sources.files("scheduler/writer/*.py", "scheduler/service/loop/*.py")
+    writers = sources.files("scheduler/controller/writer/*.py", "scheduler/programs/service/loop/*.py")
     sources.check_calls(writers, WRITING_A_STATUS, sources.codes(STATUS), STATUS)
     for owner, finder in (("Tenant", "tenants/tenant_trees"), ("Reservation", "reservations/calendar_nodes")):
         sources.check_calls(
-            [f"scheduler/gang/{finder}.py"], {"Cause", "of"}, sources.codes(CONDITIONS, owner), CONDITIONS
+            [f"scheduler/core/gang/{finder}.py"], {"Cause", "of"}, sources.codes(CONDITIONS, owner), CONDITIONS
         )
     yield markdown.paragraph(INTRODUCTION)
     seen = set()

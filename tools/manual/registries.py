@@ -13,11 +13,11 @@ from muster_gateway.policies import policy_documents
 from muster_gateway.principals import trust_sources
 from muster_gateway.workers import admission_objects, audit_logs, meters, operations, policy_files
 from muster_gateway.workers.spans import exports
-from scheduler.gang import events
-from scheduler.model import activities
-from scheduler.service.metrics import reservations
-from scheduler.service.tracing import exporter
-from tests.service.metrics import quota_file
+from scheduler.core.gang import events
+from scheduler.core.model import activities
+from scheduler.programs.service.metrics import reservations
+from scheduler.programs.service.tracing import exporter
+from tests.programs.service.metrics import quota_file
 from tests.support import driver_readings, live, small_core
 
 

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator
 
-from scheduler import policies
-from scheduler.placement import scoring_policies
-from scheduler.policies import presets
+from scheduler.core.placement import scoring_policies
+from scheduler.inputs import policies
+from scheduler.inputs.policies import presets
 from tools.manual import markdown, sources
 
-SOURCE = "scheduler/placement/scoring_policies.py"
+SOURCE = "scheduler/core/placement/scoring_policies.py"
 INTRODUCTION = """
 When several placements fit, Muster gives each a cost and chooses the cheapest. The cost is the sum of several terms,
 each multiplied by its weight. You set the weights in a [ScoringPolicy](crds.md#scoringpolicy). They are whole numbers

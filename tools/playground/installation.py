@@ -58,7 +58,7 @@ def _recommended() -> dict[str, Any]:
 def start_observer(home: clusters.Cluster) -> str:
     """Start the record of jobs, and return its address."""
     record, health = ports.free(2)
-    argv = [sys.executable, "-m", "scheduler.service.cli", "observe", "--host=127.0.0.1", "--beside-scheduler"]
+    argv = [sys.executable, "-m", "scheduler.programs.service.cli", "observe", "--host=127.0.0.1", "--beside-scheduler"]
     argv += [f"--kubeconfig={home.kubeconfig}", f"--folder={home.folder / 'record'}"]
     argv += [f"--record-port={record}", f"--health-port={health}"]
     argv += [f"--scheduler-settings=preempt={_recommended()['preempt']}"]

@@ -6,7 +6,7 @@ It needs Chromium. The picture is SVG, so that the repository has no binary file
 import asyncio
 import sys
 
-from tests.console import browser, pictures
+from tests.endpoints.console import browser, pictures
 from tests.live import sites
 
 PICTURE = sites.ROOT / "docs/pictures/console.svg"

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 
 from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import annotations
-from scheduler.objects import pods
+from scheduler.core.model import annotations
+from scheduler.inputs.objects import pods
 from tests.live import sites
 from tests.testbed import clusters
 from tests.testbed.machine import process

@@ -6,7 +6,7 @@ from typing import Any
 
 from benchmarks.week import clusters, demand
 from benchmarks.week.lived import sites, workloads
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.differential import node_pools
 from tests.support import mock_clusters, operator_manifests
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from benchmarks.week import demand
-from scheduler.service.replica import forecast_workers, forecasts
+from scheduler.programs.service.replica import forecast_workers, forecasts
 
 EVERY_S = 4 * demand.HOUR_S
 APART_S, IN_A_ROW = 300, 2

@@ -20,32 +20,32 @@ import structlog
 from benchmarks.week import demand, measures
 from benchmarks.week.checker import complaints, observers
 from benchmarks.week.lived import admissions, people, sites
-from scheduler.service.loop import control_loop
-from scheduler.service.replica import defects
-from scheduler.workloads import derivations
+from scheduler.inputs.workloads import derivations
+from scheduler.programs.service.loop import control_loop
+from scheduler.programs.service.replica import defects
 from tests.support import clocks, live, mock_clusters
 from tests.testbed.embedded import objects, owners
 
 EPOCH = 1_799_020_800.0
 
 SLOWED_S = {
-    "service.replica.accountants.READ_S": 600,
-    "service.replica.accountants.SAVE_S": 1800,
-    "service.replica.accountants.QUIET_SAVE_S": 1800,
-    "service.replica.activity.monitor.POLL_S": 3600,
-    "service.replica.activity.pauses.CHECK_S": 3600,
-    "service.replica.admission_plugins.REFRESH_S": demand.DAY_S,
-    "service.replica.debt_records.CHECK_S": 300,
-    "service.replica.defects.REVIEW_S": 600,
-    "service.replica.lost_records.LOOK_S": 3600,
-    "service.replica.missed_pods.LOOK_S": 3600,
-    "service.replica.node_autoscalers.REFRESH_S": demand.DAY_S,
-    "service.replica.run_time_records.REST_S": 600,
-    "service.replica.webhook_probes.PROBE_S": demand.DAY_S,
-    "service.loop.capacity_offers.AGAIN_S": 800,
-    "service.loop.capacity_offers.BEHIND_S": 800,
-    "documents.statuses.REFRESH_S": 3600,
-    "kueue.check_controller.TICK_S": demand.DAY_S,
+    "programs.service.replica.accountants.READ_S": 600,
+    "programs.service.replica.accountants.SAVE_S": 1800,
+    "programs.service.replica.accountants.QUIET_SAVE_S": 1800,
+    "programs.service.replica.activity.monitor.POLL_S": 3600,
+    "programs.service.replica.activity.pauses.CHECK_S": 3600,
+    "programs.service.replica.admission_plugins.REFRESH_S": demand.DAY_S,
+    "programs.service.replica.debt_records.CHECK_S": 300,
+    "programs.service.replica.defects.REVIEW_S": 600,
+    "programs.service.replica.lost_records.LOOK_S": 3600,
+    "programs.service.replica.missed_pods.LOOK_S": 3600,
+    "programs.service.replica.node_autoscalers.REFRESH_S": demand.DAY_S,
+    "programs.service.replica.run_time_records.REST_S": 600,
+    "programs.service.replica.webhook_probes.PROBE_S": demand.DAY_S,
+    "programs.service.loop.capacity_offers.AGAIN_S": 800,
+    "programs.service.loop.capacity_offers.BEHIND_S": 800,
+    "controller.documents.statuses.REFRESH_S": 3600,
+    "controller.kueue.check_controller.TICK_S": demand.DAY_S,
 }
 """Side tasks that poll, store records or refresh messages. At their usual pace they would take most of the time."""
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from benchmarks.week import clusters, demand
 from benchmarks.week.lived import sites
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.differential import job_controllers, service_controllers
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import disruption_budgets, operator_manifests

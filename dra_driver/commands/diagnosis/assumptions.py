@@ -14,8 +14,8 @@ from dra_driver import backends, config
 from dra_driver.device_sharing import mig_hardware
 from dra_driver.findings import Finding, Verdict
 from dra_driver.probe import kernel_log, probes, roots
-from scheduler.model import devices
-from scheduler.model.machine_models import gpu_models
+from scheduler.core.model import devices
+from scheduler.core.model.machine_models import gpu_models
 
 REPORT = "attach this report and the recording of `verify` to an issue"
 

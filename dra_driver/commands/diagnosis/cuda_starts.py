@@ -13,7 +13,7 @@ from dra_driver.commands.diagnosis import assumptions, cuda_client
 from dra_driver.containers import driver_libraries, host_files
 from dra_driver.findings import Finding, Verdict
 from dra_driver.probe import probes
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 WHAT = "cuda"
 START_S = 120.0

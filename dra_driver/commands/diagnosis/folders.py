@@ -8,7 +8,7 @@ from pathlib import Path
 from dra_driver import config
 from dra_driver.claims import checkpoints
 from dra_driver.findings import Finding, Verdict
-from scheduler.model import reasons
+from scheduler.core.model import reasons
 
 HOST_FILES = ("proc/sys/kernel/random/boot_id", "proc/devices", "dev", "sys/bus/pci/devices")
 

@@ -16,7 +16,7 @@ from dra_driver.containers import host_files
 from dra_driver.device_sharing import mig_instances
 from dra_driver.findings import Finding, Verdict
 from dra_driver.probe import host, on_demand, probes, roots, sysfs
-from scheduler.model import nodes, reasons
+from scheduler.core.model import nodes, reasons
 
 ON_WSL = Finding("hardware", Verdict.FAIL, host.WSL, host.WSL_REMEDY)
 """No other check of the GPUs follows it, because none of their remedies could help."""

@@ -13,7 +13,7 @@ from dra_driver.commands.diagnosis import assumptions
 from dra_driver.device_sharing import driver_programs
 from dra_driver.findings import Finding, Verdict
 from dra_driver.probe import probes
-from scheduler.model import reasons
+from scheduler.core.model import reasons
 
 ANSWER_S = 120.0
 """Without a persistence daemon, each GPU takes seconds to start."""

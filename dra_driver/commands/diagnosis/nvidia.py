@@ -9,7 +9,7 @@ from dra_driver import backends, config, driver_roots
 from dra_driver.containers import cdi_hooks, gpudirect_files, host_files
 from dra_driver.device_sharing import driver_programs, imex_daemons
 from dra_driver.findings import Finding, Verdict
-from scheduler.model import nodes
+from scheduler.core.model import nodes
 
 PROGRAMS = (
     ("nvidia-smi", "time slices and MPS can't be set up", "the GPU driver's utilities"),

@@ -8,7 +8,7 @@ from dra_driver import ownership
 from dra_driver.claim_lifecycle import mig_owner
 from dra_driver.device_sharing import mig_instances
 from dra_driver.findings import Finding, Verdict
-from scheduler.model import reasons
+from scheduler.core.model import reasons
 
 
 def check(

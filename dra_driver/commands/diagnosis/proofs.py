@@ -10,7 +10,7 @@ from dra_driver.commands.diagnosis import assumptions, cuda_starts, link_matrice
 from dra_driver.device_sharing import mig_hardware
 from dra_driver.findings import Finding, Verdict
 from dra_driver.health import model
-from scheduler.model import reasons
+from scheduler.core.model import reasons
 
 
 def matrix(config: config.Config) -> str:

@@ -10,8 +10,8 @@ from dra_driver.findings import Finding, Verdict
 from dra_driver.probe import probes
 from dra_driver.publish import server
 from scheduler.common.apiserver import client, errors
-from scheduler.model import reasons
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import reasons
+from scheduler.core.model.resource_slices import node_slices
 
 REPORT = "report this as a bug, with the output of `muster-dra-driver discover`"
 INVALID = (400, 422)

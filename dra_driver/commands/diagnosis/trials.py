@@ -32,7 +32,7 @@ from dra_driver.findings import Finding, Verdict
 from dra_driver.health import releases, watcher
 from dra_driver.kubelet import sockets
 from dra_driver.probe import nvml, probes, roots
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 RELEASE_S = 600.0
 LIMIT_MIB = 2048

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import combinations
 
-from scheduler.model import nodes
+from scheduler.core.model import nodes
 
 GPU, SWITCH = 0, 2  # what a link ends at, as the library numbers it
 MAX_LINKS = 36

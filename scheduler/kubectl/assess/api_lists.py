@@ -8,7 +8,7 @@ import orjson
 from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import client, errors, timestamps
 from scheduler.kubectl.assess import inputs, permissions
-from scheduler.service.offline import listings
+from scheduler.programs.service.offline import listings
 
 
 @dataclass(frozen=True, slots=True)

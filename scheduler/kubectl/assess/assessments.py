@@ -5,7 +5,11 @@ from typing import Any
 
 import numpy as np
 
-from scheduler.gang.tenants import quotas
+from scheduler.controller.messages import refusal_messages
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import devices, reasons
+from scheduler.core.placement import placements
+from scheduler.inputs.workloads import operators
 from scheduler.kubectl.assess import (
     gaps,
     inputs,
@@ -18,11 +22,7 @@ from scheduler.kubectl.assess import (
     worse_jobs,
 )
 from scheduler.kubectl.assess.report_types import gpus
-from scheduler.messages import refusal_messages
-from scheduler.model import devices, reasons
-from scheduler.placement import placements
-from scheduler.service.offline import clusters, jobs
-from scheduler.workloads import operators
+from scheduler.programs.service.offline import clusters, jobs
 
 
 def of(cluster: clusters.Cluster, read: inputs.Input, preempts: bool = True) -> report_types.Assessment:

@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.objects import pod_resources, volumes
-from scheduler.service.offline import listings
-from scheduler.workloads import operators
+from scheduler.inputs.objects import pod_resources, volumes
+from scheduler.inputs.workloads import operators
+from scheduler.programs.service.offline import listings
 
 Fields = Mapping[str, "Fields | None"]
 """A nested allowlist of fields. A field mapped to None is filtered by `_without_text` instead."""

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any, BinaryIO, cast
 
 from scheduler.common import bad_input
+from scheduler.core.model import reasons
 from scheduler.kubectl.assess import dump_parsers, inputs, permissions
-from scheduler.model import reasons
 
 SUFFIXES = (".json", ".jsonl", ".yaml", ".yml")
 """The extensions of the files read from a directory, optionally followed by `.gz`."""

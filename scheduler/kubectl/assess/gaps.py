@@ -4,12 +4,12 @@ import re
 from collections import Counter
 from collections.abc import Iterator
 
+from scheduler.controller.messages import scale_up_messages
+from scheduler.core.model import levels, plugin_resources, reasons
+from scheduler.inputs.workloads import identities, operators
+from scheduler.inputs.workloads.groups import group_rules
 from scheduler.kubectl.assess import dump_files, inputs
-from scheduler.messages import scale_up_messages
-from scheduler.model import levels, plugin_resources, reasons
-from scheduler.service.offline import clusters, jobs
-from scheduler.workloads import identities, operators
-from scheduler.workloads.groups import group_rules
+from scheduler.programs.service.offline import clusters, jobs
 
 NAMED = 3
 

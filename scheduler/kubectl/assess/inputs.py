@@ -15,7 +15,7 @@ import orjson
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.kubectl import tables
 from scheduler.kubectl.assess import dump_fields
-from scheduler.service.offline import listings
+from scheduler.programs.service.offline import listings
 
 REDRAW_S = 0.1
 

@@ -3,10 +3,10 @@
 from collections import Counter
 from collections.abc import Sequence
 
-from scheduler.cluster import ownership
+from scheduler.core.model import reasons
+from scheduler.inputs.cluster import ownership
 from scheduler.kubectl.assess import report_types
-from scheduler.model import reasons
-from scheduler.service.offline import clusters, jobs
+from scheduler.programs.service.offline import clusters, jobs
 
 NAMED = 6
 

@@ -83,8 +83,8 @@ def assess(output: str | None, page: Path | None, limit: int, print_role: bool, 
     kubectl muster assess --html assessment.html
     kubectl get nodes,pods,jobs -A -o json | kubectl muster assess -f -
     """
+    from scheduler.core.model import plugin_resources
     from scheduler.kubectl.assess import permissions, runs
-    from scheduler.model import plugin_resources
 
     if print_role:
         sys.stdout.write(permissions.cluster_role())

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable, Sequence
 
-from scheduler.objects import kueue, volumes
-from scheduler.service.offline import listings
-from scheduler.workloads import operators
+from scheduler.inputs.objects import kueue, volumes
+from scheduler.inputs.workloads import operators
+from scheduler.programs.service.offline import listings
 
 ROLE = "muster-assess"
 

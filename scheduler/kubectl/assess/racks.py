@@ -3,13 +3,13 @@
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.gang.constraints import separate_roles
-from scheduler.model import gangs
-from scheduler.node_rules import framework
-from scheduler.placement import engine, placements
-from scheduler.placement.feasibility import node_capacity
-from scheduler.service.offline import clusters, jobs
-from scheduler.snapshot import bulk, trees
+from scheduler.core.gang.constraints import separate_roles
+from scheduler.core.model import gangs
+from scheduler.core.placement import engine, placements
+from scheduler.core.placement.feasibility import node_capacity
+from scheduler.core.snapshot import bulk, trees
+from scheduler.inputs.node_rules import framework
+from scheduler.programs.service.offline import clusters, jobs
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ from typing import Literal
 
 import msgspec
 
-from scheduler.model import devices
+from scheduler.core.model import devices
 
 Gpus = int | float
 """A number of GPUs; a fraction only where pods hold shares or partitions."""

@@ -11,12 +11,12 @@ import msgspec
 import structlog
 import yaml
 
-from scheduler.cluster import fleet
 from scheduler.common import bad_input, scheduler_client
 from scheduler.common.telemetry import logs
+from scheduler.inputs.cluster import fleet
 from scheduler.kubectl import tables
 from scheduler.kubectl.assess import api_lists, assessments, dump_files, inputs, pages, report_types, sections
-from scheduler.service.offline import clusters, listings
+from scheduler.programs.service.offline import clusters, listings
 
 PAGE_ROWS = 200
 """Rows of each table on the HTML page, unless ``--limit`` is larger."""

@@ -5,9 +5,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from scheduler.common.apiserver import timestamps
+from scheduler.core.model import reasons
 from scheduler.kubectl import tables
 from scheduler.kubectl.assess import report_types, texts
-from scheduler.model import reasons
 
 WIDTH = 120
 

@@ -4,12 +4,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.apiserver import timestamps
-from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.gang.diagnosis import diagnoses
-from scheduler.model import gangs, reasons
-from scheduler.placement import placements
-from scheduler.service.offline import clusters, jobs
-from scheduler.workloads import operators
+from scheduler.core.gang import decision_machine, effects, events, queue_config
+from scheduler.core.gang.diagnosis import diagnoses
+from scheduler.core.model import gangs, reasons
+from scheduler.core.placement import placements
+from scheduler.inputs.workloads import operators
+from scheduler.programs.service.offline import clusters, jobs
 
 
 @dataclass(frozen=True, slots=True)

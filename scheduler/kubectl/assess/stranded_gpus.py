@@ -6,10 +6,10 @@ from typing import get_args
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import decision_machine
+from scheduler.core.gang import decision_machine
+from scheduler.core.placement.feasibility import device_capacity, node_capacity
+from scheduler.core.snapshot import snapshots
 from scheduler.kubectl.assess import report_types
-from scheduler.placement.feasibility import device_capacity, node_capacity
-from scheduler.snapshot import snapshots
 
 OBSTACLES: tuple[report_types.Obstacle, ...] = get_args(report_types.Obstacle)
 """Obstacles in the order in which they are checked. A node counts under the furthest one that any pod reaches."""

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Mapping
 
+from scheduler.core.model import reasons
 from scheduler.kubectl.assess import report_types
-from scheduler.model import reasons
 
 DEFINITIONS = {
     "job": (

@@ -3,13 +3,13 @@
 import math
 from collections.abc import Iterator, Mapping
 
-from scheduler.claims import needs
-from scheduler.cluster import ownership
+from scheduler.controller.messages import differences
+from scheduler.core.model import gangs, names, reasons
+from scheduler.core.placement import placements
+from scheduler.inputs.claims import needs
+from scheduler.inputs.cluster import ownership
 from scheduler.kubectl.assess import starts
-from scheduler.messages import differences
-from scheduler.model import gangs, names, reasons
-from scheduler.placement import placements
-from scheduler.service.offline import clusters, jobs
+from scheduler.programs.service.offline import clusters, jobs
 
 
 def find(

@@ -1,4 +1,6 @@
-"""The queue ``quick``, compiled: twins of ``scheduler.gang.parts.run_times`` and of the pass over the queue, for plain workloads.
+"""The queue ``quick``, compiled, for plain workloads.
+
+Its functions are twins of ``scheduler.core.gang.parts.run_times`` and of the pass over the queue.
 
 run_times     -- how long jobs are expected to run
 queues        -- pending jobs, grouped by shape and ordered by starvation deadline

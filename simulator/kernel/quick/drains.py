@@ -10,7 +10,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang.parts import drain_debts
+from scheduler.core.gang.parts import drain_debts
 from simulator.kernel import jit
 from simulator.kernel.quick import queues
 from simulator.kernel.replay import NOBODY

@@ -6,9 +6,9 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang.parts import deadlines, run_limits, run_times
-from scheduler.gang.queries import gang_times
-from scheduler.model import gangs
+from scheduler.core.gang.parts import deadlines, run_limits, run_times
+from scheduler.core.gang.queries import gang_times
+from scheduler.core.model import gangs
 from simulator.kernel import jit
 
 Ints = NDArray[np.int64]

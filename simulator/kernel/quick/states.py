@@ -6,12 +6,12 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang import queue_config
-from scheduler.gang.parts import deadlines
-from scheduler.gang.passes import better_placements
-from scheduler.gang.reservations import reserved_nodes
-from scheduler.model.gangs import Gang
-from scheduler.placement import paces
+from scheduler.core.gang import queue_config
+from scheduler.core.gang.parts import deadlines
+from scheduler.core.gang.passes import better_placements
+from scheduler.core.gang.reservations import reserved_nodes
+from scheduler.core.model.gangs import Gang
+from scheduler.core.placement import paces
 from simulator.kernel import arrays, gangs, jit, replay, rows, rules, tree
 from simulator.kernel.quick import queues, run_times
 from simulator.kernel.quick.drains import Drains

@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.gang.parts import sweeps
+from scheduler.core.gang.parts import sweeps
 from simulator.kernel import jit
 
 Ints = NDArray[np.int64]

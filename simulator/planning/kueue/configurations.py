@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import Any
 
-from scheduler.model import quantities
+from scheduler.core.model import quantities
 from simulator.planning.kueue import objects
 from simulator.trace import cell_values
 

@@ -4,11 +4,11 @@ from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
-from scheduler import policies
-from scheduler.model import fabrics, gangs, levels, node_constraints, reasons
-from scheduler.model.machine_models import gpu_products
-from scheduler.placement import engine, placements, scorings
-from scheduler.snapshot import snapshots, topologies
+from scheduler.core.model import fabrics, gangs, levels, node_constraints, reasons
+from scheduler.core.model.machine_models import gpu_products
+from scheduler.core.placement import engine, placements, scorings
+from scheduler.core.snapshot import snapshots, topologies
+from scheduler.inputs import policies
 from simulator.planning.kueue import fleet_levels, objects
 from simulator.trace.dumps import gpu_requests
 

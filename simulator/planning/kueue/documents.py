@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from scheduler.common import bad_input, document
-from scheduler.model import node_constraints, quantities
+from scheduler.core.model import node_constraints, quantities
 from simulator.planning.kueue import admission_checks, configurations, objects, pod_sets, workload_documents
 from simulator.planning.kueue.inputs import applied_objects, refused_fields
 from simulator.trace import content

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 
-from scheduler.model import node_constraints
+from scheduler.core.model import node_constraints
 from simulator.planning.kueue import objects, quota_trees
 
 

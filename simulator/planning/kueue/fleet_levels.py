@@ -3,8 +3,8 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from scheduler.model import fabrics, levels
-from scheduler.snapshot import topologies
+from scheduler.core.model import fabrics, levels
+from scheduler.core.snapshot import topologies
 from simulator.planning.kueue import objects
 
 

@@ -4,7 +4,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from scheduler.model import gangs, node_constraints
+from scheduler.core.model import gangs, node_constraints
 
 Pair = tuple[str, str]
 """A flavor and a resource."""

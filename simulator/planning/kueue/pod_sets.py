@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
-from scheduler.model import gangs, node_constraints, quantities
+from scheduler.core.model import gangs, node_constraints, quantities
 from simulator.planning.kueue import configurations, objects
 from simulator.trace.formats import kubernetes
 

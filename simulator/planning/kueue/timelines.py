@@ -5,8 +5,8 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
-from scheduler.model import reasons
-from scheduler.placement import placements
+from scheduler.core.model import reasons
+from scheduler.core.placement import placements
 from simulator.planning.kueue import admissions, device_places, objects
 
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from rich import text, tree
 
-from scheduler.model import fabrics, nodes
+from scheduler.core.model import fabrics, nodes
 from simulator.report import sheet, units
 
 

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from scheduler.messages import refusal_messages
-from scheduler.model import nodes
+from scheduler.controller.messages import refusal_messages
+from scheduler.core.model import nodes
 from simulator import metrics, outcomes, scenario
 from simulator.report import figures, sheet, units, words
 from simulator.trace import summary

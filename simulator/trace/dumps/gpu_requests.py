@@ -11,10 +11,10 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 from typing import NamedTuple
 
-from scheduler.model import plugin_resources, quantities, requests
-from scheduler.model.machine_models import gpu_products
-from scheduler.model.resource_slices import vendors
-from scheduler.objects import claims, device_classes, extended_claims, pod_resources
+from scheduler.core.model import plugin_resources, quantities, requests
+from scheduler.core.model.machine_models import gpu_products
+from scheduler.core.model.resource_slices import vendors
+from scheduler.inputs.objects import claims, device_classes, extended_claims, pod_resources
 from simulator.trace import gpu_slices
 from simulator.trace.dumps import object_groups, times
 from simulator.trace.dumps.times import Item

@@ -8,8 +8,8 @@ from typing import Any
 
 import networkx as nx
 
-from scheduler.objects import pods
-from scheduler.workloads import identities, outlines, templates, watched_kinds
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import identities, outlines, templates, watched_kinds
 from simulator.trace.dumps.times import Item
 
 Key = tuple[str, str, str]

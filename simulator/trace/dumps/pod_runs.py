@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
-from scheduler.model import gangs, requests
+from scheduler.core.model import gangs, requests
 from simulator.trace import jobs
 
 LATE_S = 300.0

@@ -4,7 +4,7 @@ import datetime
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from scheduler.objects import pods
+from scheduler.inputs.objects import pods
 
 Item = Mapping[str, Any]
 

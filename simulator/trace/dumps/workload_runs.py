@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from scheduler.model import gangs, names
-from scheduler.workloads import independent_pods
+from scheduler.core.model import gangs, names
+from scheduler.inputs.workloads import independent_pods
 from simulator.trace import backlogs, caveats, jobs
 from simulator.trace.dumps import gpu_requests, object_groups, pod_runs, times
 from simulator.trace.dumps.times import Item

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 import numpy as np
 import polars as pl
 
-from scheduler.model import gangs, requests
+from scheduler.core.model import gangs, requests
 from simulator.trace import backlogs, jobs, layouts, repeats, tables
 from simulator.trace.formats import job_lists
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.model.machine_models import catalog, gpu_products
+from scheduler.core.model.machine_models import catalog, gpu_products
 from simulator.trace import backlogs, caveats, job_names, jobs, pods
 
 MAX_GPUS = 65_536

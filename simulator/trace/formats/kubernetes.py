@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.model import gangs, requests
+from scheduler.core.model import gangs, requests
 from simulator.trace import caveats, gpu_slices, jobs, pods
 from simulator.trace.dumps import gpu_requests, object_groups, times, workload_runs
 from simulator.trace.dumps.times import Item

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 import numpy as np
 import polars as pl
 
-from scheduler.model.machine_models import gpu_products
+from scheduler.core.model.machine_models import gpu_products
 from simulator.trace import cell_values, jobs, pods, repeats, tables, tres
 from simulator.trace.formats import job_lists, slurm
 

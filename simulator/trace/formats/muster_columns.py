@@ -13,8 +13,8 @@ import numpy as np
 import polars as pl
 import pydantic
 
-from scheduler.model import gangs, node_constraints, requests
-from scheduler.model.machine_models import gpu_products
+from scheduler.core.model import gangs, node_constraints, requests
+from scheduler.core.model.machine_models import gpu_products
 from simulator import whole_files
 from simulator.trace import backlogs, job_names, jobs, pods, repeats, spreadsheets, tables
 

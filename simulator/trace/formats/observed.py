@@ -8,8 +8,8 @@ import msgspec
 import numpy as np
 import polars as pl
 
-from scheduler.model import gangs, reasons, requests
-from scheduler.observer import records
+from scheduler.core.model import gangs, reasons, requests
+from scheduler.programs.observer import records
 from simulator.trace import backlogs, bad_rows, caveats, content, gpu_slices, jobs, pods, repeats, requeues, tables
 from simulator.trace.dumps import gpu_requests, workload_runs
 from simulator.trace.formats import job_lists, muster_columns

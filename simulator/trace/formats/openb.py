@@ -7,7 +7,7 @@ Weng et al., "Beware of Fragmentation: Scheduling GPU-Sharing Workloads with Fra
 
 import numpy as np
 
-from scheduler.model import gangs, requests
+from scheduler.core.model import gangs, requests
 from simulator.trace import jobs, repeats, tables
 
 COLUMNS = ("name", "cpu_milli", "memory_mib", "num_gpu", "gpu_milli")

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from scheduler.model import plugin_resources
+from scheduler.core.model import plugin_resources
 from simulator.trace import caveats, gpu_slices, jobs, pods, tables
 from simulator.trace.formats import job_lists
 

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from scheduler.model.machine_models import gpu_products
+from scheduler.core.model.machine_models import gpu_products
 from simulator.trace import bad_rows, cell_values, content, jobs, layouts, pods, repeats, tables, tres
 from simulator.trace.formats import job_lists
 

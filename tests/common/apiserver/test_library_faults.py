@@ -176,7 +176,7 @@ def test_only_reading_a_kubeconfig_imports_the_library(config, tmp_path):
         (tmp_path / name).write_text("x")
     program = f"""
 import asyncio, pathlib, sys
-import dra_driver.cli, muster_gateway.cli, scheduler.kubectl.cli, scheduler.service.cli
+import dra_driver.cli, muster_gateway.cli, scheduler.kubectl.cli, scheduler.programs.service.cli
 from scheduler.common.apiserver import access
 access.ACCOUNT = pathlib.Path({str(tmp_path)!r})
 for path in (None, pathlib.Path({str(config({}))!r})):

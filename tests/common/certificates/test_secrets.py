@@ -9,8 +9,8 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.common.certificates import authorities, secrets
-from scheduler.service import app, config
-from scheduler.service.replica import certificates
+from scheduler.programs.service import app, config
+from scheduler.programs.service.replica import certificates
 
 SPACE, SECRET, SERVICE = "muster-system", "muster-scheduler-tls", "muster-scheduler"
 BEGIN = datetime.datetime.now(datetime.UTC)  # OpenSSL checks certificates against the real clock

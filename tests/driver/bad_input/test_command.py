@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.model.machine_models import catalog
-from tests.hardware import library, machine, sysfs
+from scheduler.core.model.machine_models import catalog
+from tests.driver.hardware import library, machine, sysfs
 
 pytestmark = pytest.mark.slow
 

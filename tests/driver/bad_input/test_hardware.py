@@ -17,7 +17,7 @@ from dra_driver.kubelet import plugin
 from dra_driver.probe import nvml, roots
 from tests.driver import kubelet_client, objects
 from tests.driver.conftest import Node
-from tests.hardware import library, machine, state, sysfs
+from tests.driver.hardware import library, machine, state, sysfs
 
 CREATE, COMPUTE = "nvmlDeviceCreateGpuInstanceWithPlacement", "nvmlGpuInstanceCreateComputeInstance"
 SMALL = "gpu-{}-mig-1g10gb-19-6"

@@ -9,9 +9,9 @@ import pytest
 
 from tests.driver.bad_input import small_disk
 from tests.driver.bad_input.restarts import devices, published, two_prepared
+from tests.driver.hardware import machine
 from tests.driver.victim import MADE, UP_S, Server, calling, prepared, serving, victim
 from tests.driver.zygote import Zygote
-from tests.hardware import machine
 from tests.patience import until
 
 pytestmark = pytest.mark.slow

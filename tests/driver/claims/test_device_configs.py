@@ -3,7 +3,7 @@
 import pytest
 
 from dra_driver.claims import allocated_claims, device_configs
-from scheduler.objects import sharing_configs
+from scheduler.inputs.objects import sharing_configs
 from tests.driver import objects
 
 PLACE = "status.allocation.devices.config[0]"

@@ -11,7 +11,7 @@ from dra_driver.claim_lifecycle import claim_owner
 from dra_driver.claims import preparation
 from dra_driver.commands.diagnosis import nvidia
 from dra_driver.device_sharing import imex_daemons
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.driver import host, objects
 
 TRAY = host.machine("gb200-nvl72")

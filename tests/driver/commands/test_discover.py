@@ -9,9 +9,9 @@ import click.testing
 import pytest
 
 from dra_driver.commands import discover
-from scheduler.model import devices
-from scheduler.model.machine_models import catalog
-from tests.hardware import library, machine, sysfs
+from scheduler.core.model import devices
+from scheduler.core.model.machine_models import catalog
+from tests.driver.hardware import library, machine, sysfs
 
 
 @pytest.fixture

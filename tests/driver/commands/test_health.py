@@ -16,10 +16,10 @@ from dra_driver.devices import known_devices, naming
 from dra_driver.health import clearing, kept, model, releases, report, severity, source, taints, watcher
 from dra_driver.probe import probes
 from scheduler.common.apiserver import paths
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
+from tests.driver.hardware import machine
 from tests.driver.victim import NODE, UP_S, Server, serving, victim
 from tests.driver.zygote import Zygote
-from tests.hardware import machine
 from tests.patience import until
 
 MACHINE = catalog.build("dgx-1v", "node-a")

@@ -7,8 +7,8 @@ import pytest
 from click import testing
 
 from dra_driver import cli
-from scheduler.model.machine_models import catalog
-from tests.hardware import library, machine, sysfs
+from scheduler.core.model.machine_models import catalog
+from tests.driver.hardware import library, machine, sysfs
 
 
 @pytest.mark.parametrize("kind", ["dgx-1v", "hgx-h100"])

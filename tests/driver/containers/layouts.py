@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tests.hardware import library
+from tests.driver.hardware import library
 
 RELEASE = "570.158.01"
 SONAMES = {

@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from dra_driver.containers import cdi_hooks, contents, host_files
+from tests.deploy.installation_on_nodes import images
 from tests.driver import host
-from tests.hardware import library, machine, nvidia_files, sysfs
-from tests.installation_on_nodes import images
+from tests.driver.hardware import library, machine, nvidia_files, sysfs
 from tests.testbed import build, versions
 
 TRITON = "triton==3.9.0"

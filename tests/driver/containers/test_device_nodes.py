@@ -12,7 +12,7 @@ import pytest
 
 from dra_driver import backends, cli, config
 from tests.driver import host, objects
-from tests.hardware import sysfs
+from tests.driver.hardware import sysfs
 
 MODPROBE = """#!/bin/sh
 echo "$@" >> "{root}/modprobe.log"

@@ -16,7 +16,7 @@ from dra_driver.device_sharing import driver_programs
 from dra_driver.probe import host, roots
 from tests.driver.bad_input import small_disk
 from tests.driver.containers import layouts
-from tests.hardware import library
+from tests.driver.hardware import library
 
 SEARCHED = (f"/usr/lib/{platform.machine()}-linux-gnu", "/usr/lib64")
 """Folders that the loaders of Debian's and of Red Hat's images search without a cache."""

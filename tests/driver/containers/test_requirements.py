@@ -13,7 +13,7 @@ from dra_driver import config
 from dra_driver.commands.diagnosis import nvidia
 from dra_driver.containers import cdi_hooks
 from dra_driver.findings import Finding, Verdict
-from scheduler.model import nodes
+from scheduler.core.model import nodes
 from tests.driver import host
 from tests.driver.containers import layouts
 

@@ -4,7 +4,7 @@ import queue
 from collections.abc import Sequence
 
 from dra_driver.probe import probes
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
 
 MACHINE = catalog.build("dgx-1v", "node-a")
 

@@ -7,9 +7,9 @@ import pytest
 from dra_driver.health import model, severity, source
 from dra_driver.kubelet import health_stream
 from dra_driver.probe import event_sets, probes
-from scheduler.model import devices
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import devices
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
 from tests.driver import host
 
 FINE = model.Health("GPU-0", {})

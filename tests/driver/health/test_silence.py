@@ -11,7 +11,7 @@ import pytest
 from dra_driver.health import model
 from dra_driver.probe import probes
 from tests.driver import host
-from tests.hardware import machine
+from tests.driver.hardware import machine
 from tests.support.probe_rigs import (
     Rig,
     host_files,  # noqa: F401  a fixture

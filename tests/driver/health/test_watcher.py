@@ -12,8 +12,8 @@ from dra_driver.health import kept, places, source, taints, watcher
 from dra_driver.kubelet import health_stream
 from dra_driver.probe import probes
 from dra_driver.publish import publisher
-from scheduler.model import claims
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import claims
+from scheduler.core.model.resource_slices import node_slices
 from tests.driver import host
 from tests.driver.bad_input import small_disk
 from tests.driver.health.fake_probes import MACHINE, Probe

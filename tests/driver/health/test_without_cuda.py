@@ -10,8 +10,8 @@ from dra_driver import cuda_checks, offers
 from dra_driver.containers import host_files
 from dra_driver.findings import Verdict
 from tests.driver import host, victim
+from tests.driver.hardware import machine, sysfs
 from tests.driver.on_nodes import live
-from tests.hardware import machine, sysfs
 from tests.patience import until
 
 MACHINE = host.machine(mig_gpus=(7,))

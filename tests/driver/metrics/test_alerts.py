@@ -19,14 +19,14 @@ import yaml
 from prometheus_client import exposition
 
 from dra_driver.claims import allocated_claims, checkpoints, prepared_claims
-from scheduler.model import nodes
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import nodes
+from scheduler.core.model.machine_models import catalog
 from tests.driver import kubelet_client, objects
+from tests.driver.hardware import library, machine, sysfs
 from tests.driver.metrics import samples
 from tests.driver.on_nodes import live
-from tests.hardware import library, machine, sysfs
 from tests.patience import patient
-from tests.service.metrics import scraped
+from tests.programs.service.metrics import scraped
 from tests.testbed import build
 from tests.testbed.machine import ports, process
 from tests.testbed.parts import prometheus

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
+from tests.driver.hardware import machine
 from tests.driver.metrics import samples
 from tests.driver.on_nodes import live
-from tests.hardware import machine
 from tests.patience import patient
 from tests.testbed import bodies, clusters, fixtures
 from tests.testbed.machine import ports

@@ -11,7 +11,7 @@ from dra_driver.device_sharing import mig_instances
 from dra_driver.health import model, severity
 from dra_driver.metrics import rows, users
 from dra_driver.probe import probes
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
 from tests.driver import host
 from tests.driver.metrics import samples
 from tests.support.driver_readings import (

@@ -18,7 +18,7 @@ from dra_driver.health import kept, source, taints, watcher
 from dra_driver.metrics import rows, users, work
 from dra_driver.probe import probes
 from dra_driver.publish import publisher
-from scheduler.model import nodes
+from scheduler.core.model import nodes
 from tests.driver import conftest, host, objects
 from tests.driver.metrics import samples
 from tests.driver.metrics.samples import background

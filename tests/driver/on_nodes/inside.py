@@ -6,8 +6,8 @@ import json
 from collections.abc import Iterable, Sequence
 
 from scheduler.common.apiserver.json_objects import JsonDict
+from tests.driver.hardware import sysfs
 from tests.driver.on_nodes import live
-from tests.hardware import sysfs
 
 CONTROL = {("/dev/nvidiactl", 195, 255), ("/dev/nvidia-uvm", sysfs.UVM, 0), ("/dev/nvidia-uvm-tools", sysfs.UVM, 1)}
 SEARCHED = ("/usr/lib/x86_64-linux-gnu", "/usr/lib64")

@@ -17,9 +17,9 @@ import psutil
 
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import nodes
+from scheduler.core.model import nodes
+from tests.driver.hardware import library, machine, state, sysfs
 from tests.driver.metrics import samples
-from tests.hardware import library, machine, state, sysfs
 from tests.testbed import bodies, clusters, fixtures
 from tests.testbed.machine import process
 from tests.testbed.parts import kubeconfig, node

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
+from tests.driver.hardware import library, sysfs
 from tests.driver.on_nodes import inside, live, mps_control
-from tests.hardware import library, sysfs
 from tests.testbed import bodies, clusters, fixtures
 
 WHOLE = "live-gpu"

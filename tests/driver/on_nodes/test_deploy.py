@@ -13,8 +13,8 @@ from click import testing
 from dra_driver import cli, config, ownership_observer
 from dra_driver.claims import allocated_claims, device_configs
 from dra_driver.commands import doctor
-from scheduler.claims import device_catalog
 from scheduler.common.apiserver import client, errors, paths
+from scheduler.inputs.claims import device_catalog
 from tests.driver import host
 from tests.patience import patient
 from tests.support import fleets

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
+from tests.driver.hardware import library
 from tests.driver.on_nodes import inside, live, setups
-from tests.hardware import library
 from tests.testbed import clusters, fixtures
 
 ISLAND = f"{live.DRIVER}/nvlinkIsland"

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.driver.hardware import machine
 from tests.driver.on_nodes import live
 from tests.driver.on_nodes.setups import (
     GPU,
@@ -26,7 +27,6 @@ from tests.driver.on_nodes.test_live import (  # noqa: F401  collected here too,
     test_a_mig_device_is_made_on_demand_and_removed,
     test_an_upgrade_under_a_storm_fails_no_prepare,
 )
-from tests.hardware import machine
 from tests.testbed import bodies, clusters, fixtures, versions
 
 GATES = ("DRAPartitionableDevices", "DRAConsumableCapacity")

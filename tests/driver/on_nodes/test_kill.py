@@ -21,10 +21,10 @@ import pytest
 from dra_driver import faultpoint
 from dra_driver.claims import allocated_claims
 from tests.driver import kubelet_client
+from tests.driver.hardware import machine
 from tests.driver.on_nodes import live
 from tests.driver.victim import MADE, UP_S, Server, Victim, calling, prepared, serving, victim
 from tests.driver.zygote import Zygote
-from tests.hardware import machine
 from tests.patience import until
 
 pytestmark = pytest.mark.slow

@@ -13,7 +13,7 @@ from dataclasses import replace
 import pytest
 
 from dra_driver import faultpoint
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
 from tests.driver.on_nodes import live
 from tests.testbed import bodies, clusters, fixtures
 

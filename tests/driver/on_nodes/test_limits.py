@@ -10,11 +10,11 @@ import pytest
 
 from dra_driver.publish import publisher, server
 from scheduler.common.apiserver import client, paths
-from scheduler.model import nodes
-from scheduler.model.machine_models import catalog, gpu_models
-from scheduler.model.resource_slices import fields, node_slices
+from scheduler.core.model import nodes
+from scheduler.core.model.machine_models import catalog, gpu_models
+from scheduler.core.model.resource_slices import fields, node_slices
+from tests.core.model import api_limits
 from tests.driver.on_nodes.proxied_servers import Server, taken
-from tests.model import api_limits
 from tests.support import loads
 from tests.testbed import clusters
 

@@ -14,6 +14,7 @@ import pytest
 
 from dra_driver import faultpoint
 from tests import patience
+from tests.driver.hardware import machine, sysfs
 from tests.driver.on_nodes import inside, live
 from tests.driver.on_nodes.setups import (
     GPU,
@@ -27,7 +28,6 @@ from tests.driver.on_nodes.setups import (
     rights_were_enough,
     served_together,
 )
-from tests.hardware import machine, sysfs
 from tests.testbed import bodies, clusters, fixtures
 from tests.testbed.machine import process
 

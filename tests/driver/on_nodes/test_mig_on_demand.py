@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
+from tests.driver.hardware import machine, state
 from tests.driver.on_nodes import inside, live, setups
-from tests.hardware import machine, state
 from tests.testbed import clusters, fixtures
 
 pytestmark = [pytest.mark.slow, pytest.mark.testbed]

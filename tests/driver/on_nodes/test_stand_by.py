@@ -9,10 +9,10 @@ import pytest
 
 from dra_driver import offers, ownership, ownership_observer
 from scheduler.common.apiserver import paths
-from scheduler.model import other_owners
+from scheduler.core.model import other_owners
 from tests.driver import victim
+from tests.driver.hardware import machine, state
 from tests.driver.on_nodes import live
-from tests.hardware import machine, state
 from tests.patience import until
 from tests.testbed import bodies
 from tests.testbed.machine import ports

@@ -25,9 +25,9 @@ from dra_driver.probe import late, nvml, roots
 from dra_driver.publish import publisher
 from dra_driver.simulation import simulated_host
 from scheduler.common.apiserver import paths
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model.resource_slices import node_slices
 from tests.driver import allocations, host, objects
-from tests.hardware import library, machine, sysfs
+from tests.driver.hardware import library, machine, sysfs
 from tests.support import live, statuses
 
 Item = dict[str, Any]

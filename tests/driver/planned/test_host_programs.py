@@ -14,9 +14,9 @@ from dra_driver.claims import allocated_claims, prepared_claims
 from dra_driver.device_sharing import driver_programs, mig_instances
 from dra_driver.publish import publisher
 from dra_driver.simulation import simulated_host
-from scheduler.model import nodes
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import nodes
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
 from tests.driver import allocations, host
 from tests.driver.planned import sites
 from tests.driver.planned.sites import mps, partition, share, sliced, whole

@@ -12,8 +12,8 @@ from dra_driver.claim_lifecycle import claim_owner
 from dra_driver.devices import known_devices, naming
 from dra_driver.probe import on_demand
 from tests.driver import host, objects
+from tests.driver.hardware import machine, state
 from tests.driver.planned import sites
-from tests.hardware import machine, state
 from tests.support import clocks
 
 PART = "gpu-0-mig-2g20gb-14-4"

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model.resource_slices import node_slices
 from tests.driver import host, objects
 from tests.driver.planned import sites
 from tests.driver.planned.sites import for_nvidia, mps, partition, share, sliced, whole

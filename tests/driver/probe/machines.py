@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from scheduler.model import nodes
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import nodes
+from scheduler.core.model.machine_models import catalog
 
 CLUSTER = "a1b2c3d4-0000-4000-8000-00000000000f"
 

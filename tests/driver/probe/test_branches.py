@@ -14,9 +14,9 @@ import pytest
 
 from dra_driver.devices import inventories, known_devices, naming
 from dra_driver.probe import probes, roots
-from scheduler.model import nodes
+from scheduler.core.model import nodes
+from tests.driver.hardware import library, machine
 from tests.driver.probe.machines import driven
-from tests.hardware import library, machine
 from tests.support.probe_rigs import EVERY, KINDS, Rig, host_files, names, rig, sick
 
 __all__ = ["host_files", "rig"]  # fixtures

@@ -9,11 +9,11 @@ import pytest
 from dra_driver.containers import host_files
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import host, probes, roots
-from scheduler.model import devices, distances, nodes
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import devices, distances, nodes
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
+from tests.driver.hardware import library, machine, sysfs
 from tests.driver.probe.machines import driven, fixture
-from tests.hardware import library, machine, sysfs
 
 
 def unnamed_switches(node: nodes.NodeTopology) -> nodes.NodeTopology:

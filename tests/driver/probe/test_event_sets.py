@@ -8,8 +8,8 @@ import pytest
 
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import nvml, probes, roots
-from scheduler.model.machine_models import catalog
-from tests.hardware import library, machine, sysfs
+from scheduler.core.model.machine_models import catalog
+from tests.driver.hardware import library, machine, sysfs
 
 UNINITIALIZED, NOT_LOADED, RM_MISMATCH, UNKNOWN = 1, 9, 18, 999
 

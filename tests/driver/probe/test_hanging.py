@@ -20,12 +20,12 @@ from dra_driver.device_sharing import mig_instances
 from dra_driver.devices import inventories, known_devices
 from dra_driver.kubelet import instances
 from dra_driver.probe import probes
-from scheduler.model import nodes
+from scheduler.core.model import nodes
 from tests.driver import conftest, host, objects
 from tests.driver.bad_input.restarts import published, two_prepared
+from tests.driver.hardware import machine, state
 from tests.driver.victim import UP_S, calling, prepared, serving, victim
 from tests.driver.zygote import Zygote
-from tests.hardware import machine, state
 from tests.patience import until
 
 ENTERED = 1000  # how often a rule would still be followed

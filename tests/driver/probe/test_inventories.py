@@ -18,11 +18,11 @@ from dra_driver.claims import checkpoints, prepared_claims
 from dra_driver.devices import inventories, known_devices, naming
 from dra_driver.health import kept, source, taints, watcher
 from dra_driver.probe import host, probes, roots
-from scheduler.model import devices, nodes
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import devices, nodes
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
+from tests.driver.hardware import library, machine, state, sysfs
 from tests.driver.probe.machines import without
-from tests.hardware import library, machine, state, sysfs
 from tests.patience import patient
 
 EIGHT = [f"gpu-{i}" for i in range(8)]

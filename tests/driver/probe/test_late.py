@@ -10,8 +10,8 @@ import pytest
 
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import host, late, probes, roots
-from scheduler.model.machine_models import catalog
-from tests.hardware import library, machine, sysfs
+from scheduler.core.model.machine_models import catalog
+from tests.driver.hardware import library, machine, sysfs
 
 NOT_LOADED, RM_MISMATCH = 9, 18
 UUID = "GPU-node-a-0"

@@ -10,8 +10,8 @@ import pytest
 
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import nvml, roots
-from scheduler.model.machine_models import catalog
-from tests.hardware import library, machine, state
+from scheduler.core.model.machine_models import catalog
+from tests.driver.hardware import library, machine, state
 
 UUID = "GPU-node-a-0"
 

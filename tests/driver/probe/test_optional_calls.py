@@ -12,7 +12,7 @@ import pytest
 from dra_driver.claims import prepared_claims
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import probes
-from tests.hardware import library, machine
+from tests.driver.hardware import library, machine
 from tests.support.probe_rigs import (
     Rig,
     host_files,  # noqa: F401  a fixture

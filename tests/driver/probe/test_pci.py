@@ -9,11 +9,11 @@ import pytest
 from dra_driver.containers import host_files
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import host, pci, roots
-from scheduler.model import devices, nodes
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import devices, nodes
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
+from tests.driver.hardware import library, machine, sysfs
 from tests.driver.host import bind
-from tests.hardware import library, machine, sysfs
 
 CARD = devices.Accelerator(0, "fpga", "Alveo-U280", "0000:e2:00.0", "", "pci0000:e0", 1)
 SECOND = devices.Accelerator(1, "npu", "Gaudi3", "0000:e3:00.0", "", "pci0000:e0", 1)

@@ -8,8 +8,8 @@ import pytest
 
 from dra_driver.metrics import rows
 from dra_driver.probe import profiling
+from tests.driver.hardware import machine, state
 from tests.driver.metrics import samples
-from tests.hardware import machine, state
 from tests.support import driver_readings
 from tests.support.probe_rigs import (
     Rig,

@@ -13,7 +13,7 @@ import pytest
 from dra_driver.device_sharing import mig_instances
 from dra_driver.health import kept, releases, source, taints, watcher
 from dra_driver.probe import probes, sessions
-from tests.hardware import library, machine
+from tests.driver.hardware import library, machine
 from tests.patience import until
 from tests.support.probe_rigs import (
     Rig,

@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import Any
 
-from scheduler.model import quantities
-from scheduler.model.resource_slices import fields
-from scheduler.snapshot import subsets
+from scheduler.core.model import quantities
+from scheduler.core.model.resource_slices import fields
+from scheduler.core.snapshot import subsets
 
 Entry = dict[str, Any]
 Selector = Callable[[Entry], bool]

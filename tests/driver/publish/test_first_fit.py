@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
-from scheduler.snapshot import subsets, wiring
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
+from scheduler.core.snapshot import subsets, wiring
 from tests.driver.publish import first_fit
 
 BETTER = {"dgx-1v": 0.25, "a100-pcie-pairs-crossed": 0.25}

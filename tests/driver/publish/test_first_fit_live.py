@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client
-from scheduler.model import claims
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import claims
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
 from tests.driver.publish import first_fit
 from tests.support import loads
 from tests.testbed import bodies, clusters

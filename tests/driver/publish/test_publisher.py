@@ -12,10 +12,10 @@ import pytest
 
 from dra_driver.publish import pace, plan, publish_locks, publisher, server
 from scheduler.common.apiserver import errors
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
+from tests.core.model import api_limits
 from tests.driver.publish.slice_api import Api
-from tests.model import api_limits
 from tests.patience import until
 
 SETTLE_S = publisher.SETTLE_S

@@ -10,11 +10,11 @@ from muster_gateway.admission import api_server_policies
 from muster_gateway.admission.webhooks import Webhooks
 from scheduler.common.apiserver import client
 from scheduler.common.http import tls
-from scheduler.web import server
+from scheduler.endpoints import server
+from tests.endpoints import given
 from tests.gateway.admission import setups
 from tests.testbed import clusters
 from tests.testbed.controllers import manifests, webhooks
-from tests.web import given
 
 
 class Signed:

@@ -11,7 +11,7 @@ import pytest
 
 from muster_gateway.admission import api_server_policies
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.gateway.admission import setups
 from tests.gateway.admission.live_webhooks import answering, applied
 from tests.gateway.endpoints.objects import pool_definition

@@ -11,7 +11,7 @@ from muster_gateway.policies import compiled_policies
 from muster_gateway.workers import admission_objects
 from scheduler.common.apiserver import client, errors, paths
 from tests import patience
-from tests.chart.releases import SPACE, helm
+from tests.deploy.chart.releases import SPACE, helm
 from tests.gateway.admission import setups
 from tests.gateway.admission.live_webhooks import applied
 from tools import manifests

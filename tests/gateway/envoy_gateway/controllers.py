@@ -17,7 +17,7 @@ from typing import Any
 
 import yaml
 
-from tests.chart import releases
+from tests.deploy.chart import releases
 from tests.gateway import picked_chains
 from tests.gateway.envoy_gateway import programs
 from tests.patience import patient

@@ -29,7 +29,7 @@ from muster_gateway.scaling import (
 )
 from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import paths
-from tests.explain import questions
+from tests.endpoints.explain import questions
 from tests.support import live
 from tests.support.custom_resources import install
 

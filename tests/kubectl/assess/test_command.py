@@ -15,12 +15,12 @@ from packaging.utils import canonicalize_name
 
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import client, paths
+from scheduler.inputs.workloads import operators
 from scheduler.kubectl import cli
 from scheduler.kubectl.assess import api_lists, inputs, permissions
-from scheduler.service.offline import listings
-from scheduler.workloads import operators
-from tests.installation.project_extras import EXTRAS
+from scheduler.programs.service.offline import listings
 from tests.kubectl.assess import dumps
+from tests.programs.installation.project_extras import EXTRAS
 from tests.testbed import embedded
 
 MANUAL = (Path(__file__).parents[3] / "docs/reference/assess.md").read_text()

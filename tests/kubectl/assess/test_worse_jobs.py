@@ -2,8 +2,8 @@
 
 import pytest
 
+from scheduler.core.model import names
 from scheduler.kubectl.assess import runs
-from scheduler.model import names
 from tests.kubectl.assess import dumps
 
 

@@ -27,7 +27,7 @@ from prometheus_client import parser
 
 from muster_gateway import cli
 from muster_gateway.principals import api_keys
-from tests.chart.releases import SPACE, helm
+from tests.deploy.chart.releases import SPACE, helm
 from tests.gateway import replicas
 from tests.gateway.envoy_gateway import controllers, programs
 from tests.live import sites

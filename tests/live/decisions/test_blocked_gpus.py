@@ -10,9 +10,9 @@ import pytest
 import yaml
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.documents.kinds import tenants
-from scheduler.model import names, quantities
-from tests.installation_on_nodes import manuals
+from scheduler.controller.documents.kinds import tenants
+from scheduler.core.model import names, quantities
+from tests.deploy.installation_on_nodes import manuals
 from tests.live import audit, sites, teams, work
 from tests.testbed import clusters
 from tests.testbed.fleet import presets

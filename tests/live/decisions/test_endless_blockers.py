@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import audit, queues, sites, teams, work
 from tests.testbed import clusters
 from tests.testbed.fleet import presets

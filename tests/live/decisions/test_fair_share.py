@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.documents.kinds import tenants
-from scheduler.model import names
+from scheduler.controller.documents.kinds import tenants
+from scheduler.core.model import names
 from tests.live import teams, work
 
 assert tenants.KIND.resource is not None

@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import audit, sites, teams
 from tests.support.mixed_cases import GPU
 from tests.support.operator_manifests import template

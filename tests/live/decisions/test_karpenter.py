@@ -8,8 +8,8 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
-from scheduler.workloads import well_known
+from scheduler.core.model import names
+from scheduler.inputs.workloads import well_known
 from tests.live import sites, teams, work
 from tests.support import live
 from tests.testbed import fixtures

@@ -9,8 +9,8 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names, plugin_resources
-from scheduler.service.replica import run_time_records
+from scheduler.core.model import names, plugin_resources
+from scheduler.programs.service.replica import run_time_records
 from tests.live import sites, teams, work
 from tests.support import live
 from tests.testbed import fixtures

@@ -6,7 +6,7 @@ import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import levels, names, node_constraints
+from scheduler.core.model import levels, names, node_constraints
 from tests.live import audit, sites, teams
 from tests.support.operator_manifests import template
 from tests.testbed import clusters

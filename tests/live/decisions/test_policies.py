@@ -7,8 +7,8 @@ import json
 
 import pytest
 
-from scheduler.documents.kinds import scoring
-from scheduler.model import names
+from scheduler.controller.documents.kinds import scoring
+from scheduler.core.model import names
 from tests.live import sites, teams, work
 from tests.testbed.machine import process
 

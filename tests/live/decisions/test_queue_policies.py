@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.kueue import waiting_workloads
+from scheduler.controller.kueue import waiting_workloads
 from tests.live import audit, queues, serving, sites, teams, work
 from tests.testbed import fixtures
 from tests.testbed.controllers import kueue, manifests

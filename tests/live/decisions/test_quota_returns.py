@@ -7,8 +7,8 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.core.model import names
 from scheduler.kubectl import controls
-from scheduler.model import names
 from tests.live import audit, sites, teams
 from tests.support.operator_manifests import template
 from tests.testbed import clusters

@@ -9,7 +9,7 @@ import time
 import pytest
 
 from scheduler.common.apiserver import errors, paths, timestamps
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import sites, teams, work
 from tests.patience import patient
 

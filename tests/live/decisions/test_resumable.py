@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import jobset_policies, teams, work
 from tests.testbed import bodies
 

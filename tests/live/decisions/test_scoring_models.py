@@ -9,7 +9,7 @@ import pytest
 from benchmarks.serving import kube_models
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import quantities
+from scheduler.core.model import quantities
 from tests.live import sites, teams, work
 from tests.testbed import clusters
 from tests.testbed.fleet import presets

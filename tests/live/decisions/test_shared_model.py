@@ -18,7 +18,7 @@ import yaml
 
 from muster_gateway import cli
 from muster_gateway.costs import ledgers
-from tests.chart.releases import helm
+from tests.deploy.chart.releases import helm
 from tests.gateway.envoy_gateway import controllers
 from tests.live.decisions import shared_models
 from tests.live.decisions.shared_models import (

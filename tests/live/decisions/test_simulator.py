@@ -17,11 +17,11 @@ from pathlib import Path
 
 import pytest
 
-from scheduler import policies
 from scheduler.common.apiserver import paths
-from scheduler.model import names
-from scheduler.placement import scorings
-from scheduler.snapshot import topologies
+from scheduler.core.model import names
+from scheduler.core.placement import scorings
+from scheduler.core.snapshot import topologies
+from scheduler.inputs import policies
 from simulator.fleet import fleets
 from tests.live import teams, work
 from tests.record import arrivals

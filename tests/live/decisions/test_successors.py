@@ -6,7 +6,7 @@ from collections.abc import Iterator
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import audit, sites, teams, work
 from tests.support import live
 from tests.testbed import clusters

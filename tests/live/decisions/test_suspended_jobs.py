@@ -8,7 +8,7 @@ import signal
 import pytest
 
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import doomed, queued_jobs, queues, sites, teams, work
 from tests.testbed import bodies
 from tests.testbed.controllers import kueue, manifests

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from scheduler.common.apiserver import paths
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import teams, work
 from tests.testbed.controllers import kueue, manifests
 

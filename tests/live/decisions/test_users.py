@@ -10,7 +10,7 @@ import pytest
 
 from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from scheduler.record import journals, ledger, logs
 from tests.live import audit, jobset_policies, sites, teams, work
 from tests.testbed import clusters

@@ -14,8 +14,8 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.documents.kinds import scoring
-from scheduler.model import names
+from scheduler.controller.documents.kinds import scoring
+from scheduler.core.model import names
 from tests.live import allocations, sightings, sites, teams, work
 from tests.live.racks import cordon, cordoned, fifth_machine, three_cordoned, writers
 from tests.patience import patient

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import instant, witness, work
 
 HERE = {"key": "metadata.name", "operator": "In", "values": ["n"]}

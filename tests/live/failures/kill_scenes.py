@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.kueue import admission_check
-from scheduler.model import names
+from scheduler.controller.kueue import admission_check
+from scheduler.core.model import names
 from tests.live import doomed, teams, work
 from tests.support import live
 from tests.testbed.controllers import kueue, manifests

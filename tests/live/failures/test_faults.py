@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import watch
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import jobset_policies, racks, sites, teams, witness, work
 from tests.patience import patient
 from tests.testbed.faults import proxy, rules

@@ -1,6 +1,6 @@
 """Muster is killed after a write and started again: gangs are whole or absent, no device leaks or is twice.
 
-Each scene has one kill here. tests/writer/test_killed.py tries the other fault points on the embedded API server.
+Each scene has one kill here. tests/controller/writer/test_killed.py tries the other fault points on the embedded API server.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import functools
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import doomed, teams, work
 from tests.live.failures.kill_scenes import (
     SCENES,

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 import pytest
 
 from scheduler.common.apiserver import errors, paths
-from scheduler.installation import connections
+from scheduler.core.model import names
 from scheduler.kubectl import cli
-from scheduler.model import names
+from scheduler.programs.installation import connections
 from tests.live import audit, sites, teams, work
 from tests.support import live
 from tests.testbed import clusters

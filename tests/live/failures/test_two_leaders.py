@@ -17,7 +17,7 @@ from typing import Any
 import orjson
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import doomed, sites, teams, work
 from tests.live.failures import kill_scenes
 from tests.testbed.faults import processes, proxy, rules
@@ -139,7 +139,9 @@ PAUSES = {
     "refill": Pause(at("resourceclaims", "update", sub="status"), 1, kill_scenes.SCENES["refill"]),
     "kueue": Pause(at("workloads", "patch", sub="status"), 1, kill_scenes.SCENES["kueue"]),
 }
-"""In tests/writer/, test_plan_writer_fence.py and test_plan_writer_lone.py pause before and after each write of a start."""
+"""In tests/controller/writer/, test_plan_writer_fence.py and test_plan_writer_lone.py pause before and after each
+write of a start.
+"""
 
 
 clean = kill_scenes.clean

@@ -15,7 +15,7 @@ import pytest
 
 from scheduler.common.apiserver import errors
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import sites, teams, work
 from tests.support import live
 

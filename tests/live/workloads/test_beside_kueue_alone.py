@@ -17,7 +17,7 @@ import pytest
 
 from scheduler.common.apiserver import client, errors
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import audit, doomed, queued_jobs, queues, sites, teams, work
 from tests.patience import patient
 from tests.testbed import clusters

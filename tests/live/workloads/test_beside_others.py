@@ -8,7 +8,7 @@ from typing import Any
 
 from scheduler.common.apiserver import paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import teams, work
 from tests.live.conftest import RealSite
 from tests.live.jobset_policies import SURVIVES

@@ -9,7 +9,7 @@ import pytest
 
 from scheduler.common.apiserver import paths
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import audit, queues, sites, teams, work
 from tests.support import live, transcripts
 from tests.testbed import clusters

@@ -5,8 +5,8 @@ from collections.abc import Iterator
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
-from scheduler.objects.volumes import SELECTED_NODE
+from scheduler.core.model import names
+from scheduler.inputs.objects.volumes import SELECTED_NODE
 from tests.live import audit, doomed, sites, teams, work
 from tests.support import live, volumes
 from tests.testbed import clusters

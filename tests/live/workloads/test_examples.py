@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import sites, teams, work
 
 CLIQUE = "nvidia.com/gpu.clique"

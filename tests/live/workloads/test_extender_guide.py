@@ -5,8 +5,8 @@ from collections.abc import Iterator
 import pytest
 import yaml
 
-from scheduler.model import names
-from tests.installation_on_nodes import manuals
+from scheduler.core.model import names
+from tests.deploy.installation_on_nodes import manuals
 from tests.live import sites
 from tests.patience import patient
 from tests.testbed import clusters

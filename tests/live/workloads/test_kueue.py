@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import queues, racks, teams, work
 from tests.live.workloads import rack_checks
 from tests.testbed.controllers import kueue, manifests

@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.installation import connections
 from scheduler.kubectl import cli
+from scheduler.programs.installation import connections
 from tests.live import audit, queues, sites, teams, work
 from tests.testbed import clusters
 from tests.testbed.controllers import kueue, manifests

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from scheduler.objects.kueue import read_workload
+from scheduler.inputs.objects.kueue import read_workload
 from tests.live import queues, teams, work
 from tests.testbed.controllers import kueue, manifests
 from tests.testbed.fleet import nodes

@@ -14,8 +14,8 @@ import yaml
 
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.messages import annotation_advice
-from scheduler.model import names
+from scheduler.controller.messages import annotation_advice
+from scheduler.core.model import names
 from tests.live import queued_jobs, sites, teams, work
 from tests.testbed import build, clusters, fixtures
 from tests.testbed.controllers import jobset, kueue

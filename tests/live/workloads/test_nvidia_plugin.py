@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
-from tests.hardware import machine
+from scheduler.core.model import names
+from tests.driver.hardware import machine
 from tests.live import sites, teams
 from tests.testbed import bodies
 from tests.testbed.parts.nvidia_plugin import NvidiaPlugin

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.model import names
-from scheduler.writer import fenced_client
+from scheduler.controller.writer import fenced_client
+from scheduler.core.model import names
 from tests.live import teams, work
 from tests.support import live
 

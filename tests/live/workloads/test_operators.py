@@ -11,7 +11,7 @@ import yaml
 
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.kubectl import plugin
 from tests.live import audit, queues, sites, teams, work
 from tests.support import transcripts

@@ -11,7 +11,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import audit, sites, teams
 from tests.support import rights_cases
 from tests.support.mixed_cases import POOL, Item

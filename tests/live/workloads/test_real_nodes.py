@@ -7,9 +7,9 @@ import json
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
+from tests.driver.hardware import machine
 from tests.driver.on_nodes import live
-from tests.hardware import machine
 from tests.live import sites, teams
 from tests.testbed import bodies
 

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Iterator
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import claims, names
+from scheduler.core.model import claims, names
 from tests.live import audit, doomed, serving, sites, teams, work
 from tests.testbed import fixtures
 from tests.testbed.fleet import presets

@@ -12,7 +12,7 @@ import pytest
 
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import claims, names
+from scheduler.core.model import claims, names
 from tests.live import audit, jobset_policies, queues, sites, teams, work
 from tests.testbed import clusters
 from tests.testbed.controllers import kueue, manifests

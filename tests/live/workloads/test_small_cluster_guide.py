@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 import yaml
 
-from tests.installation_on_nodes import manuals
+from tests.deploy.installation_on_nodes import manuals
 from tests.live import audit, sites
 from tests.patience import patient
 from tests.support import transcripts

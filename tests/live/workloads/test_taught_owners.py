@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.live import sites, teams
 from tests.support.operator_manifests import template
 from tests.testbed import clusters

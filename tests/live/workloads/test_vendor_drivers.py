@@ -6,7 +6,7 @@ The slices are written by the test, beside those of the simulated machines; no s
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
 from tests.live import teams, work
 from tests.support import live
 from tests.testbed.fleet import create, nodes, presets, vendor_slices

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
-from scheduler.workloads import well_known
+from scheduler.core.model import names
+from scheduler.inputs.workloads import well_known
 from tests.live import audit, serving, sites, teams
 from tests.testbed import fixtures
 from tests.testbed.controllers import agent_sandbox

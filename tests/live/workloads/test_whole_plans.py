@@ -19,9 +19,9 @@ import pytest
 from aiohttp import web
 
 from scheduler.common.apiserver import errors, paths
-from scheduler.model import names, reasons
-from scheduler.objects.volumes import SELECTED_NODE
-from scheduler.writer import status_reasons
+from scheduler.controller.writer import status_reasons
+from scheduler.core.model import names, reasons
+from scheduler.inputs.objects.volumes import SELECTED_NODE
 from tests.live import audit, doomed, sites, teams
 from tests.support import mixed_cases, volumes
 from tests.support.mixed_cases import ZONE, Case, Item, Node, Pod

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from scheduler.model import levels, names
+from scheduler.core.model import levels, names
 from tests.live import racks, teams, work
 from tests.live.workloads.rack_checks import lands_in_one_rack
 

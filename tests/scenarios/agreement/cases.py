@@ -7,8 +7,8 @@ import random
 from dataclasses import dataclass, field
 from typing import Any
 
-from scheduler.model import names
-from scheduler.workloads.operators import jobsets, leader_worker_sets
+from scheduler.core.model import names
+from scheduler.inputs.workloads.operators import jobsets, leader_worker_sets
 from tests.support import live
 
 Item = dict[str, Any]

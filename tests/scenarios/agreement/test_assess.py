@@ -5,8 +5,8 @@ import json
 
 import pytest
 
+from scheduler.controller.messages import refusal_messages
 from scheduler.kubectl.assess import runs
-from scheduler.messages import refusal_messages
 from tests.support import mock_clusters, scenarios
 
 

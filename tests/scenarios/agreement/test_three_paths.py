@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.agreement import cases, verdicts
 from tests.scenarios.agreement.cases import HOST, POOL, RACK, Case, own_disk, template, term, with_term
 from tests.support import live

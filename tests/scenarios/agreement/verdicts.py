@@ -10,11 +10,11 @@ from pathlib import Path
 import orjson
 
 from scheduler.common.apiserver import client, paths
-from scheduler.kueue import admission_check, workload_gang
-from scheduler.model import names
-from scheduler.workloads import operators, well_known
-from scheduler.workloads.operators import jobsets, kubeflow, leader_worker_sets
-from tests.explain import questions
+from scheduler.controller.kueue import admission_check, workload_gang
+from scheduler.core.model import names
+from scheduler.inputs.workloads import operators, well_known
+from scheduler.inputs.workloads.operators import jobsets, kubeflow, leader_worker_sets
+from tests.endpoints.explain import questions
 from tests.scenarios.agreement import cases
 from tests.scenarios.agreement.cases import Case, Item
 from tests.support import custom_resources, fake_kueue, live

@@ -11,9 +11,9 @@ from collections import Counter
 import pytest
 import structlog
 
-from scheduler.gang import decision_machine, events, handlers, passes
-from scheduler.lifecycle import holds, phases, reconcile
-from scheduler.service.replica import defects
+from scheduler.controller.lifecycle import holds, phases, reconcile
+from scheduler.core.gang import decision_machine, events, handlers, passes
+from scheduler.programs.service.replica import defects
 from tests.scenarios.defects import sites
 from tests.support import scenarios
 

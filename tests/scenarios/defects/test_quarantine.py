@@ -5,16 +5,16 @@ import asyncio
 import pytest
 import structlog
 
-from scheduler.cluster import caches, quarantines
-from scheduler.cluster.machines import decoders
-from scheduler.explain import explain_gangs
-from scheduler.gang import decision_machine, events
-from scheduler.lifecycle import reconcile
-from scheduler.lifecycle.views import gang_views
-from scheduler.objects import pod_resources
+from scheduler.controller.lifecycle import reconcile
+from scheduler.controller.lifecycle.views import gang_views
+from scheduler.core.gang import decision_machine, events
+from scheduler.endpoints.explain import explain_gangs
+from scheduler.inputs.cluster import caches, quarantines
+from scheduler.inputs.cluster.machines import decoders
+from scheduler.inputs.objects import pod_resources
+from scheduler.programs.service import app, config
+from scheduler.programs.service.loop import control_loop
 from scheduler.record import journals, replays
-from scheduler.service import app, config
-from scheduler.service.loop import control_loop
 from tests.scenarios.defects import sites
 from tests.support import mock_clusters, scenarios
 

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from scheduler.cluster import caches, gaps
-from scheduler.documents import registry
-from scheduler.workloads import operators
+from scheduler.controller.documents import registry
+from scheduler.inputs.cluster import caches, gaps
+from scheduler.inputs.workloads import operators
 from tests.scenarios.defects import sites
 from tests.support import custom_resources, disruption_budgets, scenarios
 from tests.testbed.embedded import failure, pages

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.device_plugin.plugin_clusters import GPU, all_gated, gang
 from tests.support import existing_workloads, invariants, mock_clusters, scenarios
 from tests.support.scenarios import count_running, nodes, nodes_of

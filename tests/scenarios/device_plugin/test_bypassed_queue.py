@@ -2,8 +2,8 @@
 
 import pytest
 
-from scheduler.model import levels, names
-from scheduler.writer import devices_free
+from scheduler.controller.writer import devices_free
+from scheduler.core.model import levels, names
 from tests.scenarios.differential import sites
 from tests.support import live, scenarios
 from tests.support.cluster_nodes import ZONE

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from scheduler.model import names
-from scheduler.workloads import well_known
+from scheduler.core.model import names
+from scheduler.inputs.workloads import well_known
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang, used
 from tests.support import episodes, live, scenarios
 from tests.support.scenarios import count_running, nodes, nodes_of

@@ -9,9 +9,9 @@ import json
 import pytest
 
 from scheduler.common.http import extender_messages
-from scheduler.model import names
-from scheduler.service import app
-from scheduler.web.extender_api import answers
+from scheduler.core.model import names
+from scheduler.endpoints.extender import answers
+from scheduler.programs.service import app
 from tests.scenarios.differential import node_pools, sites
 from tests.support import mock_clusters, rights_cases, standbys
 from tests.support.operator_manifests import template

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from scheduler.model import plugin_resources
+from scheduler.core.model import plugin_resources
 from scheduler.record import journals, replays
 from tests.scenarios.device_plugin.plugin_clusters import all_gated, fleet, gang
 from tests.support import scenarios

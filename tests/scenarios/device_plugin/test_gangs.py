@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.model import levels, names
+from scheduler.core.model import levels, names
 from tests.scenarios.device_plugin.plugin_clusters import GPU, all_gated, fleet, gang, used
 from tests.support import invariants, mock_clusters, scenarios
 from tests.support.scenarios import count_running, machine, message, nodes, nodes_of

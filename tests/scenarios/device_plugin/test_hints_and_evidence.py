@@ -6,10 +6,10 @@ import msgspec
 import pytest
 
 from scheduler.common.http import extender_messages
-from scheduler.gang.constraints import pool_replicas
-from scheduler.model import names
-from scheduler.service.replica import extender_answers
-from scheduler.web.extender_api import extenders
+from scheduler.core.gang.constraints import pool_replicas
+from scheduler.core.model import names
+from scheduler.endpoints.extender import extenders
+from scheduler.programs.service.replica import extender_answers
 from tests.scenarios.differential import sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.scenarios.differential.service_controllers import ROLLING, STATEFUL

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
 from tests.scenarios.differential import cases, node_pools, sites
 from tests.support import custom_resources, invariants, scenarios

@@ -5,9 +5,9 @@ import time
 
 import pytest
 
-from scheduler.gang.parts import node_faults
-from scheduler.model import names
-from scheduler.writer import pod_writer
+from scheduler.controller.writer import pod_writer
+from scheduler.core.gang.parts import node_faults
+from scheduler.core.model import names
 from tests.scenarios.device_plugin.plugin_clusters import GPU, all_gated, fleet, gang
 from tests.scenarios.differential import sites
 from tests.support import invariants, mock_clusters, scenarios

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from scheduler.lifecycle import patience
-from scheduler.objects import pods
+from scheduler.controller.lifecycle import patience
+from scheduler.inputs.objects import pods
 from tests.scenarios.device_plugin.plugin_clusters import GPU, before_binding, fleet, gang, reject
 from tests.support import invariants, mock_clusters, scenarios
 from tests.support.permissions import without_suspension  # noqa: F401  a fixture

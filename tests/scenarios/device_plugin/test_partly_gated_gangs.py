@@ -2,8 +2,8 @@
 
 import pytest
 
-from scheduler.model import names
-from scheduler.workloads.operators import jobsets
+from scheduler.core.model import names
+from scheduler.inputs.workloads.operators import jobsets
 from tests.scenarios.differential import job_controllers, sites
 from tests.support import custom_resources, invariants, operator_manifests, owner_objects
 

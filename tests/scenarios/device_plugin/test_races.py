@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from scheduler.lifecycle import patience
-from scheduler.writer import placement_writer, pod_writer
+from scheduler.controller.lifecycle import patience
+from scheduler.controller.writer import placement_writer, pod_writer
 from tests.scenarios.device_plugin import plugin_clusters
 from tests.scenarios.device_plugin.plugin_clusters import all_gated, before_binding, fleet, gang, used
 from tests.support import invariants, live, mock_clusters, scenarios

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
 from tests.support import scenarios
 

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from scheduler.model import devices, nodes
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import devices, nodes
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
 from tests.support import live, mock_clusters, scenarios
 from tests.support.mock_clusters import Gang, MockCluster
 from tests.testbed.fleet import vendor_slices

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.accounting import statements
 from scheduler.common.http import extender_messages
-from scheduler.explain import explain_usage
-from scheduler.model import devices
+from scheduler.core.accounting import statements
+from scheduler.core.model import devices
+from scheduler.endpoints.explain import explain_usage
 from tests.scenarios.device_sources import sources
 from tests.scenarios.device_sources.sources import FPGA, H100, allocated, define, furnish, request
 from tests.support import live, mock_clusters, scenarios

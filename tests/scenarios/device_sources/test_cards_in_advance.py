@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model.resource_slices import node_slices
 from tests.scenarios.agreement import cases, verdicts
 from tests.scenarios.device_sources import sources
 from tests.scenarios.device_sources.sources import FPGA, H100

@@ -2,10 +2,10 @@
 
 import pytest
 
-from scheduler.gang import tenant_specs
-from scheduler.gang.tenants import accounts, cluster_models, quotas, tenant_trees
-from scheduler.model import gangs, requests
-from scheduler.snapshot import snapshots
+from scheduler.core.gang import tenant_specs
+from scheduler.core.gang.tenants import accounts, cluster_models, quotas, tenant_trees
+from scheduler.core.model import gangs, requests
+from scheduler.core.snapshot import snapshots
 from tests.scenarios.device_sources.sources import FPGA, H100
 
 pytestmark = pytest.mark.regression

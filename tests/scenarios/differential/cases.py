@@ -4,7 +4,7 @@ import math
 import random
 from dataclasses import dataclass, field, replace
 
-from scheduler.model import names
+from scheduler.core.model import names
 
 
 @dataclass(frozen=True)

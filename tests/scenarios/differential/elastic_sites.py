@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.differential import job_controllers, node_pools
 from tests.scenarios.differential.cases import Workload
 from tests.support import clocks, live, mock_clusters

@@ -1,6 +1,6 @@
 """A model of the LeaderWorkerSet controller and its StatefulSets, which updates all groups at once."""
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.differential.node_pools import name_of
 from tests.scenarios.differential.service_controllers import is_ready
 from tests.support import custom_resources, operator_manifests

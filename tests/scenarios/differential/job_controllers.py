@@ -2,8 +2,8 @@
 
 from collections import Counter
 
-from scheduler.model import names
-from scheduler.workloads.operators import jobsets
+from scheduler.core.model import names
+from scheduler.inputs.workloads.operators import jobsets
 from tests.scenarios.differential.cases import Workload
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import operator_manifests, owner_objects

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.workloads.operators import jobsets
+from scheduler.inputs.workloads.operators import jobsets
 from tests.scenarios.differential import job_controllers, node_pools
 from tests.scenarios.differential.cases import IN_A_ZONE, Case, Fault
 from tests.scenarios.differential.node_pools import name_of

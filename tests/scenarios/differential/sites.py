@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.differential import cases, job_controllers, node_pools, service_controllers
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import clocks, live, mock_clusters

@@ -9,7 +9,7 @@ import os
 
 import pytest
 
-from scheduler.gang.queries import added_nodes
+from scheduler.core.gang.queries import added_nodes
 from tests.scenarios.differential import elastic_sites
 from tests.scenarios.differential.elastic_sites import Costs
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from scheduler.gang.queries import longer_jobs
-from scheduler.model import names
+from scheduler.core.gang.queries import longer_jobs
+from scheduler.core.model import names
 from tests.scenarios.differential import cases, sites
 
 LONG = {names.RESUMABLE: "true", names.NOTICE_PERIOD: "20s", names.EXPECTED_S: "86400"}

@@ -19,10 +19,10 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang.queries import longer_jobs
-from scheduler.lifecycle.holds import early_leaders
-from scheduler.model import health_signals
-from scheduler.workloads import independent_pods, replacements
+from scheduler.controller.lifecycle.holds import early_leaders
+from scheduler.core.gang.queries import longer_jobs
+from scheduler.core.model import health_signals
+from scheduler.inputs.workloads import independent_pods, replacements
 from tests.scenarios.differential import cases, false_signals, runs
 from tests.scenarios.differential.cases import IN_A_ZONE, Case, Fault, Workload
 from tests.support.permissions import without_suspension  # noqa: F401  a fixture

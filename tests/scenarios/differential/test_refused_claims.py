@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 import pytest
 
-from scheduler.lifecycle.views import refused_claims
-from scheduler.model import claims, names
-from scheduler.workloads import replacements
+from scheduler.controller.lifecycle.views import refused_claims
+from scheduler.core.model import claims, names
+from scheduler.inputs.workloads import replacements
 from tests.scenarios.differential import job_controllers, service_controllers
 from tests.scenarios.differential.cases import Workload
 from tests.scenarios.differential.node_pools import name_of

@@ -14,10 +14,10 @@ from unittest import mock
 
 import pytest
 
+from scheduler.controller.lifecycle import adoptions, takeovers
+from scheduler.core.model import names
 from scheduler.kubectl import controls
-from scheduler.lifecycle import adoptions, takeovers
-from scheduler.model import names
-from scheduler.service.replica import run_time_records
+from scheduler.programs.service.replica import run_time_records
 from tests.scenarios.differential import cases, node_pools, sites
 from tests.scenarios.differential.cases import Workload
 from tests.scenarios.differential.node_pools import name_of

@@ -2,10 +2,10 @@
 
 import pytest
 
-from scheduler.gang.preemption import covered_gangs
-from scheduler.lifecycle.detectors import resumable_jobs
-from scheduler.lifecycle.views.eviction import retry_limits
-from scheduler.model import names
+from scheduler.controller.lifecycle.detectors import resumable_jobs
+from scheduler.controller.lifecycle.views.eviction import retry_limits
+from scheduler.core.gang.preemption import covered_gangs
+from scheduler.core.model import names
 from tests.scenarios.differential import cases, sites
 from tests.support import custom_resources, disruption_budgets, operator_manifests, volumes
 from tests.support.permissions import without_suspension  # noqa: F401  a fixture

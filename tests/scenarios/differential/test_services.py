@@ -14,10 +14,10 @@ from typing import NamedTuple
 
 import pytest
 
-from scheduler.lifecycle.phases import replica_starts
-from scheduler.lifecycle.services import bypassing_pods, replica_sizes, vacancies
-from scheduler.model import health_signals
-from scheduler.node_rules import served_pools
+from scheduler.controller.lifecycle.phases import replica_starts
+from scheduler.controller.lifecycle.services import bypassing_pods, replica_sizes, vacancies
+from scheduler.core.model import health_signals
+from scheduler.inputs.node_rules import served_pools
 from tests.scenarios.differential import false_signals, node_pools, sites
 from tests.scenarios.differential.cases import Workload
 from tests.scenarios.differential.node_pools import name_of

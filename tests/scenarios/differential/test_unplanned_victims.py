@@ -2,7 +2,7 @@
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.differential import false_signals, node_pools, sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import disruption_budgets, operator_manifests

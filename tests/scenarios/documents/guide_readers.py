@@ -17,9 +17,9 @@ from urllib import parse
 
 import yaml
 
+from scheduler.core.model import names
 from scheduler.kubectl import cli
-from scheduler.model import names
-from scheduler.service import app, config
+from scheduler.programs.service import app, config
 from tests.scenarios.differential.job_controllers import INDEX
 from tests.support import clocks, episodes, fake_kueue, live, mock_clusters, transcripts
 from tests.testbed.fleet import nodes, presets

@@ -10,13 +10,13 @@ import pytest
 
 from scheduler.common.apiserver import timestamps
 from scheduler.common.http import admission_review
-from scheduler.documents.kinds import scoring
-from scheduler.explain import explain_fleet, explain_gangs, history
-from scheduler.explain.console import gang_capacity
-from scheduler.messages import tenant_messages
-from scheduler.model import names
+from scheduler.controller.documents.kinds import scoring
+from scheduler.controller.messages import tenant_messages
+from scheduler.controller.writer import failed_jobs
+from scheduler.core.model import names
+from scheduler.endpoints.console import gang_capacity
+from scheduler.endpoints.explain import explain_fleet, explain_gangs, history
 from scheduler.record import journals, ledger, logs
-from scheduler.writer import failed_jobs
 from tests.support import live, scenarios
 from tests.support.mock_clusters import GPU, Gang
 

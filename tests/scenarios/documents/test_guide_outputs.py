@@ -10,8 +10,8 @@ import re
 import pytest
 import yaml
 
-from scheduler.model import names
-from scheduler.service.replica import usage_records
+from scheduler.core.model import names
+from scheduler.programs.service.replica import usage_records
 from tests.scenarios.documents import guide_readers
 from tests.scenarios.documents.guide_readers import EXAMPLES
 from tests.support import mock_clusters, scenarios

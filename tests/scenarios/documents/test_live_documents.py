@@ -10,11 +10,11 @@ import yaml
 
 from scheduler.common import bad_input
 from scheduler.common.apiserver import paths
-from scheduler.documents import files
-from scheduler.installation import document_findings
+from scheduler.controller.documents import files
+from scheduler.endpoints.webhook import document_review
+from scheduler.programs.installation import document_findings
+from scheduler.programs.service import config
 from scheduler.record import replays
-from scheduler.service import config
-from scheduler.web import document_review
 from tests.scenarios.documents.policy_objects import POLICIES, SPREAD, TYPO, accepted, apply, nodes_of_three
 from tests.support import live, scenarios
 from tests.testbed.embedded import failure, pages

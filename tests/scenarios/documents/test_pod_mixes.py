@@ -6,11 +6,11 @@ import json
 import msgspec
 import pytest
 
-from scheduler.model import gangs, requests
-from scheduler.placement import learned_mixes
+from scheduler.core.model import gangs, requests
+from scheduler.core.placement import learned_mixes
+from scheduler.programs.service.loop import mix_updates
+from scheduler.programs.service.replica import pod_mixes, run_time_records
 from scheduler.record import journals, replays
-from scheduler.service.loop import mix_updates
-from scheduler.service.replica import pod_mixes, run_time_records
 from tests.support import mock_clusters, scenarios
 
 RECORD = "configmaps", "muster-system", run_time_records.NAME

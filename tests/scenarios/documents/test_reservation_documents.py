@@ -3,7 +3,7 @@
 import pytest
 
 from scheduler.common import bad_input
-from scheduler.policies import reservation_documents
+from scheduler.inputs.policies import reservation_documents
 
 EIGHT = 1_799_136_000
 """2027-01-05T08:00:00Z"""

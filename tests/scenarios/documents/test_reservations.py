@@ -7,8 +7,8 @@ import pytest
 
 from scheduler.common import bad_input
 from scheduler.common.apiserver import timestamps
-from scheduler.documents.kinds import reservations
-from scheduler.model import names
+from scheduler.controller.documents.kinds import reservations
+from scheduler.core.model import names
 from scheduler.record import replays
 from tests.support import clocks, episodes, mock_clusters, scenarios
 from tests.support.mock_clusters import GPU, Gang

@@ -10,11 +10,11 @@ import yaml
 from scheduler.common import bad_input
 from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.http import problems
-from scheduler.model import names
-from scheduler.policies import presets
+from scheduler.core.model import names
+from scheduler.endpoints import explain_routes
+from scheduler.inputs.policies import presets
+from scheduler.programs.service import explanation
 from scheduler.record import journals, replays
-from scheduler.service import explanation
-from scheduler.web import explain_routes
 from tests.scenarios.documents.policy_objects import POLICIES, SPREAD, apply, nodes_of_three
 from tests.simulator import command_line
 from tests.support import live, mock_clusters, scenarios

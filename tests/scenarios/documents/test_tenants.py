@@ -9,8 +9,8 @@ import pytest
 import yaml
 
 from scheduler.common import bad_input
-from scheduler.documents.kinds import tenants
-from scheduler.messages import tenant_messages
+from scheduler.controller.documents.kinds import tenants
+from scheduler.controller.messages import tenant_messages
 from scheduler.record import replays
 from tests.support import live, mock_clusters, scenarios
 from tests.testbed.fleet import nodes, presets

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from scheduler.lifecycle.views.binding import refused_nodes
-from scheduler.model import names
+from scheduler.controller.lifecycle.views.binding import refused_nodes
+from scheduler.core.model import names
 from tests.support import containers, scenarios
 from tests.support.mock_clusters import Gang
 

@@ -4,11 +4,11 @@ import asyncio
 import itertools
 import os
 
-from scheduler.accounting import accounts
-from scheduler.explain import history
-from scheduler.service import app, config
-from scheduler.service.loop import mix_updates
-from scheduler.writer import kubernetes_events
+from scheduler.controller.writer import kubernetes_events
+from scheduler.core.accounting import accounts
+from scheduler.endpoints.explain import history
+from scheduler.programs.service import app, config
+from scheduler.programs.service.loop import mix_updates
 from tests.support import containers, episodes, live, mock_clusters, scenarios
 from tests.testbed.fleet import nodes, presets
 

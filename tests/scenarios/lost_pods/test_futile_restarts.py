@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import errors, paths
-from scheduler.model import levels
-from scheduler.workloads import plans
-from scheduler.writer import claim_writer
+from scheduler.controller.writer import claim_writer
+from scheduler.core.model import levels
+from scheduler.inputs.workloads import plans
 from tests.support import disruption_budgets, mock_clusters, scenarios
 from tests.support.affinities import APART
 from tests.support.disruption_budgets import BUDGETS

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.service.loop import gang_updates
+from scheduler.programs.service.loop import gang_updates
 from tests.support import disruption_budgets, mock_clusters, scenarios
 from tests.support.disruption_budgets import BUDGETS
 from tests.support.scenarios import in_racks_of_two, make_owned_pod, message, node_of, running_pods

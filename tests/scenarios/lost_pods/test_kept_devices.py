@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.lifecycle import overdue_pods, patience
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import jobsets, leader_worker_sets
+from scheduler.controller.lifecycle import overdue_pods, patience
+from scheduler.inputs.workloads import well_known
+from scheduler.inputs.workloads.operators import jobsets, leader_worker_sets
 from tests.patience import until
 from tests.support import fake_kueue, live
 from tests.support.owner_objects import created, define_sets, member

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.placement import bandwidths
-from scheduler.placement.packing import role_choice
-from scheduler.workloads import operators, well_known
-from scheduler.workloads.operators import coscheduling, volcano
+from scheduler.core.placement import bandwidths
+from scheduler.core.placement.packing import role_choice
+from scheduler.inputs.workloads import operators, well_known
+from scheduler.inputs.workloads.operators import coscheduling, volcano
 from tests.support import custom_resources, invariants, live, mock_clusters, scenarios
 from tests.support.mock_clusters import Gang
 from tests.support.scenarios import last_event

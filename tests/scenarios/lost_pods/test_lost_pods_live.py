@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.gang.parts.reserved_capacity import Purpose
-from scheduler.workloads import well_known
+from scheduler.core.gang.parts.reserved_capacity import Purpose
+from scheduler.inputs.workloads import well_known
 from tests.support import live
 from tests.testbed.fleet import nodes
 

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from scheduler.common.apiserver import paths
-from scheduler.model import names
-from scheduler.workloads.operators import jobsets
+from scheduler.core.model import names
+from scheduler.inputs.workloads.operators import jobsets
 from tests.patience import until
 from tests.support import fake_kueue, live
 from tests.support.owner_objects import jobset_member, replicated

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from scheduler.explain import explain_gangs, history
-from scheduler.writer import placement_writer
+from scheduler.controller.writer import placement_writer
+from scheduler.endpoints.explain import explain_gangs, history
 from tests.support import mock_clusters, scenarios
 
 

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.lifecycle import patience
-from scheduler.workloads import operators
-from scheduler.workloads.operators import coscheduling, volcano
+from scheduler.controller.lifecycle import patience
+from scheduler.inputs.workloads import operators
+from scheduler.inputs.workloads.operators import coscheduling, volcano
 from tests.support import live
 from tests.support.custom_resources import SIGS, install
 

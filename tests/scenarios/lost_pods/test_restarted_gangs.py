@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import levels
-from scheduler.objects import service_specs
-from scheduler.workloads.operators import jobsets, leader_worker_sets
+from scheduler.core.model import levels
+from scheduler.inputs.objects import service_specs
+from scheduler.inputs.workloads.operators import jobsets, leader_worker_sets
 from tests.support import bodies, live, mock_clusters, owner_objects, scenarios
 from tests.support.mock_clusters import Gang
 from tests.support.owner_objects import JOBSETS, create_and_wait

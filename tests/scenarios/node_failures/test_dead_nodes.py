@@ -2,12 +2,12 @@
 
 import pytest
 
-from scheduler.objects import node_selection
+from scheduler.inputs.objects import node_selection
+from tests.controller.writer import crashes
 from tests.scenarios.differential import cases, node_pools, service_controllers, sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import custom_resources, mock_clusters, owner_objects
 from tests.support.permissions import without_suspension  # noqa: F401  a fixture
-from tests.writer import crashes
 
 LONG_AGO = "2020-01-01T00:00:00Z"
 SETTINGS = {"dead_node_after": "30s"}

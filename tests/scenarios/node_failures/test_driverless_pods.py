@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.objects import pods
+from scheduler.inputs.objects import pods
 from tests.support import mock_clusters, scenarios
 from tests.support.affinities import APART
 from tests.support.mock_clusters import Gang

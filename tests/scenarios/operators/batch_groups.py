@@ -4,9 +4,9 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.objects import pods
-from scheduler.workloads import observed_gangs, operators
-from scheduler.workloads.operators import coscheduling, kai, koordinator, volcano
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import observed_gangs, operators
+from scheduler.inputs.workloads.operators import coscheduling, kai, koordinator, volcano
 from tests.support import bodies, custom_resources, invariants, live, mock_clusters
 
 VOLCANO, KAI, SIGS = volcano.KIND, kai.KIND, coscheduling.KIND

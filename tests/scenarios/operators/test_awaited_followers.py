@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.gang.reservations import short_gangs
-from scheduler.workloads.operators import leader_worker_sets
+from scheduler.core.gang.reservations import short_gangs
+from scheduler.inputs.workloads.operators import leader_worker_sets
 from tests.support import live
 from tests.support.cluster_nodes import nodes
 from tests.support.owner_objects import created, define_sets, member

@@ -10,12 +10,12 @@ import pytest
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.compat import replica_calls
-from scheduler.gang import queue_config
-from scheduler.model import names, requests
-from scheduler.objects import pods
-from scheduler.workloads import identities, operators, outlines, well_known
-from scheduler.workloads.groups import unread_keys
-from scheduler.workloads.operators import (
+from scheduler.core.gang import queue_config
+from scheduler.core.model import names, requests
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import identities, operators, outlines, well_known
+from scheduler.inputs.workloads.groups import unread_keys
+from scheduler.inputs.workloads.operators import (
     coscheduling,
     kai,
     koordinator,
@@ -25,7 +25,7 @@ from scheduler.workloads.operators import (
     volcano,
     yunikorn,
 )
-from scheduler.workloads.operators.spark import applications
+from scheduler.inputs.workloads.operators.spark import applications
 from tests.scenarios.operators.batch_groups import (
     KAI,
     PARTITION,

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 import yaml
 
-from scheduler.model import names
-from scheduler.service import extender_preemption
-from scheduler.workloads.operators import kai, volcano
+from scheduler.core.model import names
+from scheduler.inputs.workloads.operators import kai, volcano
+from scheduler.programs.service import extender_preemption
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, marked, said, serve, started
 from tests.support import invariants, live, mock_clusters, scenarios
 from tests.support.groups import job

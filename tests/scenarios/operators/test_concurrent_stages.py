@@ -5,13 +5,13 @@ import copy
 
 import pytest
 
-from scheduler.gang.reservations import short_gangs
-from scheduler.lifecycle import patience
-from scheduler.lifecycle.phases import pending_followers
-from scheduler.model import names
-from scheduler.objects.pods import read
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import jobsets, kubeflow, leader_worker_sets
+from scheduler.controller.lifecycle import patience
+from scheduler.controller.lifecycle.phases import pending_followers
+from scheduler.core.gang.reservations import short_gangs
+from scheduler.core.model import names
+from scheduler.inputs.objects.pods import read
+from scheduler.inputs.workloads import well_known
+from scheduler.inputs.workloads.operators import jobsets, kubeflow, leader_worker_sets
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
 from tests.support import custom_resources, episodes, invariants, live, mock_clusters, owner_objects, scenarios
 from tests.support.cluster_nodes import ZONE

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.model import names, requests
-from scheduler.objects.pods import Pod, read
-from scheduler.workloads import identities, observed_gangs, recognition
+from scheduler.core.model import names, requests
+from scheduler.inputs.objects.pods import Pod, read
+from scheduler.inputs.workloads import identities, observed_gangs, recognition
 from tests.support import bodies
 from tests.testbed import clusters
 from tests.testbed.assumptions import world

@@ -7,9 +7,9 @@ import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.compat import replica_calls
-from scheduler.gang import queue_config
-from scheduler.workloads import well_known
-from scheduler.workloads.groups import batch_pod_groups
+from scheduler.core.gang import queue_config
+from scheduler.inputs.workloads import well_known
+from scheduler.inputs.workloads.groups import batch_pod_groups
 from tests.scenarios.operators.batch_groups import KAI, STORAGE, VOLCANO, make, marked, serve, started
 from tests.support import bodies, mock_clusters, scenarios
 from tests.support.groups import job, running

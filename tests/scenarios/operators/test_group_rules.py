@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import groups, invariants, live, mock_clusters
 from tests.support.groups import Group, job, running
 

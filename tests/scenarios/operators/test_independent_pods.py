@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from scheduler.model import names
-from scheduler.workloads import identities, independent_pods, well_known
+from scheduler.core.model import names
+from scheduler.inputs.workloads import identities, independent_pods, well_known
 from tests.scenarios.device_plugin.plugin_clusters import fleet
 from tests.support import bodies, fake_kueue, invariants, live, owner_objects, scenarios
 from tests.support.fake_kueue import home

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.workloads.groups import unread_keys
+from scheduler.inputs.workloads.groups import unread_keys
 from tests.scenarios.operators.batch_groups import KAI, STORAGE, group, make, marked, of_tasks, serve, started, subgroup
 from tests.support import bodies, custom_resources, mock_clusters, scenarios
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.workloads.groups import batch_pod_groups
-from scheduler.workloads.operators import kai, volcano
+from scheduler.inputs.workloads.groups import batch_pod_groups
+from scheduler.inputs.workloads.operators import kai, volcano
 from tests.scenarios.operators.batch_groups import KAI, STORAGE, marked, said, serve, started
 from tests.support import affinities, bodies, live, mock_clusters, scenarios
 from tests.support.groups import job, running

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 import scheduler
-from scheduler.workloads import operators, outlines
-from scheduler.workloads.groups import unread_keys
+from scheduler.inputs.workloads import operators, outlines
+from scheduler.inputs.workloads.groups import unread_keys
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, group, marked, said, serve, started
 from tests.support import bodies, live, mock_clusters, scenarios
 

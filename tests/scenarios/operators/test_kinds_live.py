@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.lifecycle import patience
-from scheduler.objects import pods
-from scheduler.service.loop import control_loop
-from scheduler.workloads import recognition
-from scheduler.workloads.operators import jobs
-from scheduler.writer import inference_pools
+from scheduler.controller.lifecycle import patience
+from scheduler.controller.writer import inference_pools
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import recognition
+from scheduler.inputs.workloads.operators import jobs
+from scheduler.programs.service.loop import control_loop
 from tests.patience import until
 from tests.support import bodies, live
 from tests.support.cluster_pods import labelled

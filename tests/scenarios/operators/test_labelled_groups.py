@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import names
-from scheduler.objects import pods
-from scheduler.workloads import operators
-from scheduler.workloads.groups import unread_keys
-from scheduler.workloads.operators import kai, koordinator, ray, volcano, yunikorn
-from scheduler.workloads.operators.spark import applications
+from scheduler.core.model import names
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import operators
+from scheduler.inputs.workloads.groups import unread_keys
+from scheduler.inputs.workloads.operators import kai, koordinator, ray, volcano, yunikorn
+from scheduler.inputs.workloads.operators.spark import applications
 from tests.support import bodies, invariants, live, mock_clusters, scenarios
 from tests.support.groups import job, running
 

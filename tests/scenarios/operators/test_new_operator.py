@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.workloads import interfaces, operators, outlines, watched_kinds
+from scheduler.inputs.workloads import interfaces, operators, outlines, watched_kinds
 from tests.scenarios.operators.operator_table import SIZE, TEMPLATE, Operator, Resource, Workload
 from tests.support import episodes, mock_clusters
 from tests.support.groups import job, running

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.workloads.groups import unread_keys
+from scheduler.inputs.workloads.groups import unread_keys
 from tests.scenarios.operators.batch_groups import (
     KAI,
     STORAGE,

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import custom_resources, episodes, invariants, live, mock_clusters, scenarios
 from tests.support.groups import job, running
 from tests.support.operator_manifests import annotated, mpi_job, pytorch_job, ray_cluster, worker_group

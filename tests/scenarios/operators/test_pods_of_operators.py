@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.model import names
-from scheduler.workloads import identities
-from scheduler.workloads.operators import ray
+from scheduler.core.model import names
+from scheduler.inputs.workloads import identities
+from scheduler.inputs.workloads.operators import ray
 from tests.scenarios.operators.batch_groups import make, said, started
 from tests.support import live, mock_clusters, scenarios
 

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.explain import explain_gangs, history
-from scheduler.gang.constraints import pool_replicas
-from scheduler.model import names
+from scheduler.core.gang.constraints import pool_replicas
+from scheduler.core.model import names
+from scheduler.endpoints.explain import explain_gangs, history
 from tests.support import live
 from tests.support.cluster_pods import labelled
 from tests.support.custom_resources import INFERENCE, install

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.workloads.operators import koordinator
+from scheduler.inputs.workloads.operators import koordinator
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, make, marked, said, serve, started
 from tests.support import custom_resources, mock_clusters, scenarios
 from tests.support.groups import job, running

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.workloads import observed_gangs
-from scheduler.workloads.operators import coscheduling, ray
-from scheduler.workloads.operators.yunikorn import TASK_GROUP, TASK_GROUPS
+from scheduler.inputs.workloads import observed_gangs
+from scheduler.inputs.workloads.operators import coscheduling, ray
+from scheduler.inputs.workloads.operators.yunikorn import TASK_GROUP, TASK_GROUPS
 from tests.scenarios.operators.batch_groups import (
     KAI,
     SIGS,

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.model import names
-from scheduler.workloads.operators import coscheduling
+from scheduler.core.model import names
+from scheduler.inputs.workloads.operators import coscheduling
 from tests.support import clocks, episodes, groups, invariants, live, mock_clusters
 from tests.support.groups import job, running
 

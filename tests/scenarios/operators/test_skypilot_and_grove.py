@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from scheduler.model import gangs
-from scheduler.workloads import identities
+from scheduler.core.model import gangs
+from scheduler.inputs.workloads import identities
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
 from tests.support import bodies, live, scenarios
 from tests.support.scenarios import count_running

@@ -4,11 +4,11 @@ import asyncio
 
 import pytest
 
-from scheduler.messages import kueue_messages
-from scheduler.model import levels, names
-from scheduler.objects import kueue
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import volcano
+from scheduler.controller.messages import kueue_messages
+from scheduler.core.model import levels, names
+from scheduler.inputs.objects import kueue
+from scheduler.inputs.workloads import well_known
+from scheduler.inputs.workloads.operators import volcano
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, make, marked, serve
 from tests.scenarios.preemption import head_pods
 from tests.support import live, mock_clusters, scenarios

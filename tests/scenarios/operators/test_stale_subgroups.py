@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.objects import pods
-from scheduler.workloads.groups import task_minimums
-from scheduler.workloads.operators import kai
-from scheduler.writer import evictors
+from scheduler.controller.writer import evictors
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads.groups import task_minimums
+from scheduler.inputs.workloads.operators import kai
 from tests.scenarios.operators.batch_groups import KAI, STORAGE, make, marked, pairs, said, serve, started
 from tests.support import bodies, live, mock_clusters, scenarios
 from tests.support.groups import job, running

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.model import names
-from scheduler.workloads.operators import leader_worker_sets
+from scheduler.core.model import names
+from scheduler.inputs.workloads.operators import leader_worker_sets
 from tests.support import bodies, clocks, live
 from tests.support.owner_objects import POOL, created, member, pooled
 from tests.support.statuses import status

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.workloads import well_known
+from scheduler.inputs.workloads import well_known
 from tests.support import live
 from tests.support.owner_objects import indexed
 from tests.support.statuses import home

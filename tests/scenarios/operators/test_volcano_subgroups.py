@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.workloads import observed_gangs
-from scheduler.workloads.groups import unread_keys
-from scheduler.workloads.operators import volcano
+from scheduler.inputs.workloads import observed_gangs
+from scheduler.inputs.workloads.groups import unread_keys
+from scheduler.inputs.workloads.operators import volcano
 from tests.scenarios.operators.batch_groups import (
     PARTITION,
     STORAGE,

@@ -1,6 +1,6 @@
 """Gangs whose head needs no GPU, and a node for such heads."""
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import live
 
 

@@ -3,8 +3,8 @@
 import copy
 from dataclasses import dataclass, field
 
-from scheduler.model import levels
-from scheduler.workloads.operators import grove, jobsets, ray, ray_clusters
+from scheduler.core.model import levels
+from scheduler.inputs.workloads.operators import grove, jobsets, ray, ray_clusters
 from tests.scenarios.differential import job_controllers, sites
 from tests.support import custom_resources, operator_manifests
 from tests.support.mock_clusters import Item

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import yaml
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.differential import sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import mock_clusters, scenarios

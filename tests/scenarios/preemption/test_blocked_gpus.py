@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from scheduler.explain import explain_gangs
-from scheduler.model import names
+from scheduler.core.model import names
+from scheduler.endpoints.explain import explain_gangs
 from tests.scenarios.differential import node_pools, sites
 from tests.support import live, scenarios
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import clocks, episodes, invariants, mock_clusters, scenarios, steps
 from tests.support.live import template
 from tests.support.mock_clusters import Gang

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.lifecycle.views.eviction import disruption_budgets
+from scheduler.controller.lifecycle.views.eviction import disruption_budgets
 from tests.support import bodies, live
 from tests.support.disruption_budgets import DEFINITION, budget
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.preemption.team_sites import run
 from tests.support import operator_manifests, scenarios
 

@@ -5,7 +5,7 @@ import math
 
 import pytest
 
-from scheduler.writer import evictors
+from scheduler.controller.writer import evictors
 from tests.support import clocks, episodes, invariants, mock_clusters, steps
 from tests.support.scenarios import count_running, delay_deletion, run_preempting
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.model import levels, names
+from scheduler.core.model import levels, names
 from tests.support import live, scenarios
 from tests.support.scenarios import message, running_pods
 

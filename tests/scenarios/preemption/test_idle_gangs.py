@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 
-from scheduler.accounting import statements
-from scheduler.model import activities
-from scheduler.service.metrics import tenants
-from scheduler.service.replica.activity import readings
+from scheduler.core.accounting import statements
+from scheduler.core.model import activities
+from scheduler.programs.service.metrics import tenants
+from scheduler.programs.service.replica.activity import readings
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
 from tests.support import scenarios
 

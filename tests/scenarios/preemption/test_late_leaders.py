@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, make, marked, serve, started
 from tests.support import live, mock_clusters, scenarios
 from tests.support.groups import job, running

@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 import pytest
 
-from scheduler.explain import explain_gangs, explain_whatif, history
-from scheduler.model import names
+from scheduler.core.model import names
+from scheduler.endpoints.explain import explain_gangs, explain_whatif, history
 from scheduler.record import journals, ledger, logs, replays
 from tests.scenarios.differential import job_controllers, sites
 from tests.scenarios.preemption import pod_owners

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.gang import effects
-from scheduler.lifecycle import detectors, reconcile
-from scheduler.writer import failed_jobs
+from scheduler.controller.lifecycle import detectors, reconcile
+from scheduler.controller.writer import failed_jobs
+from scheduler.core.gang import effects
 from tests.support import scenarios
 from tests.support.mock_clusters import Gang
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.preemption.head_pods import head_node, pod
 from tests.support import live, mock_clusters, scenarios
 from tests.support.scenarios import further, message, running_pods

@@ -6,7 +6,7 @@ import time
 import pytest
 
 from scheduler.common.apiserver import timestamps
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.differential import node_pools
 from tests.scenarios.preemption import team_sites
 from tests.support import live, mock_clusters, scenarios

@@ -122,7 +122,7 @@ async def test_moves_are_offered_where_that_is_the_policy(home: live.Cluster) ->
 async def test_victims_are_offered_and_the_offer_goes_when_it_does_not_hold_any_more(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("scheduler.service.loop.capacity_offers.AGAIN_S", 0.2)
+    monkeypatch.setattr("scheduler.programs.service.loop.capacity_offers.AGAIN_S", 0.2)
     await home.start()
     await home.create(live.pod("low", "low", 1, "eight"), live.pod("firm", "firm", 1, "eight", preemptible="false"))
     await home.bound("low", "firm")

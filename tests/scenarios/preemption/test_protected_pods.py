@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import names
-from scheduler.workloads.operators import kai, ray, volcano
+from scheduler.core.model import names
+from scheduler.inputs.workloads.operators import kai, ray, volcano
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, Play, make, marked, said, serve, started
 from tests.support import mock_clusters, scenarios
 from tests.support.groups import job, running

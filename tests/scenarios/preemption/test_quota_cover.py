@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.differential import node_pools
 from tests.scenarios.differential.node_pools import name_of
 from tests.scenarios.preemption.team_sites import HIGH, LOW, SETTLE_S, run

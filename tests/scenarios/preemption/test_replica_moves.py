@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.scenarios.differential import sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.scenarios.differential.service_controllers import ROLLING, STATEFUL

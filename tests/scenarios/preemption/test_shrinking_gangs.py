@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.explain import history
-from scheduler.model import names
+from scheduler.core.model import names
+from scheduler.endpoints.explain import history
 from scheduler.record import gang_records, replays
 from tests.support import live, mock_clusters, scenarios
 from tests.support.custom_resources import SIGS, install

@@ -2,8 +2,8 @@
 
 import pytest
 
-from scheduler.gang.diagnosis import blockers
-from scheduler.model import names
+from scheduler.core.gang.diagnosis import blockers
+from scheduler.core.model import names
 from tests.scenarios.preemption.team_sites import run
 from tests.support import operator_manifests, scenarios
 

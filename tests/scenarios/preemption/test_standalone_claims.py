@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import live
 from tests.support.cluster_pods import delete, run
 from tests.support.shared_claim_pods import all_bound, share, sharing

@@ -4,16 +4,16 @@ import asyncio
 
 import pytest
 
-from scheduler.cluster import suspended_owners
-from scheduler.installation import gate_bypass, removal
-from scheduler.model import names
-from scheduler.writer import job_suspender
+from scheduler.controller.writer import job_suspender
+from scheduler.core.model import names
+from scheduler.inputs.cluster import suspended_owners
+from scheduler.programs.installation import gate_bypass, removal
+from tests.controller.writer import crashes
 from tests.scenarios.differential import cases, job_controllers, sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import custom_resources, disruption_budgets, mock_clusters, owner_objects
 from tests.support.permissions import without_suspension  # noqa: F401  a fixture
 from tests.testbed.embedded import failure
-from tests.writer import crashes
 
 JOBS = "jobs.batch"
 SETTINGS = {"preempt": "execute"}

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import levels
-from scheduler.workloads import well_known
+from scheduler.core.model import levels
+from scheduler.inputs.workloads import well_known
 from tests.support import live, mock_clusters, scenarios
 from tests.support.scenarios import in_racks_of_two, make_owned_pod, message, running_pods
 from tests.testbed.embedded import controllers

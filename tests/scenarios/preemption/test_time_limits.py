@@ -5,10 +5,10 @@ from pathlib import Path
 
 import yaml
 
-from scheduler.gang.queries import gang_times
-from scheduler.model import names
-from scheduler.service import extender_preemption
-from scheduler.writer import failed_jobs
+from scheduler.controller.writer import failed_jobs
+from scheduler.core.gang.queries import gang_times
+from scheduler.core.model import names
+from scheduler.programs.service import extender_preemption
 from tests.support import scenarios
 from tests.support.mock_clusters import Gang
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.writer import evictors
+from scheduler.controller.writer import evictors
 from tests.support import clocks, episodes, invariants, mock_clusters
 from tests.testbed.embedded import failure
 

@@ -1,7 +1,7 @@
 """Nodes that a test adds and removes in place of an autoscaler, and the pods that request them."""
 
-from scheduler.model import levels
-from scheduler.objects import pods
+from scheduler.core.model import levels
+from scheduler.inputs.objects import pods
 from tests.scenarios.device_plugin.plugin_clusters import GPU
 from tests.support import live
 from tests.support.cluster_nodes import ZONE

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from scheduler.model import names, plugin_resources
-from scheduler.objects import pods
-from scheduler.workloads import well_known
+from scheduler.core.model import names, plugin_resources
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import well_known
 from tests.scenarios.device_plugin.plugin_clusters import gang
 from tests.scenarios.differential import cases, job_controllers
 from tests.scenarios.scaling.pools import add_nodes, requests, submit

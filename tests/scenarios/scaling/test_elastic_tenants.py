@@ -2,7 +2,7 @@
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from scheduler.record import ledger, logs, replays
 from tests.scenarios.differential import node_pools
 from tests.scenarios.differential.elastic_sites import Site, play, quota

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from scheduler.workloads.operators import coscheduling
-from scheduler.workloads.operators.spark import applications
+from scheduler.inputs.workloads.operators import coscheduling
+from scheduler.inputs.workloads.operators.spark import applications
 from tests.support import live, mock_clusters, scenarios
 from tests.support.mock_clusters import Gang
 from tests.support.scenarios import in_racks_of_two, message, running_pods

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from scheduler.lifecycle.phases import missing_pods
-from scheduler.lifecycle.views.binding import unbound_pods
-from scheduler.writer import gang_reports
+from scheduler.controller.lifecycle.phases import missing_pods
+from scheduler.controller.lifecycle.views.binding import unbound_pods
+from scheduler.controller.writer import gang_reports
 from tests.support import live, mock_clusters, scenarios
 from tests.support.mock_clusters import Gang
 from tests.support.scenarios import make_owned_pod, message

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.lifecycle import node_shortages
-from scheduler.lifecycle.views.binding import scheduler_signs
-from scheduler.model import names
-from scheduler.writer import pod_writer
+from scheduler.controller.lifecycle import node_shortages
+from scheduler.controller.lifecycle.views.binding import scheduler_signs
+from scheduler.controller.writer import pod_writer
+from scheduler.core.model import names
 from tests.support import live
 from tests.testbed.fleet import nodes, presets
 
@@ -61,7 +61,7 @@ async def test_a_busy_api_server_learns_of_the_shortage_later(
 
 
 async def test_pods_show_why_they_wait_now(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("scheduler.lifecycle.wait_conditions.RENEW_S", 0.2)
+    monkeypatch.setattr("scheduler.controller.lifecycle.wait_conditions.RENEW_S", 0.2)
     monkeypatch.setattr(node_shortages, "SHOW_S", 0.2)
     async with live.cluster(tmp_path, "") as home:
         await home.start()

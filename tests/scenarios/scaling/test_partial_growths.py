@@ -5,12 +5,12 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.gang import events
-from scheduler.lifecycle import tracked_gangs
-from scheduler.lifecycle.views.capacity import partial_growths
-from scheduler.model import gangs, requests
-from scheduler.objects import pods
-from scheduler.workloads import observed_gangs, plans
+from scheduler.controller.lifecycle import tracked_gangs
+from scheduler.controller.lifecycle.views.capacity import partial_growths
+from scheduler.core.gang import events
+from scheduler.core.model import gangs, requests
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import observed_gangs, plans
 from tests.scenarios.differential import node_pools, sites
 from tests.support import bodies, invariants, live, mock_clusters, scenarios
 from tests.support.small_core import core, gang

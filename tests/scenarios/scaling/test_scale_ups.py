@@ -5,12 +5,12 @@ import asyncio
 import pytest
 
 from scheduler.common.apiserver import errors, paths
-from scheduler.lifecycle.views.eviction import disruption_budgets
-from scheduler.model import levels, names
-from scheduler.objects import pods
-from scheduler.service.replica import node_autoscalers
-from scheduler.workloads import well_known
-from scheduler.writer import pod_writer
+from scheduler.controller.lifecycle.views.eviction import disruption_budgets
+from scheduler.controller.writer import pod_writer
+from scheduler.core.model import levels, names
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import well_known
+from scheduler.programs.service.replica import node_autoscalers
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
 from tests.scenarios.scaling.pools import add_nodes, remove_nodes, requests, submit
 from tests.support import custom_resources, invariants, live, scenarios

@@ -6,11 +6,11 @@ import msgspec
 import pytest
 
 from muster_gateway.scaling import room_counts, scaled_workloads
-from scheduler.explain import history
-from scheduler.model import annotations, names
-from scheduler.service import explanation
-from scheduler.web import explain_routes
-from scheduler.workloads.operators import leader_worker_sets
+from scheduler.core.model import annotations, names
+from scheduler.endpoints import explain_routes
+from scheduler.endpoints.explain import history
+from scheduler.inputs.workloads.operators import leader_worker_sets
+from scheduler.programs.service import explanation
 from tests.scenarios.differential import sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.scenarios.differential.service_controllers import RECREATE, STATEFUL

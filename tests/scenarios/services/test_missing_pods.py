@@ -3,8 +3,8 @@
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.lifecycle import patience
-from scheduler.model import names
+from scheduler.controller.lifecycle import patience
+from scheduler.core.model import names
 from scheduler.record import replays
 from tests.scenarios.differential import cases, group_controllers, sites
 from tests.scenarios.differential.node_pools import name_of

@@ -2,9 +2,9 @@
 
 import pytest
 
-from scheduler.model import names
-from scheduler.objects import pods
-from scheduler.workloads import services
+from scheduler.core.model import names
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import services
 from tests.scenarios.differential import sites
 from tests.scenarios.preemption import pod_owners
 from tests.support import scenarios

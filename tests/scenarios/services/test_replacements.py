@@ -5,8 +5,8 @@ import time
 import pytest
 
 from scheduler.common.apiserver import timestamps
-from scheduler.lifecycle import patience
-from scheduler.model import names
+from scheduler.controller.lifecycle import patience
+from scheduler.core.model import names
 from scheduler.record import replays
 from tests.scenarios.differential import sites
 from tests.scenarios.differential.node_pools import name_of

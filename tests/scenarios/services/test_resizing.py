@@ -2,7 +2,7 @@
 
 import pytest
 
-from scheduler.lifecycle import patience
+from scheduler.controller.lifecycle import patience
 from scheduler.record import replays
 from tests.scenarios.differential import sites
 from tests.scenarios.differential.node_pools import name_of

@@ -9,10 +9,10 @@ import pytest
 
 from benchmarks.busy import backlog_trials
 from scheduler.common.apiserver import client
-from scheduler.lifecycle import wait_conditions
-from scheduler.lifecycle.views import large_jobs
-from scheduler.model import names
-from scheduler.service.loop import capacity_offers, control_loop, gang_updates, status_refreshes
+from scheduler.controller.lifecycle import wait_conditions
+from scheduler.controller.lifecycle.views import large_jobs
+from scheduler.core.model import names
+from scheduler.programs.service.loop import capacity_offers, control_loop, gang_updates, status_refreshes
 from tests.support import clocks, mock_clusters, scenarios
 
 pytestmark = pytest.mark.slow

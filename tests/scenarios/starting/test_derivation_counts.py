@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from scheduler.cluster import plan_progress
-from scheduler.workloads import derivations
+from scheduler.inputs.cluster import plan_progress
+from scheduler.inputs.workloads import derivations
 from tests.support import mock_clusters, scenarios
 from tests.testbed.embedded import watches
 

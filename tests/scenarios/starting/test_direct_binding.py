@@ -5,9 +5,9 @@ import asyncio
 import pytest
 
 from scheduler.common.apiserver import client, errors
-from scheduler.model import names
-from scheduler.objects.volumes import SELECTED_NODE
-from scheduler.writer import pod_binder
+from scheduler.controller.writer import pod_binder
+from scheduler.core.model import names
+from scheduler.inputs.objects.volumes import SELECTED_NODE
 from tests.scenarios.device_plugin import plugin_clusters
 from tests.support import direct_binding, episodes, live, mock_clusters, scenarios, volumes
 from tests.support.cluster_nodes import HOSTNAME

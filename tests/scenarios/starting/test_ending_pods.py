@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from scheduler.gang.parts import gang_endings
+from scheduler.core.gang.parts import gang_endings
 from tests.scenarios.differential import group_controllers, service_controllers, sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import mock_clusters

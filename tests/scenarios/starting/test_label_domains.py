@@ -2,9 +2,9 @@
 
 import pytest
 
-from scheduler.model import levels, names
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import jobsets
+from scheduler.core.model import levels, names
+from scheduler.inputs.workloads import well_known
+from scheduler.inputs.workloads.operators import jobsets
 from tests.scenarios.differential import job_controllers, sites
 from tests.scenarios.preemption import pod_owners
 from tests.support import mock_clusters, scenarios

@@ -10,14 +10,14 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.lifecycle import overdue_pods
-from scheduler.lifecycle.holds import unplaced_members
-from scheduler.lifecycle.views.binding import refused_nodes
-from scheduler.messages import step_messages
-from scheduler.model import names
-from scheduler.service.loop import usage_updates
-from scheduler.workloads import plans
-from scheduler.writer import claim_writer, devices_free, pod_writer
+from scheduler.controller.lifecycle import overdue_pods
+from scheduler.controller.lifecycle.holds import unplaced_members
+from scheduler.controller.lifecycle.views.binding import refused_nodes
+from scheduler.controller.messages import step_messages
+from scheduler.controller.writer import claim_writer, devices_free, pod_writer
+from scheduler.core.model import names
+from scheduler.inputs.workloads import plans
+from scheduler.programs.service.loop import usage_updates
 from tests.support import custom_resources, live
 from tests.support.cluster_nodes import nodes
 from tests.support.cluster_pods import allocated, bind, driver, owned

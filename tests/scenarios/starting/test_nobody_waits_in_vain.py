@@ -10,14 +10,14 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.gang.capacity import foreign_pods
-from scheduler.lifecycle import overdue_pods, patience
-from scheduler.model import gangs, quantities, requests
-from scheduler.model.machine_models import catalog
-from scheduler.service.loop import control_loop
-from scheduler.snapshot import snapshots
-from scheduler.workloads import plans
-from scheduler.writer import devices_free, pod_writer
+from scheduler.controller.lifecycle import overdue_pods, patience
+from scheduler.controller.writer import devices_free, pod_writer
+from scheduler.core.gang.capacity import foreign_pods
+from scheduler.core.model import gangs, quantities, requests
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.snapshot import snapshots
+from scheduler.inputs.workloads import plans
+from scheduler.programs.service.loop import control_loop
 from tests.patience import patient, until
 from tests.support import clocks, live
 from tests.support.cluster_pods import owned

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.model import levels
+from scheduler.core.model import levels
 from tests.support import live, mock_clusters, scenarios
 from tests.support.cluster_nodes import ZONE
 from tests.support.scenarios import node_of, zones

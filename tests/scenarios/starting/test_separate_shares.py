@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import live, mock_clusters, scenarios
 
 

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.writer import kubernetes_events, report_channels, start_bursts
+from scheduler.controller.writer import kubernetes_events, report_channels, start_bursts
 from tests.support import mock_clusters, scenarios
 from tests.support.mock_clusters import Gang
 

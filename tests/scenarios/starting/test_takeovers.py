@@ -6,14 +6,14 @@ from collections import Counter
 import pytest
 import structlog
 
-from scheduler.cluster import mirror
 from scheduler.common.apiserver import paths
-from scheduler.gang import decision_machine
-from scheduler.model import names
+from scheduler.controller.writer import claim_writer, fenced_client, plan_writer
+from scheduler.core.gang import decision_machine
+from scheduler.core.model import names
+from scheduler.inputs.cluster import mirror
+from scheduler.programs.service import app
+from scheduler.programs.service.loop import control_loop
 from scheduler.record import journals, replays
-from scheduler.service import app
-from scheduler.service.loop import control_loop
-from scheduler.writer import claim_writer, fenced_client, plan_writer
 from tests.support import live
 from tests.support.direct_binding import both_ways
 from tests.support.standbys import second, until

@@ -6,16 +6,16 @@ from types import SimpleNamespace
 
 import pytest
 
-from scheduler.cluster import gang_index, webhook_lookup
 from scheduler.common.apiserver import errors
 from scheduler.common.http import admission_review
-from scheduler.lifecycle import patience
-from scheduler.lifecycle.holds import unplaced_members
-from scheduler.model import names
-from scheduler.web import admission
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import coscheduling, jobsets
-from scheduler.writer import fenced_client, pod_writer
+from scheduler.controller.lifecycle import patience
+from scheduler.controller.lifecycle.holds import unplaced_members
+from scheduler.controller.writer import fenced_client, pod_writer
+from scheduler.core.model import names
+from scheduler.endpoints.webhook import admission
+from scheduler.inputs.cluster import gang_index, webhook_lookup
+from scheduler.inputs.workloads import well_known
+from scheduler.inputs.workloads.operators import coscheduling, jobsets
 from tests.support import bodies, clocks, live
 from tests.support.cluster_nodes import nodes
 from tests.support.cluster_pods import bind, driver

@@ -6,8 +6,8 @@ import contextlib
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.model import names
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import names
+from scheduler.core.model.machine_models import catalog
 from tests.support import fleets, live
 from tests.support.cluster_nodes import SLICES
 from tests.testbed.fleet import vendor_slices

@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from scheduler.common.apiserver import client, errors
-from scheduler.model import names
-from scheduler.objects.volumes import SELECTED_NODE
-from scheduler.workloads import operators, well_known
+from scheduler.core.model import names
+from scheduler.inputs.objects.volumes import SELECTED_NODE
+from scheduler.inputs.workloads import operators, well_known
 from tests.support import episodes, mixed_cases, mock_clusters
 from tests.support.mixed_cases import HOST, REQUIRED, ZONE, Case, Node, Pod, Rule
 from tests.support.scenarios import message, node_of

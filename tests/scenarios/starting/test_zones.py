@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.model import levels
+from scheduler.core.model import levels
 from tests.support import live, mock_clusters, scenarios
 from tests.support.scenarios import last_event, message, nodes
 from tests.support.volumes import claim, disk_class

@@ -9,11 +9,11 @@ import prometheus_client
 import pytest
 from starlette.requests import Request
 
-from scheduler.cluster import webhook_lookup
-from scheduler.service.replica import ignored_pods
-from scheduler.web import webhook
+from scheduler.endpoints.webhook import webhook
+from scheduler.inputs.cluster import webhook_lookup
+from scheduler.programs.service.replica import ignored_pods
+from tests.endpoints.webhook import reviews
 from tests.support import scenarios
-from tests.web import reviews
 
 pytestmark = pytest.mark.regression
 

@@ -9,15 +9,15 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.gang import effects, events, queue_config
-from scheduler.gang.capacity import cluster_capacity
-from scheduler.gang.diagnosis import diagnoses, verdicts
-from scheduler.gang.parts.reserved_capacity import Purpose
-from scheduler.lifecycle.views.capacity import node_demand
-from scheduler.messages import gang_messages, refusal_messages
-from scheduler.model import gangs, levels, node_constraints, reasons, requests
-from scheduler.objects import volumes
-from scheduler.placement import placements
+from scheduler.controller.lifecycle.views.capacity import node_demand
+from scheduler.controller.messages import gang_messages, refusal_messages
+from scheduler.core.gang import effects, events, queue_config
+from scheduler.core.gang.capacity import cluster_capacity
+from scheduler.core.gang.diagnosis import diagnoses, verdicts
+from scheduler.core.gang.parts.reserved_capacity import Purpose
+from scheduler.core.model import gangs, levels, node_constraints, reasons, requests
+from scheduler.core.placement import placements
+from scheduler.inputs.objects import volumes
 from tests.support import invariants, live, mock_clusters, scenarios, steps
 from tests.support.mock_clusters import Gang
 from tests.support.scenarios import last_event, nodes
@@ -489,7 +489,7 @@ def test_roles_that_fit_one_by_one_are_summed_over_the_nodes_that_they_may_use(
 ) -> None:
     machine, ray = core(), replace(gang("ray", 1), roles=tuple(roles), min_member=0)
     with pytest.MonkeyPatch.context() as patched:  # it waits, as if its nodes were only in use
-        patched.setattr("scheduler.placement.feasibility.role_pools.permanent_rejection", lambda *_: None)
+        patched.setattr("scheduler.core.placement.feasibility.role_pools.permanent_rejection", lambda *_: None)
         reported = diagnoses.of_effect(machine, machine.handle(events.GangSubmitted(ray), 0)[-1])
     assert isinstance(reported, effects.Wait)
     assert refusal_messages.summary(reported.rejection).startswith(reason) and lacks in refusal_messages.summary(

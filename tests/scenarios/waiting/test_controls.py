@@ -5,13 +5,13 @@ from dataclasses import replace
 import pytest
 
 from scheduler.common import scheduler_client
-from scheduler.documents import orphaned_overrides
-from scheduler.gang.preemption import kueue_policies
-from scheduler.installation import document_findings
+from scheduler.controller.documents import orphaned_overrides
+from scheduler.controller.lifecycle import queue_places
+from scheduler.core.gang.preemption import kueue_policies
+from scheduler.core.model import gangs, names, requests
+from scheduler.inputs.workloads.operators import jobsets
 from scheduler.kubectl import controls
-from scheduler.lifecycle import queue_places
-from scheduler.model import gangs, names, requests
-from scheduler.workloads.operators import jobsets
+from scheduler.programs.installation import document_findings
 from tests.scenarios.differential import cases, node_pools, service_controllers, sites
 from tests.scenarios.preemption import team_sites
 from tests.support import custom_resources, fake_kueue, live, operator_manifests

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from scheduler.model import names
-from scheduler.service.replica.activity import readings
+from scheduler.core.model import names
+from scheduler.programs.service.replica.activity import readings
 from tests.scenarios.device_plugin.plugin_clusters import all_gated, fleet, gang, used
 from tests.support import live, scenarios
 

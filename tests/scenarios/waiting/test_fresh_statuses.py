@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from scheduler.explain import explain_gangs
-from scheduler.writer import gang_statuses
+from scheduler.controller.writer import gang_statuses
+from scheduler.endpoints.explain import explain_gangs
 from tests.support import clocks, episodes, invariants, live, mock_clusters, steps
 from tests.testbed.embedded import controllers
 

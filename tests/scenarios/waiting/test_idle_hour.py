@@ -8,14 +8,15 @@ from collections import Counter
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.forecast import start_times
-from scheduler.gang import events
-from scheduler.kueue import check_controller
-from scheduler.lifecycle.holds import unknown_schedulers
-from scheduler.model import names
-from scheduler.service import config
-from scheduler.service.loop import control_loop
-from scheduler.service.replica import (
+from scheduler.controller.kueue import check_controller
+from scheduler.controller.lifecycle.holds import unknown_schedulers
+from scheduler.core.forecast import start_times
+from scheduler.core.gang import events
+from scheduler.core.model import names
+from scheduler.core.snapshot import snapshots
+from scheduler.programs.service import config
+from scheduler.programs.service.loop import control_loop
+from scheduler.programs.service.replica import (
     accountants,
     forecast_workers,
     forecasts,
@@ -23,7 +24,6 @@ from scheduler.service.replica import (
     lost_records,
     usage_records,
 )
-from scheduler.snapshot import snapshots
 from tests.support import clocks, episodes, invariants, live, mock_clusters
 
 HOUR_S = 3600

@@ -14,8 +14,8 @@ from unittest import mock
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.explain import explain_gangs, history
-from scheduler.model import levels
+from scheduler.core.model import levels
+from scheduler.endpoints.explain import explain_gangs, history
 from tests.support import clocks, live
 from tests.support.affinities import REQUIRED
 from tests.support.cluster_nodes import Item, change_all, nodes

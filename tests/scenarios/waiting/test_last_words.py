@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from scheduler.writer import gang_reports
+from scheduler.controller.writer import gang_reports
 from tests.scenarios.waiting.three_nodes import events, lived, submit
 from tests.support import clocks, episodes, invariants, live, mock_clusters
 from tests.support.mock_clusters import Gang, MockCluster

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.gang import effects, events
-from scheduler.gang.diagnosis import diagnoses
-from scheduler.messages import refusal_messages
-from scheduler.model import gangs, reasons
+from scheduler.controller.messages import refusal_messages
+from scheduler.core.gang import effects, events
+from scheduler.core.gang.diagnosis import diagnoses
+from scheduler.core.model import gangs, reasons
 from tests.support.small_core import NAMES, core, gang, gpus
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from scheduler.common.apiserver import paths
-from scheduler.model import names
+from scheduler.core.model import names
 from tests.support import live
 
 MISSPELT = {"muster.dev/requierd-level": "rack"}

@@ -7,14 +7,14 @@ from unittest import mock
 import pytest
 
 from scheduler.common.apiserver import readable_namespaces, timestamps
-from scheduler.explain import explain_gangs, history
-from scheduler.explain.console import gang_capacity
-from scheduler.gang import effects
+from scheduler.controller.messages import eviction_messages, workload_names
+from scheduler.core.gang import effects
+from scheduler.core.model import names
+from scheduler.core.model.causes import Cause
+from scheduler.endpoints.console import gang_capacity
+from scheduler.endpoints.explain import explain_gangs, history
 from scheduler.kubectl import views
-from scheduler.messages import eviction_messages, workload_names
-from scheduler.model import names
-from scheduler.model.causes import Cause
-from scheduler.service.metrics import tenants
+from scheduler.programs.service.metrics import tenants
 from tests.scenarios.preemption import team_sites
 from tests.support import invariants, scenarios
 

@@ -8,18 +8,18 @@ from typing import Any, cast
 
 import pytest
 
-from scheduler.cluster import caches
 from scheduler.compat import replica_calls
-from scheduler.gang import effects, events, queue_config
-from scheduler.gang.diagnosis import diagnoses
-from scheduler.lifecycle import overdue_pods, patience
-from scheduler.messages import operator_advice, overdue_messages, refusal_messages, wording
-from scheduler.model import gangs, node_constraints, reasons, requests
-from scheduler.objects import pods
-from scheduler.service.loop import capacity_offers
-from scheduler.workloads import well_known
-from scheduler.workloads.operators import leader_worker_sets
-from tests.node_rules import growth
+from scheduler.controller.lifecycle import overdue_pods, patience
+from scheduler.controller.messages import operator_advice, overdue_messages, refusal_messages, wording
+from scheduler.core.gang import effects, events, queue_config
+from scheduler.core.gang.diagnosis import diagnoses
+from scheduler.core.model import gangs, node_constraints, reasons, requests
+from scheduler.inputs.cluster import caches
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import well_known
+from scheduler.inputs.workloads.operators import leader_worker_sets
+from scheduler.programs.service.loop import capacity_offers
+from tests.inputs.node_rules import growth
 from tests.patience import until
 from tests.support import live, small_core
 from tests.support.statuses import notes

@@ -8,7 +8,7 @@ import pytest
 
 from dra_driver.claim_lifecycle import claims_api
 from dra_driver.claims import allocated_claims, device_configs, preparation
-from scheduler.model import claims, nodes
+from scheduler.core.model import claims, nodes
 from tests.support import invariants, mock_clusters, scenarios
 
 CLAIMS = "resourceclaims.resource.k8s.io"

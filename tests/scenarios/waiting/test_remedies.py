@@ -10,11 +10,11 @@ import msgspec
 import pytest
 
 from scheduler.common.apiserver import timestamps
-from scheduler.explain import explain_fleet, explain_gangs, history
-from scheduler.explain.console import overviews
+from scheduler.core.model import names
+from scheduler.endpoints.console import overviews
+from scheduler.endpoints.explain import explain_fleet, explain_gangs, history
 from scheduler.kubectl import health_checks, tables, views
-from scheduler.model import names
-from scheduler.service.loop import gpu_readings
+from scheduler.programs.service.loop import gpu_readings
 from tests.scenarios.device_plugin.plugin_clusters import fleet, gang
 from tests.support import live, mock_clusters, scenarios
 

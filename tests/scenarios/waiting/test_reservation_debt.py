@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from scheduler.messages import calendar_messages
-from scheduler.service.metrics import reservations
+from scheduler.controller.messages import calendar_messages
+from scheduler.programs.service.metrics import reservations
 from tests.support import clocks, episodes, invariants, mock_clusters
 from tests.support.mock_clusters import Gang
 

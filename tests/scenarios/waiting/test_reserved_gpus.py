@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.workloads import well_known
+from scheduler.inputs.workloads import well_known
 from tests.support import mock_clusters, scenarios, steps
 from tests.support.mock_clusters import Gang
 from tests.support.scenarios import message

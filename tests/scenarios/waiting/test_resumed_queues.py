@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from scheduler.gang import decision_machine
+from scheduler.core.gang import decision_machine
 from scheduler.record import journals, replays
 from tests.support import mock_clusters, scenarios
 from tests.support.mock_clusters import Gang

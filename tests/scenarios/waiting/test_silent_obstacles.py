@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from scheduler.messages import gang_messages
-from scheduler.model import levels, names
+from scheduler.controller.messages import gang_messages
+from scheduler.core.model import levels, names
 from tests.support import groups, live, mock_clusters
 from tests.support.statuses import notes
 

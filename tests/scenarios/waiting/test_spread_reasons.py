@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common.apiserver import client, paths
-from scheduler.model import levels
+from scheduler.core.model import levels
 from tests.support import live
 from tests.support.cluster_nodes import nodes
 from tests.support.statuses import notes

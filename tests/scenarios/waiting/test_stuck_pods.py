@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.model import levels
-from scheduler.workloads.operators import jobsets
+from scheduler.core.model import levels
+from scheduler.inputs.workloads.operators import jobsets
 from tests.support import affinities, invariants, live, mock_clusters, owner_objects, scenarios, volumes
 from tests.support.affinities import on_one_node
 from tests.support.mock_clusters import Gang

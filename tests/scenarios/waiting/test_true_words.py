@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from scheduler.messages import gang_messages
-from scheduler.model import levels
-from scheduler.objects import pods
-from scheduler.workloads import operators
-from scheduler.workloads.operators import jobsets, leader_worker_sets, volcano
+from scheduler.controller.messages import gang_messages
+from scheduler.core.model import levels
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import operators
+from scheduler.inputs.workloads.operators import jobsets, leader_worker_sets, volcano
 from tests.scenarios.waiting.three_nodes import events, lived, submit
 from tests.support import clocks, custom_resources, episodes, invariants, live, mock_clusters
 from tests.support.mock_clusters import Gang, MockCluster

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
-from scheduler.cluster import caches
 from scheduler.common.apiserver import access, client, paths
-from scheduler.lifecycle.views import gang_views
-from scheduler.lifecycle.views.capacity import used_quotas
-from scheduler.messages import resource_quotas
-from scheduler.objects import claims, device_classes, pods
-from scheduler.workloads import observed_gangs
+from scheduler.controller.lifecycle.views import gang_views
+from scheduler.controller.lifecycle.views.capacity import used_quotas
+from scheduler.controller.messages import resource_quotas
+from scheduler.inputs.cluster import caches
+from scheduler.inputs.objects import claims, device_classes, pods
+from scheduler.inputs.workloads import observed_gangs
 from tests.support import clocks, invariants, live, mock_clusters, scenarios, statuses
 
 POD = pods.Pod("ml", "w-0", "u", "1", {}, {}, cpu_milli=1500, memory_mib=1024, extended=(("example.com/nic", 2),))

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.model import gangs, requests
+from scheduler.core.model import gangs, requests
 from simulator import cli
 from simulator.collectives import recordings
 from simulator.fleet import fleets

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from hypothesis import given, strategies
 
-from scheduler.model import gangs, requests
+from scheduler.core.model import gangs, requests
 from simulator.collectives import runtime_fit, runtimes
 from simulator.trace import jobs
 

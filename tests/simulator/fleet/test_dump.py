@@ -8,8 +8,8 @@ import pytest
 import yaml
 
 from scheduler.common import bad_input, document
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
 from simulator.fleet import build, dump, export, fleet_documents, fleets
 from simulator.report.sheets import fleet_sheets
 from tests.simulator import command_line

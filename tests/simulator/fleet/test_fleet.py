@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.common import document
-from scheduler.model import fabrics
+from scheduler.core.model import fabrics
 from simulator.fleet import build, fleet_documents, fleets, presets
 
 DATA = Path(__file__).parents[2] / "data"

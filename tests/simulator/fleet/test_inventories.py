@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.gang import queue_config
+from scheduler.core.gang import queue_config
 from simulator import settings
 from simulator.fleet import fleet_documents, fleets
 

@@ -13,13 +13,13 @@ import numpy as np
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.gang import queue_config
-from scheduler.model import devices, fabrics, requests
-from scheduler.placement import scoring_policies
-from scheduler.placement.pricing import targets
-from scheduler.snapshot import topologies
+from scheduler.core.gang import queue_config
+from scheduler.core.model import devices, fabrics, requests
+from scheduler.core.placement import scoring_policies
+from scheduler.core.placement.pricing import targets
+from scheduler.core.snapshot import topologies
 from simulator import faults, outcomes
-from tests.placement import fleets
+from tests.core.placement import fleets
 from tests.simulator import small
 
 BIG = devices.GpuModel("BIG", "Hopper", 80_000)

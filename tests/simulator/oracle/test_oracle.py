@@ -3,11 +3,11 @@
 import numpy as np
 import pytest
 
-from scheduler import policies
-from scheduler.model import devices, fabrics, gangs, requests
-from scheduler.model.nodes import NodeTopology
-from scheduler.placement import engine, placements, scorings
-from scheduler.snapshot import snapshots, topologies
+from scheduler.core.model import devices, fabrics, gangs, requests
+from scheduler.core.model.nodes import NodeTopology
+from scheduler.core.placement import engine, placements, scorings
+from scheduler.core.snapshot import snapshots, topologies
+from scheduler.inputs import policies
 from simulator import oracle
 
 MODEL = devices.GpuModel("A", "x", 16_000)

@@ -7,11 +7,11 @@ import numpy as np
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.model import gangs, reasons, requests
-from scheduler.placement import engine, placements
-from scheduler.snapshot import snapshots
+from scheduler.core.model import gangs, reasons, requests
+from scheduler.core.placement import engine, placements
+from scheduler.core.snapshot import snapshots
 from simulator import oracle
-from tests.placement import fleets
+from tests.core.placement import fleets
 
 LOST_TO_ROLES = 0.02
 """Gangs of two roles that fit and are refused, of all that fit: 0 of 240, and of 934 with more seeds, in the trial run."""

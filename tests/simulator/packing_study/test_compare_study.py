@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler import policies
+from scheduler.inputs import policies
 from simulator import cli
 from simulator.packing_study import published_results, studies
 from simulator.trace import jobs

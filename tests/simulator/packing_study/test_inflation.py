@@ -7,18 +7,18 @@ import numpy as np
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler import policies
-from scheduler.model import fabrics, gangs, requests
-from scheduler.placement import expected_pods, scoring_policies
-from scheduler.placement.pricing import targets
-from scheduler.placement.score import fragmentation
-from scheduler.snapshot import snapshots
+from scheduler.core.model import fabrics, gangs, requests
+from scheduler.core.placement import expected_pods, scoring_policies
+from scheduler.core.placement.pricing import targets
+from scheduler.core.placement.score import fragmentation
+from scheduler.core.snapshot import snapshots
+from scheduler.inputs import policies
 from simulator import kernel
 from simulator.fleet import fleets
 from simulator.packing_study import inflation, published_results, studies
 from simulator.trace import jobs
 from simulator.trace.traces import read
-from tests.placement import states
+from tests.core.placement import states
 
 CPU = requests.PodRequest(cpu_milli=2000)
 SHARE = requests.PodRequest(cpu_milli=1000, gpus=1, gpu_milli=400)

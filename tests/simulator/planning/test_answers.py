@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.policies import quota_documents
+from scheduler.inputs.policies import quota_documents
 from simulator import settings
 from simulator.fleet import fleets
 from simulator.planning import cases, goals, machine_terms, mixes, plan_documents

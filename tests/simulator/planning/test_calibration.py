@@ -11,7 +11,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from scheduler import policies
+from scheduler.inputs import policies
 from simulator.fleet import fleets
 from simulator.planning import calibrations, cases
 from simulator.trace import jobs, pods

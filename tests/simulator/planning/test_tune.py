@@ -10,8 +10,8 @@ import click
 import numpy as np
 import pytest
 
-from scheduler import policies
-from scheduler.service import cli, config
+from scheduler.inputs import policies
+from scheduler.programs.service import cli, config
 from simulator import compare, defaults
 from simulator.planning import tunings
 from tests.simulator import command_line, runs

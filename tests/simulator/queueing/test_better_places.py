@@ -5,10 +5,10 @@ import dataclasses
 import numpy as np
 import pytest
 
-from scheduler.gang import queue_config
-from scheduler.gang.parts import deadlines
-from scheduler.placement import bandwidths
-from tests.placement import fleets
+from scheduler.core.gang import queue_config
+from scheduler.core.gang.parts import deadlines
+from scheduler.core.placement import bandwidths
+from tests.core.placement import fleets
 from tests.simulator import runs
 
 

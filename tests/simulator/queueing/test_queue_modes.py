@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 from hypothesis import given, settings
 
-from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.gang.queries import backfill
+from scheduler.core.gang import decision_machine, effects, events, queue_config
+from scheduler.core.gang.queries import backfill
 from tests.simulator import small
 
 

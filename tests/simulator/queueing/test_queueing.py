@@ -13,10 +13,10 @@ import numpy as np
 import pytest
 from numpy.typing import NDArray
 
-from scheduler.gang import decision_machine, effects, events, queue_config
-from scheduler.model import gangs
+from scheduler.core.gang import decision_machine, effects, events, queue_config
+from scheduler.core.model import gangs
 from simulator import clock, replay
-from tests.placement import fleets
+from tests.core.placement import fleets
 from tests.simulator import runs
 
 Floats = NDArray[np.float64]

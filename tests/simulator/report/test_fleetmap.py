@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from scheduler.model import fabrics
-from scheduler.model.machine_models import catalog
-from scheduler.snapshot import snapshots, topologies
+from scheduler.core.model import fabrics
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.snapshot import snapshots, topologies
 from simulator.report import fleetmap
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from scheduler.model import reasons
+from scheduler.core.model import reasons
 from simulator.report import words
 
 

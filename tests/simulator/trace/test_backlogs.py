@@ -5,9 +5,9 @@ import json
 import numpy as np
 import pytest
 
-from scheduler.observer import records
+from scheduler.programs.observer import records
 from simulator.trace import backlogs, jobs, pods, traces
-from tests.observer import clusters
+from tests.programs.observer import clusters
 from tests.simulator import command_line
 from tests.simulator.trace.record_files import JOB, JOB_SET, WORKLOAD, item, pod_spec, ran, read
 

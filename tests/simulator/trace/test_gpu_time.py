@@ -5,9 +5,9 @@ import random
 
 import pytest
 
-from scheduler.observer import records
+from scheduler.programs.observer import records
 from simulator.trace import jobs, summary
-from tests.observer import clusters
+from tests.programs.observer import clusters
 from tests.scenarios.operators import operator_table
 from tests.simulator.trace import record_files
 from tests.simulator.trace.record_files import condition, item, owned_by, pod_spec, ran

@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.model import gangs
-from scheduler.model.requests import PodRequest, RequestKind
+from scheduler.core.model import gangs
+from scheduler.core.model.requests import PodRequest, RequestKind
 from simulator.trace import jobs, pods, samples, summary, synthetic, traces
 from simulator.trace.formats import muster_columns
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from scheduler.model import requests
+from scheduler.core.model import requests
 from simulator.trace import jobs, pods, pools, summary, tables
 from simulator.trace.formats import azure, gavel, mooncake
 from simulator.trace.traces import Options, read

@@ -5,7 +5,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from scheduler.model import requests
+from scheduler.core.model import requests
 from simulator.trace import jobs, samples, summary, synthetic, workloads
 
 DATA = Path(__file__).parents[2] / "data"

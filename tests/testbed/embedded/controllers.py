@@ -9,7 +9,7 @@ from collections import Counter
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.model import other_owners
+from scheduler.core.model import other_owners
 from tests.testbed.embedded import claims, failure
 from tests.testbed.embedded.objects import FOREGROUND, Objects
 from tests.testbed.embedded.requests import copies

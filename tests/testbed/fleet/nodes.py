@@ -12,9 +12,9 @@ from typing import Any
 
 import orjson
 
-from scheduler.model import nodes
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import nodes
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
 from tests.testbed.fleet import presets, vendor_slices
 
 BLOCK_LABEL, RACK_LABEL = "muster.dev/block", "muster.dev/rack"

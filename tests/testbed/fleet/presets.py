@@ -8,8 +8,8 @@ import uuid
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from scheduler.model import claims
-from scheduler.model.machine_models import catalog
+from scheduler.core.model import claims
+from scheduler.core.model.machine_models import catalog
 
 ZONES = ("zone-a", "zone-b")
 NVL72 = "gb200-nvl72"

@@ -7,8 +7,8 @@ import orjson
 
 from benchmarks.cluster import burst
 from scheduler.common.apiserver import client, paths
-from scheduler.model.machine_models import catalog
-from tests.model import api_limits
+from scheduler.core.model.machine_models import catalog
+from tests.core.model import api_limits
 from tests.testbed import clusters, fixtures
 from tests.testbed.fleet import create, nodes, presets
 

@@ -6,9 +6,9 @@ from typing import Any
 import orjson
 import pytest
 
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
-from tests.model import api_limits
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
+from tests.core.model import api_limits
 from tests.testbed.fleet import nodes, presets
 
 

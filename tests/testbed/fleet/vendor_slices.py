@@ -1,13 +1,13 @@
 """Devices, slices and DeviceClasses in the form in which the DRA drivers of other projects publish them.
 
-The names and types of attributes follow the source of each driver, as `scheduler.model.resource_slices.vendors` lists it.
+The names and types of attributes follow the source of each driver, as `scheduler.core.model.resource_slices.vendors` lists it.
 """
 
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from scheduler.model import nodes
-from scheduler.model.machine_models import gpu_models
+from scheduler.core.model import nodes
+from scheduler.core.model.machine_models import gpu_models
 
 NVIDIA, AMD, INTEL, GAUDI = "gpu.nvidia.com", "gpu.amd.com", "gpu.intel.com", "gaudi.intel.com"
 TPU, DRANET = "tpu.google.com", "dra.net"

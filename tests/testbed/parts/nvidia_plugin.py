@@ -7,8 +7,8 @@ import os
 import subprocess
 from collections.abc import Mapping, Sequence
 
-from scheduler.model import nodes
-from tests.hardware import library, machine
+from scheduler.core.model import nodes
+from tests.driver.hardware import library, machine
 from tests.patience import patient
 from tests.testbed import build, clusters
 from tests.testbed.machine import process
@@ -21,7 +21,7 @@ class NvidiaPlugin:
     """Serves the GPUs of `hardware` on the node of that name, with the MIG strategy `mixed`.
 
     `partitions` has the MIG profiles of some GPUs by index, the largest first. To inject a fault, give `state` to a
-    function of `tests.hardware.machine`, such as `xid`. A restart of the plugin makes all GPUs healthy again.
+    function of `tests.driver.hardware.machine`, such as `xid`. A restart of the plugin makes all GPUs healthy again.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-{{/* The pattern of scheduler/model/plugin_resources.py, as a CEL string. */}}
+{{/* The pattern of scheduler/core/model/plugin_resources.py, as a CEL string. */}}
 {{- define "muster.accelerators" -}}
 '^(nvidia[.]com/gpu|amd[.]com/gpu|gpu[.]intel[.]com/i915|gpu[.]intel[.]com/xe|habana[.]ai/gaudi|aws[.]amazon[.]com/neuron|aws[.]amazon[.]com/neurondevice|google[.]com/tpu|nvidia[.]com/(mig-.+|gpu[.]shared)|amd[.]com/[a-z]px_nps[0-9]|aws[.]amazon[.]com/neuroncore
 {{- range splitList "," (nospace (toString (get .Values.scheduler.settings "extra-accelerators"))) | compact }}|{{ replace "." "[.]" . }}{{ end }})$'

@@ -38,7 +38,7 @@ spec:
   - name: is-for-kube-scheduler
     expression: >-
       !(object.spec.?schedulerName.orValue('') in ['muster'] + {{ include "muster.otherSchedulers" . }})
-  # The rule is that of scheduler/workloads/services.py, as far as the pod alone shows it. DaemonSets do not wait either.
+  # The rule is that of scheduler/inputs/workloads/services.py, as far as the pod alone shows it. DaemonSets do not wait either.
   - name: is-no-service
     expression: >-
       object.metadata.?annotations[?'muster.dev/workload-type'].orValue('') in ['job', 'service']
@@ -57,7 +57,7 @@ spec:
       || object.metadata.?annotations.orValue({}).exists(key, key.matches('^muster[.]dev/planned-'))
   {{- end }}
   variables:
-  # The pattern is that of scheduler/model/plugin_resources.py. An extended resource always has a limit.
+  # The pattern is that of scheduler/core/model/plugin_resources.py. An extended resource always has a limit.
   - name: accelerators
     expression: >-
       {{ include "muster.accelerators" . }}
@@ -109,7 +109,7 @@ spec:
           + (size(variables.planned) > 0 && has(object.metadata.labels) && 'muster.dev/gang' in object.metadata.labels
             ? ['/metadata/labels/muster.dev~1gang'] : [])
         ).map(path, JSONPatch{op: 'remove', path: path})
-  # As scheduler/web/pod_rules/pinned_spreads.py. Kueue's webhook comes later, and adds a gate to pods with its label.
+  # As scheduler/endpoints/webhook/pod_rules/pinned_spreads.py. Kueue's webhook comes later, and adds a gate to pods with its label.
   - patchType: JSONPatch
     jsonPatch:
       expression: >-

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from scheduler.model import quantities
+from scheduler.core.model import quantities
 
 Item = Mapping[str, Any]
 

@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-from tests.hardware import library, sysfs
+from tests.driver.hardware import library, sysfs
 
 SOURCE = """
 #include <stdlib.h>

@@ -23,12 +23,12 @@ from dra_driver.findings import Verdict
 from dra_driver.probe import nvml, probes, roots
 from dra_driver.publish import server
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.model import devices, nodes
-from scheduler.model.machine_models import catalog
-from scheduler.model.resource_slices import node_slices
+from scheduler.core.model import devices, nodes
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
 from tests.driver import host
 from tests.driver.commands.diagnosis import cuda_mocks
-from tests.hardware import hosts, library, machine, sysfs
+from tests.driver.hardware import hosts, library, machine, sysfs
 from tests.testbed import bodies, embedded
 
 MACHINE = catalog.build("hgx-h100", "node-a")

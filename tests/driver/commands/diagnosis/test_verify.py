@@ -15,10 +15,10 @@ from dra_driver.commands.diagnosis import host_copies, link_matrices, recordings
 from dra_driver.findings import Verdict
 from dra_driver.probe import probes
 from scheduler.common.apiserver import access
-from scheduler.model.machine_models import catalog
+from scheduler.core.model.machine_models import catalog
 from tests.driver import host
 from tests.driver.commands.diagnosis import cuda_mocks
-from tests.hardware import library, machine, sysfs
+from tests.driver.hardware import library, machine, sysfs
 
 RECORDINGS = Path(__file__).parents[2] / "recordings"
 NAME, RACK = "secret-host", "5ec2e7aa-1234-4abc-8def-0123456789ab"

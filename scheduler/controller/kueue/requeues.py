@@ -1,0 +1,134 @@
+"""Has Kueue suspend and requeue the job of a gang that Muster evicts, so that the Workload's clocks stop while it waits.
+
+Usually the suspension deletes the pods. If Muster has to delete them itself, it does that first. Their conditions then
+show that the Workload has yet to be requeued, to this leader and to the next.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+
+from scheduler.controller.kueue import check_controller, workload_gang
+from scheduler.controller.lifecycle import tracked_gangs
+from scheduler.controller.lifecycle.views import gang_views
+from scheduler.controller.writer import devices_free
+from scheduler.core.gang import effects
+from scheduler.core.model import names
+from scheduler.inputs.objects import kueue, pods
+from scheduler.inputs.workloads import identities, well_known
+
+KEEP_S = 30.0
+"""How long the new devices of a moved gang stay reserved until its Workload has quota again, which takes a second."""
+
+BEFORE_START = "before its pods started"
+
+_RESTARTING = frozenset(reason.value for reason in effects.Eviction if reason.rule.requeues)
+
+
+@dataclass(slots=True, eq=False)
+class Requeues:
+    """Decides which of Muster's evictions go through Kueue.
+
+    Attributes
+    ----------
+    others_lack_quota : callable
+        Returns whether any Workload waits for quota.
+    moving : dict of UID to TimerHandle
+        The requeued Workloads whose gangs keep their new devices without quota, and the timers that end this.
+    """
+
+    view: gang_views.GangView
+    tracked: dict[str, tracked_gangs.TrackedGang]
+    check: check_controller.Controller
+    others_lack_quota: Callable[[], bool]
+    moving: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
+
+    def can_requeue(self, victims: Sequence[pods.Pod]) -> bool:
+        """Return whether the `victims` are all that runs of a job which Muster's check has admitted."""
+        workload = self._workload_of(victims[0]) if victims else None
+        return workload is not None and self._stops_only(workload, victims)
+
+    def requeue(self, victims: Sequence[pods.Pod], reason: str) -> bool:
+        """Have Kueue suspend and requeue the job of the `victims`, and return whether it will."""
+        workload = self._workload_of(victims[0])
+        return workload is not None and self._requeue(workload, victims, reason)
+
+    def follow(self, pod: pods.Pod) -> None:
+        """Requeue the Workload of an evicted pod once none of its pods runs, unless it has got new quota since."""
+        workload = self._workload_of(pod) if pod.evicted in _RESTARTING else None
+        if workload is not None and pod.created >= workload.quota.since:
+            self._requeue(workload, (), pod.evicted)
+
+    def displaced(self, uid: str) -> None:
+        """Requeue a Workload whose gang was preempted before its pods could start, unless the gang gets other devices."""
+
+        def requeue() -> None:
+            if (workload := self.check.workloads.workloads.get(uid)) and not self._placed(workload):
+                self._requeue(workload, (), BEFORE_START)
+
+        if uid:
+            asyncio.get_running_loop().call_soon(requeue)  # after the other effects of this decision
+
+    def has_quota(self, uid: str) -> None:
+        """Record that a Workload has quota again, so that its check decides about the devices from now on."""
+        if (timer := self.moving.pop(uid, None)) is not None:
+            timer.cancel()
+
+    def awaits_old_pods(self, workload: kueue.Workload) -> bool:
+        """Return whether evicted pods are within their grace period. New pods would wait for them on Kueue's clock."""
+        old = (pod for pod in self._members(workload) if pod.evicted and pod.node and pod.deleting and not pod.finished)
+        return any(devices_free.left_s(pod) > devices_free.WAIT_S for pod in old)
+
+    def _requeue(self, workload: kueue.Workload, victims: Sequence[pods.Pod], reason: str) -> bool:
+        if not self._stops_only(workload, victims):
+            return False
+        for gang in self._placed(workload):
+            if not self._can_keep_devices(gang, workload):
+                return False
+            if workload.uid not in self.moving:
+                gang.reserved_by(workload.uid)
+                self.moving[workload.uid] = asyncio.get_running_loop().call_later(KEEP_S, self._give_up, workload.uid)
+        self.check.requeue(workload.uid, reason)
+        return True
+
+    def _can_keep_devices(self, gang: tracked_gangs.TrackedGang, workload: kueue.Workload) -> bool:
+        """Return whether a gang that has new devices would get them back. Otherwise a move would become a preemption.
+
+        Another Workload could take its quota, and MultiKueue could send its job to another cluster. The check reserves
+        nothing for the later stages of a job.
+        """
+        is_first_stage = gang.key == workload_gang.key(workload, self.view)
+        may_lose_quota = kueue.ORIGIN in workload.labels or self.others_lack_quota()
+        return gang.plan is None and is_first_stage and not may_lose_quota
+
+    def _give_up(self, uid: str) -> None:
+        del self.moving[uid]
+        self.check.planner.cancel(uid)
+
+    def _workload_of(self, pod: pods.Pod) -> kueue.Workload | None:
+        """Return the admitted Workload of a pod's gang. A sweep has none, because each of its pods is a gang."""
+        cache = self.view.cache
+        named = pod.namespace, pod.annotations.get(well_known.KUEUE_WORKLOAD, "")
+        keys = named, *sorted(cache.queued_workloads.by_owner.get(pod.owner.uid, ()))
+        found: Iterable[kueue.Workload] = filter(None, map(cache.store[kueue.WORKLOADS].get, keys))
+        if (workload := next((each for each in found if each.admitted and each.reserved), None)) is None:
+            return None
+        key, identity = workload_gang.key(workload, self.view), cache.gang_of(pod)
+        is_member = identities.base(identity).key == key if identity else key in self.tracked
+        return workload if is_member else None
+
+    def _stops_only(self, workload: kueue.Workload, victims: Sequence[pods.Pod]) -> bool:
+        """Return whether Kueue can suspend a job, and would spare pods that outlive the eviction, like a RayJob's head."""
+        if workload.of_plain_pods or not self.check.workloads.may_requeue(workload.uid):
+            return False
+        leaving = {pod.uid for pod in victims}
+        staying = (pod for pod in self._members(workload) if not (pod.gone or pod.deleting or pod.uid in leaving))
+        return not any(pod.node or (pod.has_devices and names.GATE not in pod.gates) for pod in staying)
+
+    def _members(self, workload: kueue.Workload) -> list[pods.Pod]:
+        return self.view.cache.gangs.members(workload_gang.key(workload, self.view))
+
+    def _placed(self, workload: kueue.Workload) -> list[tracked_gangs.TrackedGang]:
+        key = workload_gang.key(workload, self.view)
+        placed = (gang for gang in self.tracked.values() if gang.placement is not None)
+        return [gang for gang in placed if identities.base(gang.workload.identity).key == key]

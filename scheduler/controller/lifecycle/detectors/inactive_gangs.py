@@ -1,0 +1,16 @@
+"""Warns a gang whose GPUs are idle or hung, even if its status shows something else. The machine does the evicting."""
+
+from scheduler.controller.lifecycle.actions import Step
+from scheduler.controller.lifecycle.context import Context
+from scheduler.controller.lifecycle.reports import Report, Topic
+from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
+from scheduler.core.model.activities import Activity
+
+
+def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    holding = ctx.holding(gang)
+    if holding is None or not holding.activity.is_wasteful:
+        gang.status.inactivity = None
+    elif gang.status.inactivity != (holding.activity, holding.idle_deadline):
+        gang.status.inactivity = holding.activity, holding.idle_deadline
+        yield Report(gang, Topic.IDLE_WARNING if holding.activity is Activity.IDLE else Topic.HUNG_WARNING)

@@ -1,0 +1,61 @@
+"""Reports to the decision machine whether a resumable gang's job would outlive an eviction, and where it could restart."""
+
+from dataclasses import replace
+
+from scheduler.controller.lifecycle.actions import Decide, Do, Step, Task
+from scheduler.controller.lifecycle.context import Context
+from scheduler.controller.lifecycle.holds import stale_gangs
+from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
+from scheduler.controller.lifecycle.views.eviction import disruption_budgets
+from scheduler.controller.lifecycle.views.planning import plan_members
+from scheduler.core.gang import events
+from scheduler.core.gang.queries import resumable_gangs
+from scheduler.core.model import node_constraints
+from scheduler.inputs.cluster import gaps
+from scheduler.inputs.objects import pods, volumes
+from scheduler.inputs.workloads import operators, replacements
+
+
+def applies_to(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether the decision machine has a gang as resumable."""
+    known = ctx.holding(gang) or ctx.machine.queue.waiting.get(gang.key)
+    return known is not None and resumable_gangs.is_resumable(ctx.machine, known.gang)
+
+
+def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    nodes = restarts_on(ctx, gang) if applies_to(ctx, gang) and _survives(ctx, gang) else None
+    if nodes != ctx.machine.records.of(gang.key).restarts_on:
+        yield Do(Task.SYNC_BUDGETS, gang)  # The next event may evict the gang.
+        yield Decide(events.RestartChecked(gang.key, nodes))
+
+
+def _survives(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether all pods would come back as the same gang, and their job could afford that."""
+    workload = gang.workload
+    if not workload.complete or gang.has_old_pods or workload.share or replacements.is_renamed(workload):
+        return False
+    members = plan_members.evicted_with(ctx.cache, workload)
+    if not members or not all(pod.owner.uid for pod in members):
+        return False
+    if gang.plan is None and _may_be_protected(ctx, members):
+        return False
+    as_running = [pod if pod.node else replace(pod, node="any") for pod in members]
+    return replacements.can_afford_restart(as_running, ctx.objects)
+
+
+def _may_be_protected(ctx: Context, members: list[pods.Pod]) -> bool:
+    """Return whether a budget or a cooldown could protect pods once they run. Only then does the machine learn of it."""
+    has_cooldown = any(each.cooldown_s(pod) for pod in members for each in operators.registry().schedulers)
+    may_have_budget = bool(members) and gaps.lacks_budgets(ctx.cache.store, members[0].namespace)
+    return has_cooldown or may_have_budget or disruption_budgets.select_any(ctx.stored("budgets"), members)
+
+
+def restarts_on(ctx: Context, gang: TrackedGang) -> node_constraints.NodeConstraints:
+    """Return the nodes that the volumes and the inter-pod affinity of all bound pods allow."""
+    with ctx.cache.unchanged():
+        ties = dict.fromkeys(stale_gangs.ties_of(pod, ctx.cache) for pod in gang.pods if pod.node)
+    nodes = node_constraints.NodeConstraints()
+    for places, beside in filter(any, ties):
+        nodes = volumes.joined(nodes, [places, (beside,)])
+    ctx.cache.look_for(nodes)
+    return nodes

@@ -1,0 +1,25 @@
+"""Frees the devices that are reserved for a lost pod if its replacement would not fit on that node."""
+
+from scheduler.controller.lifecycle.actions import Decide, Step
+from scheduler.controller.lifecycle.context import Context
+from scheduler.controller.lifecycle.phases import gang_ends, missing_pods
+from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
+from scheduler.core.gang import events
+from scheduler.core.gang.queries import refilling
+
+
+def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    holding = ctx.holding(gang)
+    if holding is None or gang.plan is None or gang.unwritten or not gang.settled:
+        return
+    running = ctx.running(gang)
+    if not len(running) < len(gang.ranked) == len(holding.placement.grants):
+        return
+    lost = [rank for rank, uid in enumerate(gang.ranked) if uid not in running]
+    ranks = refilling.unusable(ctx.machine, holding, lost)
+    if len(ranks) == len(gang.ranked):
+        gang_ends.keep_place(ctx, gang, now)
+        yield from missing_pods.give_back(ctx, gang)
+    elif ranks:
+        yield Decide(events.ReservationUnusable(gang.key, ranks))
+        ctx.capacity_appeared = True

@@ -1,0 +1,220 @@
+"""Decides when the pods of gangs on an unreachable node are given up, so that their controllers can replace them.
+
+No kubelet confirms the end of such a pod, and most controllers create no replacement before that. The evidence is the
+NoExecute taint of Kubernetes' node lifecycle controller, or an administrator's taint ``out-of-service``. Every deadline
+follows from timestamps on the nodes, so a new leader keeps to it.
+"""
+
+import enum
+import math
+from collections import Counter
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+
+from scheduler.common.apiserver import timestamps
+from scheduler.controller.lifecycle import patience
+from scheduler.controller.lifecycle.actions import Decide, Step, WakeAt
+from scheduler.controller.lifecycle.views.planning import plan_members
+from scheduler.core.gang import effects, events
+from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.objects import node_selection, nodes, pods, volumes
+from scheduler.inputs.workloads import identities, observed_gangs, operators
+
+REASON = effects.Eviction.NODE_UNREACHABLE
+
+LEAD_S = 3.0
+"""How long before the end of its own toleration a pod is removed. Kubernetes' eviction would cost its Job a retry."""
+
+OUTAGE_SHARE, OUTAGE_NODES = 0.55, 3
+"""With this share and this number of unready nodes, Kubernetes by default takes a zone's failures for a network fault."""
+
+UNCOUNTED = "node.kubernetes.io/exclude-disruption"
+"""The label of nodes that Kubernetes leaves out of that count."""
+
+RETURN_S = 60.0
+"""How long a node that has returned still counts towards an outage. The others need a moment to reconnect too."""
+
+
+class Delay(enum.Enum):
+    """Why Muster has not removed a pod on an unreachable node."""
+
+    DISABLED = enum.auto()
+    """`--dead-node-after` is not set."""
+    STATEFUL = enum.auto()
+    """Its StatefulSet promises that it never runs twice."""
+    UNDECLARED = enum.auto()
+    """Kubernetes has not tainted the node for eviction."""
+    TOLERATED = enum.auto()
+    """Its own toleration for an unreachable node replaces the timeout."""
+    OUTAGE = enum.auto()
+    """So many nodes are not ready that Kubernetes has to evict it first."""
+    IRREPLACEABLE = enum.auto()
+    """Its work would be lost, so Kubernetes has to evict it first."""
+    TIMEOUT = enum.auto()
+    """The node has not been unreachable for long enough."""
+
+
+@dataclass(frozen=True, slots=True)
+class Verdict:
+    """When a pod is removed, in Unix time, and why not sooner."""
+
+    delay: Delay
+    at: float = math.inf
+
+
+@dataclass(slots=True, eq=False)
+class LostPods:
+    """Follows the pods on unreachable nodes. It goes by node, because a gang that has ended may still have such a pod.
+
+    Attributes
+    ----------
+    after_s : float
+        How long a node must have been unreachable, or 0 if no pod is ever removed.
+    next_due : float
+        The loop time at which `step` must run next, or infinity.
+    """
+
+    cache: caches.ClusterCache
+    after_s: float
+    wall_clock: Callable[[], float]
+    next_due: float = field(default=-math.inf, init=False)
+    _unreachable: set[str] = field(default_factory=set, init=False)
+    _verdicts: dict[str, Verdict] = field(default_factory=dict, init=False)
+    _requested: set[str] = field(default_factory=set, init=False)
+    _interrupted: list[str] = field(default_factory=list, init=False)
+
+    def __post_init__(self) -> None:
+        store = self.cache.store
+        self._unreachable = {node.name for node in store["nodes"].values() if _is_declared_lost(node)}
+        self._interrupted = [pod.uid for pod in store["pods"].values() if pod.disrupted == REASON.value]
+        self.cache.listen(self.take)
+
+    def take(self, change: mirror.Change) -> None:
+        """Note a watch event about an unreachable node, or about one of its pods."""
+        if change.kind == "nodes":
+            name = change.key[1]
+            if change.after is not None and _is_declared_lost(change.after):
+                self._unreachable.add(name)
+                self.next_due = -math.inf
+            elif name in self._unreachable:
+                self._unreachable.remove(name)
+                self._requested.difference_update(pod.uid for pod in self.cache.indexed.on_node(name))
+                self.next_due = -math.inf
+        elif change.kind == "pods" and change.after is not None and change.after.node in self._unreachable:
+            self.next_due = -math.inf
+
+    def verdict(self, pod: pods.Pod) -> Verdict:
+        """Return when Muster removes a pod whose node has stopped reporting."""
+        return self._verdicts.get(pod.uid) or self._exemption(pod) or Verdict(Delay.UNDECLARED)
+
+    def may_remove(self, pod: pods.Pod) -> bool:
+        """Return whether Muster removes a pod, whatever it tolerates, once its silent node is out of service."""
+        return bool(self.after_s) and pod.owner.kind != "StatefulSet" and self._is_in_gang(pod)
+
+    def step(self, now: float) -> Step[None]:
+        """Request the removal of the pods whose time has come, and have the other gangs report what they wait for."""
+        if now < self.next_due:
+            return
+        today, before, lost = self.wall_clock(), self._verdicts, list(self._on_unreachable_nodes())
+        outages = self._zones_in_outage(today) if lost else set()
+        self._verdicts = {pod.uid: self._evaluate(pod, node, _zone(node) in outages, today) for pod, node in lost}
+        self._requested &= self._verdicts.keys()
+        due: dict[str, list[str]] = {}
+        for pod in [*self._take_interrupted(), *(pod for pod, _ in lost)]:
+            gang, verdict = self.cache.gang_of(pod), self._verdicts.get(pod.uid)
+            if gang is None or pod.uid in self._requested:
+                continue
+            if verdict is None or verdict.at <= today:
+                self._requested.add(pod.uid)
+                due.setdefault(gang.key, []).append(pod.uid)
+            elif verdict != before.get(pod.uid):
+                yield WakeAt(gang, now)
+        # The end of an outage changes nothing on these nodes, so it has to be polled for.
+        waits = [min(each.at - today, patience.RENEW_S) for each in self._verdicts.values() if each.at > today]
+        self.next_due = now + min(waits, default=math.inf)
+        for key, uids in due.items():
+            yield Decide(events.EvictionRequested(key, REASON, pods=tuple(uids)))
+
+    def _on_unreachable_nodes(self) -> Iterator[tuple[pods.Pod, nodes.Node]]:
+        for node in (self.cache.store["nodes"]["", name] for name in sorted(self._unreachable)):
+            left = (pod for pod in self.cache.indexed.on_node(node.name) if pod.deleting or not pod.finished)
+            yield from ((pod, node) for pod in left if self._is_in_gang(pod))
+
+    def _take_interrupted(self) -> list[pods.Pod]:
+        """Return, once, the pods that an earlier leader began to remove before their node returned.
+
+        Their Job may have stopped tracking them, and would not see them finish.
+        """
+        begun, self._interrupted = filter(None, map(self.cache.pod_of, self._interrupted)), []
+        return [pod for pod in begun if self.after_s and not (pod.deleting or pod.node in self._unreachable)]
+
+    def _is_in_gang(self, pod: pods.Pod) -> bool:
+        """Return whether Muster has placed a pod, or schedules the devices of its workload, as for a launcher."""
+        if pod.ungated:
+            return True
+        gang = self.cache.gang_of(pod)
+        return gang is not None and self.cache.managed(pod.namespace) and self._uses_devices(identities.base(gang))
+
+    def _uses_devices(self, gang: observed_gangs.Identity) -> bool:
+        members = self.cache.gangs.members(gang.key)
+        if any(pod.ungated or pod.uid in self.cache.plans.planned for pod in members):
+            return True
+        if not operators.of(gang).has_templates or all(pod.has_devices for pod in members):
+            return False
+        try:  # A JobSet that restarts deletes its other pods, and then waits for this one.
+            stages = operators.of(gang).outline(gang, members, self.cache.gangs.objects)
+        except ValueError:
+            return False
+        return any(part.claims for stage in stages for part in stage.parts)
+
+    def _exemption(self, pod: pods.Pod) -> Verdict | None:
+        if pod.owner.kind == "StatefulSet":
+            return Verdict(Delay.STATEFUL)
+        if pod.tolerates_unreachable_s == math.inf:
+            return Verdict(Delay.TOLERATED)
+        return None if self.after_s else Verdict(Delay.DISABLED)
+
+    def _evaluate(self, pod: pods.Pod, node: nodes.Node, is_outage: bool, today: float) -> Verdict:
+        if node.out_of_service and self.may_remove(pod):  # Kubernetes never evicts a pod that tolerates this taint too.
+            return Verdict(Delay.TIMEOUT, today)
+        if exemption := self._exemption(pod):
+            return exemption
+        since, tolerated_s = timestamps.seconds(node.unreachable_since), pod.tolerates_unreachable_s
+        if is_outage:
+            wait_s = max(self.after_s, node_selection.DEFAULT_TOLERATION_S if tolerated_s is None else tolerated_s)
+            return Verdict(Delay.OUTAGE, since + wait_s if pod.deleting else math.inf)
+        if plan_members.is_lost_for_good(pod) and not pod.deleting:
+            return Verdict(Delay.IRREPLACEABLE)
+        if tolerated_s is not None:
+            return Verdict(Delay.TOLERATED, since + max(0.0, tolerated_s - LEAD_S))
+        return Verdict(Delay.TIMEOUT, since + self.after_s)
+
+    def _zones_in_outage(self, today: float) -> set[tuple[str, ...]]:
+        """Return the zones in which so many nodes are unready that they are more likely cut off than dead.
+
+        Kubernetes then taints no more nodes, or only slowly. It keeps the taints of the first ones, but their pods
+        survive if the fault ends within their toleration.
+        """
+        every = self.cache.store["nodes"].values()
+        counted = [node for node in every if UNCOUNTED not in dict(node.labels)]
+        sizes = Counter(map(_zone, counted))
+        unready = Counter(_zone(node) for node in counted if not node.ready or _has_just_returned(node, today))
+        if not any(node.ready for node in counted):
+            return set(map(_zone, every))
+        return {zone for zone, count in unready.items() if count >= max(OUTAGE_NODES, OUTAGE_SHARE * sizes[zone])}
+
+
+def _is_declared_lost(node: nodes.Node) -> bool:
+    return bool(node.unreachable_since) or (node.silent and node.out_of_service)
+
+
+def _zone(node: nodes.Node) -> tuple[str, ...]:
+    labels = {volumes.ZONE_LABELS[key]: value for key, value in node.labels if key in volumes.ZONE_LABELS}
+    return tuple(labels.get(key, "") for key in volumes.ZONES)
+
+
+def _has_just_returned(node: nodes.Node, today: float) -> bool:
+    """A new node, which becomes ready for the first time, has not returned."""
+    if not node.ready_since or today >= timestamps.seconds(node.ready_since) + RETURN_S:
+        return False
+    return not node.created or timestamps.seconds(node.created) + patience.NODE_S < today

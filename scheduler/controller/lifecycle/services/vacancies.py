@@ -1,0 +1,116 @@
+"""Decides for how long a service keeps the devices of a replica that has ended, and which of them a replacement gets."""
+
+from collections.abc import Sequence
+
+from scheduler.controller.lifecycle import patience, service_records
+from scheduler.controller.lifecycle.context import Context
+from scheduler.controller.lifecycle.services import replica_sizes
+from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
+from scheduler.core.model import gangs
+from scheduler.inputs.objects import kueue, pods
+from scheduler.inputs.workloads import identities, operators, replacements, services
+
+
+def reserve_gang(ctx: Context, gang: TrackedGang, now: float) -> bool:
+    """Like `reserve`, for a gang that has devices, or that was evicted and has its queue position."""
+    identity, machine = gang.workload.identity, ctx.machine
+    is_replica = identity.kind == identities.STANDALONE or operators.of(identity).serves
+    ran = (gang.plan is not None and gang.settled) or gang.evicted_at is not None
+    if is_replica and ran and gang.last_pod and (gang.key in machine.held or gang.key in machine.queue.waiting):
+        return reserve(ctx, gang.key, ctx.all_stages(gang) or [gang.last_pod], now)
+    release(ctx, gang.key)
+    return False
+
+
+def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, partly: bool = False) -> bool:
+    """Start, continue or end the reservation for a replica whose pods are ending; return whether it is in force.
+
+    `partly` means that other pods of the replica still run, so that its service does not lack it yet.
+    """
+    own = services.membership(members[0])
+    if own is None or ctx.overdue.any_of(members) or needs_admission(members[0]):
+        release(ctx, key)
+        return False
+    service, planned = ctx.cache.services[own.service], ctx.cache.plans.planned
+    is_new = key not in ctx.services.vacancies
+    vacancy = ctx.services.vacancies.setdefault(key, service_records.Vacancy(own.service, own.replica, now))
+    ahead = [*dict.fromkeys(ctx.services.vacancies[each].replica for each in ctx.services.vacancies_of(own.service))]
+    turn = ahead.index(vacancy.replica)
+    wanted = (partly or turn < service.lacking(planned)) and not replacements.is_scaled_away(members[0], ctx.objects)
+    # Which of the smaller replicas a larger one needs is known only when it is placed.
+    awaited = replica_sizes.awaited(ctx, service, key)
+    is_next = turn * replica_sizes.of_replica(ctx, key) < awaited and replica_sizes.is_progressing(ctx, service)
+    if not (wanted or awaited) or _has_expired(ctx, vacancy, members, is_next, now):
+        release(ctx, key)
+        return False
+    for replica in service.waiting(planned)[: turn + 1] if is_new else ():
+        if identity := ctx.gang_of(replica.members[0]):
+            ctx.registry.mark(identity)
+    return True
+
+
+def needs_admission(pod: pods.Pod) -> bool:
+    """Return whether Kueue has to admit a pod's replacement first, so that the quota may go to another Workload."""
+    return pod.labels.get(f"{kueue.GROUP}/managed") == "true" or bool(identities.kueue_group_of(pod))
+
+
+def release(ctx: Context, key: str) -> None:
+    ctx.services.vacancies.pop(key, None)
+
+
+def _has_expired(
+    ctx: Context, vacancy: service_records.Vacancy, members: Sequence[pods.Pod], is_next: bool, now: float
+) -> bool:
+    """Advance a vacancy's timers, and return whether its devices have been idle for too long.
+
+    The strategy Recreate waits for the last old pod to end, and a StatefulSet for the pod before to be ready. A resize
+    waits for that too, and `is_next` means that one of its later steps needs these devices.
+    """
+    if any((pod := ctx.cache.pod_of(each.uid)) and not pod.gone for each in members):
+        vacancy.due_at = None
+        return False
+    service = ctx.cache.services[vacancy.service]
+    in_order = service.spec is not None and service.spec.in_order
+    starting = is_next or (in_order and not all(each.ready for each in service.placed(ctx.cache.plans.planned)))
+    if vacancy.gone_at is None:
+        vacancy.gone_at = now
+    if vacancy.due_at is None or starting or (service.terminating and not ctx.overdue.any_of(service.terminating)):
+        vacancy.due_at = now
+    # An earlier pod waits just as long for its own devices, and only then asks for these.
+    turns = 2 if in_order and service.waiting(ctx.cache.plans.planned) else 1
+    return now >= min(vacancy.due_at + turns * patience.REMAKE_S, vacancy.gone_at + patience.OWNER_S)
+
+
+def open_to(ctx: Context, gang: gangs.Gang, any_stage: bool = False) -> list[str]:
+    """Return the gangs whose place a waiting replica may take. Devices that can be used soonest go first."""
+    if not (gang.replica and gang.replica.service):
+        return []
+    choices = []
+    for key in ctx.services.vacancies_of(gang.replica.service):
+        if old := ctx.registry.gangs.get(key):
+            same_stage = any_stage or bool(identities.parents(old.workload.identity)) == bool(gang.parents)
+            if key == gang.name or old.last_pod is None or not same_stage:
+                continue
+            if _returns(ctx, old) and not _waits_for(ctx, old, gang.name):
+                continue
+        members = [old.last_pod, *old.pods] if old and old.last_pod else ctx.services.bypassing[key].values()
+        present = [pod for each in members if (pod := ctx.cache.pod_of(each.uid)) and not pod.gone]
+        if all(pod.deleting for pod in present):
+            unusable = key in ctx.machine.queue.waiting or any(pod.node in ctx.compiled.closed for pod in members)
+            choices.append((unusable, bool(present), key))
+    return [key for *_, key in sorted(choices)]
+
+
+def _returns(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether a replica's pods are recreated as the same gang, which then uses its devices itself."""
+    identity = gang.workload.identity
+    if gang.last_pod and replacements.is_scaled_away(gang.last_pod, ctx.objects):
+        return False
+    return not gang.renamed if identity.kind == identities.STANDALONE else replacements.is_wanted(identity, ctx.objects)
+
+
+def _waits_for(ctx: Context, ended: TrackedGang, other: str) -> bool:
+    """Return whether a StatefulSet recreates a replica that has devices only when the `other` is ready."""
+    spec = ctx.cache.services.spec(ctx.services.vacancies[ended.key].service)
+    is_later = (len(ended.key), ended.key) > (len(other), other)  # They differ only in their ordinals.
+    return spec is not None and spec.in_order and is_later and ended.key in ctx.machine.held

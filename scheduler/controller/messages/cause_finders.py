@@ -1,0 +1,98 @@
+"""The registry of finders: functions that explain a gang's wait with causes the decision machine cannot see.
+
+To add a cause, write a module with a finder and its wording (see `quota_advice`), and list the finder here. If the cause
+can decide a wait, also rank it in `deciding_causes`.
+"""
+
+from collections.abc import Iterable
+
+from scheduler.controller.messages import (
+    activity_messages,
+    charge_messages,
+    companion_advice,
+    cpu_holders,
+    device_holders,
+    empty_domains,
+    eviction_advice,
+    gpu_modes,
+    longer_job_advice,
+    operator_advice,
+    plugin_messages,
+    pod_rule_advice,
+    queue_policy_advice,
+    quota_advice,
+    reservation_advice,
+    retry_advice,
+    service_messages,
+    share_advice,
+    silent_nodes,
+    small_domains,
+    sweep_advice,
+    unavailable_nodes,
+    unplanned_holders,
+    unschedulable_nodes,
+    waits,
+)
+from scheduler.core.model.causes import Cause
+
+REMEDIES: tuple[waits.Finder, ...] = (
+    pod_rule_advice.rules,
+    companion_advice.started_ahead,
+    share_advice.shared_claim,
+    operator_advice.group_minimum,
+    plugin_messages.unserved,
+    silent_nodes.without_devices,
+    operator_advice.assignment,
+    small_domains.too_small,
+    gpu_modes.in_mig_mode,
+    charge_messages.of_gang,
+)
+"""Finders for constraints that narrow a gang's nodes or enlarge its request, for waiting and rejected gangs."""
+
+
+def _remedies(wait: waits.Wait) -> tuple[Cause, ...]:
+    unknown = tuple(quota_advice.unknown_tenant(wait))  # without any quota nothing else helps
+    return *(unknown or find(wait, REMEDIES)), *quota_advice.ignored_label(wait)
+
+
+WAITING: tuple[waits.Finder, ...] = (
+    device_holders.few_suitable,
+    device_holders.unused_claims,
+    device_holders.reserved,
+    device_holders.reserved_slices,
+    service_messages.blocked_rollout,
+    operator_advice.older_replicas,
+    operator_advice.idle_drivers,
+    device_holders.never_enough,
+    device_holders.published_twice,
+    device_holders.own_pods,
+    cpu_holders.beside_free_gpus,
+    unplanned_holders.not_preempted,
+    unplanned_holders.hold_quota,
+    charge_messages.of_tenant,
+    share_advice.rounded_up,
+    gpu_modes.shared_otherwise,
+    empty_domains.counted,
+    reservation_advice.not_reserved,
+    unavailable_nodes.reserved,
+    sweep_advice.behind_later_job,
+    unavailable_nodes.booked,
+    quota_advice.over_share,
+    activity_messages.paused,
+    plugin_messages.bypassed,
+    eviction_advice.not_preempted,
+    longer_job_advice.undisturbed_time,
+    queue_policy_advice.forbidden,
+    eviction_advice.protected,
+    retry_advice.not_moved,
+    unschedulable_nodes.of_waiting,
+    unavailable_nodes.stuck_pods,
+    _remedies,
+)
+
+REJECTED: tuple[waits.Finder, ...] = (unschedulable_nodes.of_rejected, _remedies, empty_domains.of_rejection)
+
+
+def find(wait: waits.Wait, finders: Iterable[waits.Finder]) -> tuple[Cause, ...]:
+    """Run the diagnostic functions `finders`, and return, in order, all causes that they find for a gang being pending."""
+    return tuple(cause for finder in finders for cause in finder(wait))

@@ -1,0 +1,245 @@
+"""Ranks the causes of a wait, and gives each its remedy.
+
+A message has one cause. What lasts until somebody acts comes before what passes by itself, because the gang cannot
+start until the former is gone. A cause without a row here appears only in `kubectl muster explain`.
+"""
+
+from collections.abc import Container, Iterable
+from typing import NamedTuple
+
+from scheduler.core.model import causes, names, reasons
+from scheduler.core.model.causes import Cause, Source
+from scheduler.core.model.reasons import Reason, Rejection
+from scheduler.inputs.workloads import observed_gangs, operators
+
+ANY = frozenset(Reason)
+OF_NODES = ANY - {Reason.QUOTA, Reason.QUEUED, Reason.SLOW}
+OF_CAPACITY = reasons.SHORTAGES | {Reason.DOMAIN, Reason.SEGMENT, Reason.SEARCH_LIMIT}
+OF_USE = OF_CAPACITY | {Reason.QUOTA}
+
+OWN = ""
+"""The wording of the cause includes its remedy, or the time at which it ends."""
+
+MOVE_AHEAD = "have an administrator reorder the queue with kubectl muster priority"
+AFTER_IT = f"wait for that workload, or {MOVE_AHEAD}"
+AFTER_OWNER = "wait for that workload, or have an administrator raise the nominal quota of your tenant"
+
+
+class Rule(NamedTuple):
+    """How a cause appears in a message.
+
+    It can decide only the reasons `among`. If it stands `alone`, the message omits what the gang lacks. A `remedy` of
+    None is that of the reason.
+    """
+
+    among: Container[Reason] = OF_NODES
+    remedy: str | None = OWN
+    alone: bool = False
+
+
+RULES = {
+    # A search has proved that these remedies start the gang.
+    "Offer": Rule(ANY),
+    "NotMoved": Rule(ANY),
+    "RestartForbidden": Rule(ANY),
+    # The gang runs in part, and that part needs attention first.
+    "PodUnhealthy": Rule(ANY),
+    # The gang starts next, unless the pods that it waits for are stuck.
+    "NoticeGiven": Rule(ANY),
+    "AwaitedPodsStuck": Rule(ANY, alone=True),
+    "PodsTerminating": Rule(ANY, "it will start when they are gone"),
+    "AffinityToTerminating": Rule(alone=True),
+    "DaemonsExpected": Rule(ANY),
+    "VolumesDetaching": Rule(ANY),
+    "NodesBeforeReclaim": Rule(),
+    # Waiting does not help.
+    "UnknownTenant": Rule(ANY, alone=True),
+    "TenantLabelIgnored": Rule({Reason.QUOTA}),
+    "NoQuota": Rule(ANY, alone=True),
+    "TenantHasChildren": Rule(ANY, alone=True),
+    "ScaleUpStalled": Rule(ANY),
+    "NodesBeyondLimit": Rule(),
+    "UnseenTopology": Rule(),
+    "OlderPods": Rule(ANY),
+    "EmptyTerm": Rule(alone=True),
+    "PluginBesideDriver": Rule(alone=True),
+    "NoDevicePlugin": Rule(alone=True),
+    "SelectedWithoutGPUs": Rule(alone=True),
+    "SelectedWithoutDriver": Rule(alone=True),
+    "PinnedSpread": Rule(alone=True),
+    "TooFewDomains": Rule(remedy="lower minDomains, or add nodes", alone=True),
+    "NeverEnoughDevices": Rule(remedy="correct the claims' selectors, or add such devices", alone=True),
+    # The gang needs nodes that it may not use. Their finders check that.
+    "NodesUnschedulable": Rule(alone=True),
+    "GPUsUnschedulable": Rule(alone=True),
+    "OwnDomainTooSmall": Rule(alone=True),
+    "DomainsTooSmall": Rule(alone=True),
+    "UnusableDomains": Rule(alone=True),
+    "VolumeNotProvisioned": Rule(alone=True),
+    "PodsKeptApart": Rule({Reason.RESOURCE}),
+    "NodesRefused": Rule(remedy="see the Events of its pods"),
+    "AdvanceReservation": Rule(alone=True),
+    "OwnerWaits": Rule(remedy=AFTER_OWNER, alone=True),
+    "ReservedForGang": Rule(remedy=AFTER_IT, alone=True),
+    "ReservedForPreemptor": Rule(remedy=AFTER_IT, alone=True),
+    "ReservedForMissingPods": Rule(remedy=AFTER_IT, alone=True),
+    "ReservedForFollowers": Rule(remedy=AFTER_IT, alone=True),
+    # Capacity exists, but somebody has to free it.
+    "Advice": Rule(),
+    "RolloutLacksCapacity": Rule(OF_USE, alone=True),
+    "OlderReplicas": Rule(),
+    "RolloutBlocked": Rule(),
+    "PlacedOneByOne": Rule(),
+    "IdleSparkDrivers": Rule(),
+    "PodsStuck": Rule(OF_CAPACITY | {Reason.CLOSED}),
+    "UnusedClaim": Rule(),
+    "UnreleasedClaim": Rule(),
+    "OwnPodOnNode": Rule(),
+    "DevicePluginNodes": Rule(alone=True),
+    "InstanceTypeWithGPUs": Rule(),
+    "NodesUnread": Rule({Reason.TOO_LARGE, Reason.NO_SUCH_DEVICE}),
+    "IgnoredNodes": Rule({Reason.TOO_LARGE, Reason.NO_SUCH_DEVICE, Reason.NO_SUCH_NODE}, "correct these nodes"),
+    "GPUsInMigMode": Rule(),
+    "OtherSharingMode": Rule(),
+    "FitsOnUnschedulable": Rule(),
+    "FitsOnUnschedulableGPUs": Rule(),
+    "QueueBypassed": Rule(OF_CAPACITY, "wait, or have that workload recreated in a managed namespace"),
+    "QueuePolicyForbids": Rule(OF_USE),
+    "HeldByUnplannedPods": Rule(),
+    "QuotaOfUnplannedPods": Rule({Reason.QUOTA}),
+    "NoProspect": Rule(OF_USE),
+    # The gang's own rules.
+    "AntiAffinityToTerminating": Rule(),
+    "FullDomains": Rule(remedy="free capacity there, or relax the topologySpreadConstraints", alone=True),
+    "FullLabelValues": Rule(remedy="free capacity there"),
+    "TopologyKeyMissing": Rule(remedy="label the nodes, or change that key"),
+    "OnePodPerDomain": Rule(remedy="add or free nodes with other values of that label, or relax the rule", alone=True),
+    "TiedToDomain": Rule(),
+    "TiedToCompanion": Rule(),
+    # Why it does not preempt, and what happens meanwhile.
+    "PodPriorityTooLow": Rule(),
+    "OnlyGangsPreempted": Rule(),
+    "NoPreemptionAboveMinimum": Rule(OF_USE),
+    "NoPreemptionWhileStalled": Rule(OF_USE),
+    "PreemptionFutile": Rule(remedy=None),
+    "MinRuntime": Rule(OF_USE),
+    "Cooldown": Rule(OF_USE),
+    "LongerJobsYield": Rule(OF_USE),
+    "ClaimOfSeveralGangs": Rule(remedy="wait for them to end"),
+    "LowerPriorityStays": Rule(OF_USE, "wait for them to end"),
+    "BorrowersStay": Rule(OF_USE, "wait for them to end"),
+    "EvictedAsIdle": Rule(OF_USE),
+    "HeldByPodsWithoutGPUs": Rule(remedy="move those pods and taint the GPU nodes, or request less"),
+    "ReservedGPUs": Rule(remedy="wait until that workload uses or releases them"),
+    "ReservedSlices": Rule(remedy="wait until that workload uses or releases them"),
+    "ShareRoundedUp": Rule(remedy=None),
+    "FewSuitableGPUs": Rule(remedy="wait, or relax its selector"),
+    "TerminatingCounted": Rule(),
+    "NextPodHasQuota": Rule({Reason.QUOTA}, "wait, or add nodes"),
+    "ChargedForBlocked": Rule({Reason.QUOTA}, remedy=None),
+    "QuotaOfBlocked": Rule({Reason.QUOTA}, remedy=None),
+    "BlockedByRequests": Rule(OF_USE),
+    "QuotaLent": Rule(OF_USE, remedy=None),
+    "CoveredInTheWay": Rule(OF_USE, "wait for them to end"),
+    "MustBorrow": Rule({Reason.GPUS, Reason.QUOTA}, remedy=None),
+    "NodesReserved": Rule(OF_CAPACITY),
+    "QuotaReserved": Rule({Reason.QUOTA}, remedy=None),
+    "ReservationDebt": Rule(OF_USE),
+    "BehindLaterJob": Rule({Reason.QUEUED}, remedy=None),
+    "OverFairShare": Rule({Reason.QUEUED}, alone=True),
+    "BehindUnusedQuota": Rule({Reason.QUEUED}, alone=True),
+}
+
+RANKS = {reason: rank for rank, reason in enumerate(RULES)}
+
+CONTINUES = {
+    "NoticeEnds": "NoticeGiven",
+    "HigherPriorityFirst": "NodesReserved",
+    "BehindLaterJob": "ReservedForGang",
+    "TooFewRetries": "NotMoved",
+    "NoPreemptionBeforeRetry": "NodesRefused",
+    "OneAttempt": "NotMoved",
+    "NoController": "NotMoved",
+}
+"""Causes that are no causes of their own, and the cause whose sentence each continues."""
+
+IN_PART = f"if the pods of the Job need not start together, set {names.MIN_MEMBER} on it"
+WAIT = "wait for running workloads to end"
+LEVEL = f"use {names.PREFERRED_LEVEL} instead of a required level"
+
+REMEDIES = {
+    Reason.TOO_LARGE: "request less, or add nodes",
+    Reason.POD_TOO_LARGE: "request less for each pod, or add a larger node",
+    Reason.NO_SUCH_DEVICE: "correct the request, or check the nodes' driver or device plugin",
+    Reason.NO_SUCH_LEVEL: "check the level's spelling, or add it to the nodes as a label",
+    Reason.NO_SUCH_NODE: "correct its nodeSelector or affinity, or label nodes",
+    Reason.TAINTS: "add a toleration, or remove the taint",
+    Reason.CLOSED: "free or add nodes that it may use, or relax that rule",
+    Reason.SHAPE: f"{WAIT}, or use smaller pods",
+    Reason.PARTITION: f"{WAIT}, or request a smaller MIG profile",
+    Reason.PODS: "move other pods off these nodes, or raise the kubelet's maxPods",
+    Reason.DOMAIN: f"wait, or {LEVEL}",
+    Reason.SEGMENT: f"{WAIT}, or use smaller segments or groups",
+    Reason.SPREAD: "relax that rule, or free or add nodes in other domains",
+    Reason.QUOTA: f"{WAIT}, or raise the quota",
+    Reason.QUEUED: f"wait, or {MOVE_AHEAD}",
+    Reason.SEARCH_LIMIT: "Muster will search again when capacity changes",
+    Reason.SLOW: "no action is needed",
+}
+
+PERMANENT_REMEDIES = REMEDIES | {
+    Reason.SHAPE: "use smaller pods, or add nodes",
+    Reason.PARTITION: "request fewer or smaller MIG partitions, or add GPUs",
+    Reason.DOMAIN: f"request less, or {LEVEL}",
+    Reason.SEGMENT: "use smaller segments or groups, or a larger level",
+    Reason.SPREAD: "relax that rule, or add nodes in other domains",
+    Reason.QUOTA: "raise the quota, or request less",
+}
+
+ON_NODES = "if this persists, correct it on those nodes"
+
+OF_SOURCES = {
+    Source.EXISTING_ANTI_AFFINITY: "wait for those pods to end, or move them",
+    Source.EXCLUSIVE_PLACEMENT: "wait for that workload to end, or add nodes in another domain",
+    Source.VOLUMES: "if this persists, check its volumes and their storage driver",
+    Source.NODE_FEATURES: ON_NODES,
+    Source.OWNERSHIP: ON_NODES,
+    Source.HOST_PROGRAMS: ON_NODES,
+}
+"""The remedies for exclusions that the gang's own user cannot relax."""
+
+
+def choose(refusal: Rejection, found: Iterable[Cause]) -> Cause | None:
+    """Return the deciding cause among those `found`, or None if the rejection itself says it best."""
+    able = (each for each in found if each.reason in RULES and refusal.reason in RULES[each.reason].among)
+    return min(able, key=lambda each: RANKS[each.reason], default=None)
+
+
+def could_start_in_part(refusal: Rejection, workload: observed_gangs.ObservedGang) -> bool:
+    """Return whether a Job is too large only as a gang. Without Muster its pods would start separately."""
+    gang = workload.gang if operators.of(workload.identity).uniform else None
+    return refusal.reason is Reason.TOO_LARGE and gang is not None and gang.minimum == gang.size > 1
+
+
+def remedy(refusal: Rejection, workload: observed_gangs.ObservedGang | None = None) -> str:
+    """Return the remedy for a rejection."""
+    if refusal.fact("Companions", "count"):
+        return OWN
+    if workload is not None and could_start_in_part(refusal, workload):
+        return f"add nodes, or {IN_PART}"
+    if refusal.permanent:
+        return PERMANENT_REMEDIES.get(refusal.reason, REMEDIES[Reason.TOO_LARGE])
+    if workload and workload.gang and refusal.fact("BehindQuota", "tenant") not in (None, workload.gang.tenant):
+        return AFTER_OWNER  # No priority takes another tenant's quota.
+    if refusal.reason is Reason.CLOSED:
+        return _of_exclusion(refusal)
+    return REMEDIES.get(refusal.reason, f"{WAIT}, or request less")
+
+
+def _of_exclusion(refusal: Rejection) -> str:
+    if causes.TOO_FEW_NODES in refusal.causes:
+        return "restore or add nodes"
+    if not any(cause.reason in ("Excluded", "AllExcluded") for cause in refusal.causes):
+        return "wait, or free capacity on the nodes that it may use"
+    by_source = (words for source, words in OF_SOURCES.items() if refusal.comes_from(source))
+    return next(by_source, REMEDIES[Reason.CLOSED])

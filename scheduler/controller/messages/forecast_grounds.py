@@ -1,0 +1,34 @@
+"""Decide whether a start time forecast is reliable. Forecasts assume an end even for gangs without run time data."""
+
+import math
+from collections.abc import Iterable, Mapping
+
+import numpy as np
+
+from scheduler.core.gang import state_views
+from scheduler.core.model import node_constraints
+from scheduler.core.snapshot import node_masks
+
+
+def founded(state: state_views.StateView, waiting: Iterable[str], ending: Mapping[str, float]) -> set[str]:
+    """Return the waiting gangs whose start time forecast is reliable.
+
+    That requires run time estimates for at least half of the gang pods on their eligible nodes. `ending` has the
+    running gangs whose end is already determined. Those that never end (infinity) are not counted.
+    """
+    fleet = state.scoring.topology
+    lead = np.zeros(len(fleet.nodes), dtype=np.int64)
+    for holding in state.held:
+        if ending.get(holding.gang.name) != math.inf:
+            known = holding.gang.name in ending or state.runs.can_estimate(holding.gang)
+            np.add.at(lead, [grant.node for grant in holding.placement.grants], 1 if known else -1)
+    judged: dict[frozenset[node_constraints.NodeConstraints], bool] = {}
+
+    def has_grounds(name: str) -> bool:
+        gang = state.queue.waiting[name].gang
+        asked = node_masks.asked_by(gang)
+        if asked not in judged:
+            judged[asked] = int(lead[node_masks.of_any_pod(fleet, gang).lasting].sum()) >= 0
+        return judged[asked]
+
+    return set(filter(has_grounds, waiting))

@@ -1,0 +1,34 @@
+"""Explains a wait for resumable jobs that will yield once their undisturbed time is over."""
+
+from collections.abc import Iterator
+
+from scheduler.common.apiserver import timestamps
+from scheduler.controller.messages import eviction_advice, waits, wording
+from scheduler.core.gang.queries import longer_jobs, placing
+from scheduler.core.gang.queries.trials import Trial
+from scheduler.core.model import gangs, reasons
+from scheduler.core.model.causes import Cause
+
+wording.define(
+    LongerJobsYield=lambda ends: (
+        "it can preempt much longer resumable jobs, but only after they have run for at least an hour: "
+        + reasons.some([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], eviction_advice.NAMED)
+    )
+)
+
+
+@waits.when(eviction_advice.LACKS_CAPACITY | {reasons.Reason.QUOTA})
+def undisturbed_time(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield a cause if a gang would fit without the jobs that yield to it after their undisturbed time."""
+    machine = wait.machine
+    if not (machine.config.preempt and machine.held.resumable) or wait.refusal.permanent or wait.refusal.ends_soon:
+        return
+    if wait.is_far_back or gang.name in machine.notices.postponed:
+        return
+    if not (times := longer_jobs.yielding_times(machine, gang)):
+        return
+    if later := sorted((at, name) for name, at in times.items() if at > machine.now):
+        context = machine.eviction_context(machine.now)
+        after = Trial(machine, [context.running(machine.held[name].gang) for name in times]).view
+        if after.ledger.allows(gang) and placing.fits(after, after.capacity.open_to(gang), gang):
+            yield Cause.of("LongerJobsYield", ends=tuple((name, round(wait.epoch_s + at)) for at, name in later))

@@ -1,0 +1,80 @@
+"""Find tenant-related causes of a wait: an unknown tenant, an exceeded fair share, or an ignored tenant label."""
+
+from collections.abc import Iterator
+
+from scheduler.controller.messages import waits, wording
+from scheduler.core.gang import state_views
+from scheduler.core.gang.parts import queues
+from scheduler.core.gang.parts.reserved_capacity import Purpose
+from scheduler.core.gang.queries import exclusions
+from scheduler.core.gang.tenants import tenant_trees
+from scheduler.core.model import causes, gangs, names, reasons
+from scheduler.core.model.causes import Cause
+from scheduler.inputs.workloads import operators, outlines
+
+wording.define(
+    UnknownTenant="--quotas names no tenant {tenant}: add it there, or choose another with the label " + names.TENANT,
+)
+
+OUTRANKED = reasons.SHORTAGES | {
+    reasons.Reason.QUOTA,
+    reasons.Reason.QUEUED,
+    reasons.Reason.CLOSED,
+    reasons.Reason.DOMAIN,
+}
+"""Rejection reasons that can result from other borrowers going first."""
+
+
+@waits.when({reasons.Reason.QUOTA})
+def unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield a cause if a `--quotas` file is used, and neither it nor a Tenant object defines the gang's tenant."""
+    ledger = wait.machine.ledger
+    if gang.tenant not in ledger.quotas and (
+        not ledger.tree.has_tenant_objects or tenant_trees.FILE in ledger.tree.nodes
+    ):
+        yield Cause.of("UnknownTenant", tenant=gang.tenant)
+
+
+@waits.when(OUTRANKED)
+def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield a cause if the tenant label of the pods or their owner is ignored, because the namespace may not use it."""
+    identity = wait.workload.identity
+    namespace, owner = identity.namespace, operators.of(identity).described(identity, wait.objects)
+    labelled = outlines.labels(owner), *(member.pod.labels for member in wait.workload.members)
+    labels = {each.get(names.TENANT) or gang.tenant for each in labelled}
+    for label in sorted(labels - {gang.tenant, wait.cache.tenant(namespace)})[:1]:
+        if not wait.cache.may_name(namespace, label):
+            yield Cause.of("TenantLabelIgnored", label=label, namespace=namespace, tenant=gang.tenant)
+
+
+@waits.when(OUTRANKED)
+def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Report if a pending gang must borrow quota, and fair sharing puts another tenant first for the same GPU models."""
+    machine, ledger = wait.machine, wait.machine.ledger
+    if not ledger.tree.has_tenant_objects or gang.name not in machine.queue.waiting or ledger.entitled(gang):
+        return
+    if causes.TOO_FEW_NODES in wait.refusal.causes:  # Its turn would not help it.
+        return
+    if not ledger.allows(gang) and ledger.scope(gang).node == gang.tenant:
+        return
+    if _is_behind_own_tenant(machine, machine.queue.waiting[gang.name]):
+        return
+    heads = (entry.gang for shape in machine.queue.shapes.values() if (entry := shape.head()) is not None)
+    models = ledger.usable(gang)
+    rivals = (each for each in heads if each.priority == gang.priority and each.tenant != gang.tenant)
+    for other in (each for each in rivals if not ledger.entitled(each)):
+        ahead = ledger.goes_before(other, gang, machine.now) and not (
+            models and models.isdisjoint(ledger.usable(other))
+        )
+        if ahead and (ledger.allows(other) or ledger.scope(other).node != other.tenant):
+            own, rival = (side[-1] for side in ledger.tree.sides(gang.tenant, other.tenant))
+            own_share, rival_share = (ledger.shares.share(ledger.use, each, machine.now) for each in (own, rival))
+            yield Cause.of("OverFairShare", tenant=own) if own_share > rival_share else Cause("BehindUnusedQuota")
+            return
+
+
+def _is_behind_own_tenant(state: state_views.StateView, entry: queues.Waiting) -> bool:
+    """Return whether nodes or quota are reserved against a gang for another one of its tenant, which then goes first."""
+    nodes = exclusions.against(state, entry.gang, entry.key).of(Purpose.STARVING)
+    quota = exclusions.starving_quota_against(state, entry)
+    return any(each.owner.tenant == entry.gang.tenant for each in (*nodes, quota) if each)

@@ -1,0 +1,229 @@
+"""Finds the unschedulable nodes and GPUs that a gang selects, and whether it waits because of them."""
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+
+import numpy as np
+
+from scheduler.controller.lifecycle import patience
+from scheduler.controller.lifecycle.views.capacity import starting_nodes
+from scheduler.controller.messages import gang_messages, health_messages, unavailable_nodes, waits, wording
+from scheduler.core.gang import state_views
+from scheduler.core.gang.diagnosis import probes
+from scheduler.core.gang.queries import placing
+from scheduler.core.model import causes, gangs, node_constraints, reasons
+from scheduler.core.model.causes import Cause
+from scheduler.core.placement.feasibility import node_capacity
+from scheduler.core.snapshot import node_masks
+from scheduler.inputs.cluster import fleet
+from scheduler.inputs.cluster.fleet import Exclusion
+
+NAMED = 2
+"""The maximum number of nodes listed in a message."""
+
+PLAIN = re.compile(r"[\w./:=-]+")
+"""Matches the entries of an annotation that are safe to paste into a shell."""
+
+TRIED = 3
+"""The maximum number of reasons whose nodes are tried separately. Each costs a search."""
+
+REMEDIES = {
+    Exclusion.DELETED: "add a node",
+    Exclusion.NOT_READY: "repair or replace the node",
+    Exclusion.CORDONED: "run kubectl uncordon {node}",
+    Exclusion.TAINTED: "add a toleration, or remove the taint",
+    Exclusion.NO_DEVICES: "check the GPU driver there",
+    Exclusion.UNHEALTHY: "repair it, or run {overrule}",
+}
+
+
+STARTING = "new nodes take a few minutes to start, so no action is needed"
+
+
+def are_starting(wait: waits.Wait, nodes: Iterable[str]) -> bool:
+    """Return whether an autoscaler has only just added all of some nodes."""
+    since_s, live = wait.epoch_s + wait.machine.now - patience.NODE_S, wait.cache.live
+    is_new = (starting_nodes.is_new(live.node(name), since_s) for name in nodes)
+    return bool(wait.cache.admission.autoscaler) and all(is_new)
+
+
+def state(nodes: Sequence[str], why: str, kind: Exclusion, only: str = "") -> str:
+    """Format why nodes are unschedulable. `only` is a selector that no other node matches."""
+    several = len(nodes) > 1
+    which = f"{'each of the nodes' if several else 'node'} {reasons.some(nodes, NAMED)}"
+    which += f", the only {'ones' if several else 'one'} with {only}," if only else ""
+    return f"{which} is excluded ({why})" if kind is Exclusion.NO_DEVICES else f"{which} {why}"
+
+
+def remedy(nodes: Sequence[str], kind: Exclusion, machine: state_views.StateView, live: fleet.Fleet) -> str:
+    """Format what makes nodes with the same reason schedulable again."""
+    node = "NODE" if len(nodes) > NAMED else " ".join(nodes)
+    if kind is not Exclusion.UNHEALTHY:
+        return REMEDIES[kind].format(node=node)
+    # The command overwrites the annotation, so it has to repeat what is overruled already.
+    ignored = sorted({signal for each in map(live.node, nodes) if each for signal in each.ignored_signals})
+    overrule = ",".join(
+        [health_messages.overrule(node, machine.faults.signals.get(nodes[0], ())), *filter(PLAIN.fullmatch, ignored)]
+    )
+    return REMEDIES[kind].format(overrule=overrule)
+
+
+def describe(nodes: Sequence[str], why: str, kind: Exclusion, cure: str, only: str = "") -> str:
+    return f"{state(nodes, why, kind, only)}; {cure}"
+
+
+def _gpus(count: int, nodes: Sequence[str], why: str) -> str:
+    which = f"{reasons.counted(count, 'GPU')} of {reasons.some(nodes, NAMED)} {'is' if count == 1 else 'are'}"
+    return f"{which} unschedulable ({why}); have an administrator restore {'it' if count == 1 else 'them'}"
+
+
+wording.define(
+    NodesUnschedulable=describe,
+    OtherNodesUnschedulable=describe,
+    NodesUnread=describe,
+    FitsOnUnschedulable=lambda nodes, why, kind, cure: f"{describe(nodes, why, kind, cure)}, or wait",
+    GPUsUnschedulable=_gpus,
+    FitsOnUnschedulableGPUs=lambda count, nodes, why: f"{_gpus(count, nodes, why)}, or wait",
+    OtherGPUsUnschedulable=_gpus,
+    IgnoredNodes="{nodes}",
+)
+
+
+def of_waiting(wait: waits.Wait) -> Iterator[Cause]:
+    """Yield a cause for each reason that makes nodes or GPUs unschedulable which a waiting gang selects."""
+    compiled, gang = wait.compiled, wait.gang
+    if wait.refusal.reason in unavailable_nodes.NOT_FOR_CAPACITY:
+        return
+    if gang is not None and (compiled.closed or compiled.closed_gpus_at):
+        topology, row = compiled.topology, compiled.topology.row
+        selected = {each: node_masks.admitted(topology, each).selected for each in node_masks.asked_by(gang)}
+        nodes = [
+            node
+            for node in compiled.closed
+            if node in row and topology.gpus[row[node]]
+            if any(mask[row[node]] and compiled.closes(node, each) for each, mask in selected.items())
+        ]
+        yield from _of_nodes(wait, gang, nodes)
+        yield from _of_gpus(
+            wait, (at for at in compiled.closed_gpus_at if any(mask[row[at[0]]] for mask in selected.values()))
+        )
+    yield from _ignored(compiled)
+
+
+def of_rejected(wait: waits.Wait) -> Iterator[Cause]:
+    """Yield causes for the nodes whose devices Muster cannot read, and which might hold a rejected gang."""
+    compiled = wait.compiled
+    if wait.refusal.reason is not reasons.Reason.QUOTA:
+        for why, nodes in by_reason(each for each in compiled.closed.items() if each[0] in compiled.flawed):
+            yield Cause.of(
+                "NodesUnread",
+                nodes=nodes,
+                why=why,
+                kind=Exclusion.NO_DEVICES,
+                cure=REMEDIES[Exclusion.NO_DEVICES],
+                only="",
+            )
+        yield from _ignored(compiled)
+
+
+def by_reason(found: Iterable[tuple[str, str]]) -> list[tuple[str, tuple[str, ...]]]:
+    """Group pairs of a node and a reason by the reason, the most frequent first."""
+    groups: dict[str, list[str]] = {}
+    for node, why in sorted(found):
+        groups.setdefault(why, []).append(node)
+    return sorted(((why, tuple(nodes)) for why, nodes in groups.items()), key=lambda each: -len(each[1]))
+
+
+def _ignored(compiled: fleet.Compiled) -> Iterator[Cause]:
+    if compiled.rejected:
+        yield Cause.of("IgnoredNodes", nodes=wording.clause(gang_messages.left_out(compiled)))
+
+
+def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iterator[Cause]:
+    live, needed = wait.cache.live, set(_needed(wait, gang, _usable(wait, gang, closed)))
+    for why, nodes in by_reason((node, wait.compiled.closed[node]) for node in closed):
+        kind = live.exclusion(nodes[0])
+        own = tuple(node for node in nodes if node in needed)
+        cure = remedy(own or nodes, kind, wait.machine, live)
+        if kind in (Exclusion.NOT_READY, Exclusion.NO_DEVICES) and are_starting(wait, own or nodes):
+            cure = STARTING
+        if kind is Exclusion.CORDONED and all(map(_has_only_wildcard, node_masks.asked_by(gang))):
+            cure += f", or tolerate {node_constraints.CORDON} by its key"
+        if not own:
+            yield Cause.of("OtherNodesUnschedulable", nodes=nodes, why=why, kind=kind, cure=cure, only="")
+        elif wait.refusal.reason in reasons.SHORTAGES:  # The end of other gangs would help too.
+            yield Cause.of("FitsOnUnschedulable", nodes=own, why=why, kind=kind, cure=cure)
+        else:
+            yield Cause.of(
+                "NodesUnschedulable", nodes=own, why=why, kind=kind, cure=cure, only=_only(wait.refusal, own)
+            )
+
+
+def _has_only_wildcard(pod: node_constraints.NodeConstraints) -> bool:
+    return pod.tolerated_keys() & {"", node_constraints.CORDON} == {""}
+
+
+def _needed(wait: waits.Wait, gang: gangs.Gang, usable: Sequence[str]) -> Sequence[str]:
+    """Return the unschedulable nodes that the gang waits for.
+
+    Nodes are usually tainted or deleted on purpose, so those count only if the gang has nowhere else to go.
+    """
+    refusal, on_purpose = wait.refusal, (Exclusion.TAINTED, Exclusion.DELETED)
+    down = [node for node in usable if refusal.confined or wait.cache.live.exclusion(node) not in on_purpose]
+    snapshot = wait.machine.snapshot
+    with_free = [node for node in down if snapshot.gpu_free[snapshot.topology.row[node]].any()]
+    groups = [nodes for _, nodes in by_reason((node, wait.compiled.closed[node]) for node in with_free)]
+    # One remedy that suffices is better than the first of several.
+    for nodes in (*groups[:TRIED], tuple(with_free)) if len(groups) > 1 else groups:
+        if _fits_with(wait, gang, nodes):
+            return nodes
+    # With the reason `TAINTS`, the rejection itself names the taints to tolerate.
+    too_few = causes.TOO_FEW_NODES in refusal.causes and refusal.reason is not reasons.Reason.TAINTS
+    return (down or usable) if too_few else ()
+
+
+def _of_gpus(wait: waits.Wait, closed: Iterable[tuple[str, str]]) -> Iterator[Cause]:
+    for why, each in by_reason(closed):
+        nodes = tuple(dict.fromkeys(each))
+        if causes.TOO_FEW_NODES in wait.refusal.causes:
+            yield Cause.of("GPUsUnschedulable", count=len(each), nodes=nodes, why=why)
+        elif wait.refusal.resource == "GPUs" and not wait.refusal.level and 0 < wait.refusal.missing <= len(each):
+            yield Cause.of("FitsOnUnschedulableGPUs", count=len(each), nodes=nodes, why=why)
+        else:
+            yield Cause.of("OtherGPUsUnschedulable", count=len(each), nodes=nodes, why=why)
+
+
+def _only(refusal: reasons.Rejection, nodes: Sequence[str]) -> str:
+    """Return the gang's node selector if it matches just these nodes, else ""."""
+    selector: node_constraints.NodeConstraints | None = refusal.fact("Selected", "nodes")
+    return str(selector) if refusal.fact("Selected", "count") == len(nodes) else ""
+
+
+def _usable(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> list[str]:
+    """Return the nodes that could hold a pod of the gang if they were schedulable and empty."""
+    if not nodes:
+        return []
+    probe = probes.Probe(wait.machine, gang)
+    asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
+    pods = probe.when_empty(*(each.with_nodes(lambda own: own.lasting) for each in asked))
+    return [node for node in nodes if node in probe.fleet.row and pods[probe.fleet.row[node]]]
+
+
+def _fits_with(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> bool:
+    """Return whether a waiting gang, or one more pod of a running gang, would fit if these nodes were schedulable."""
+    machine, refusal = wait.machine, wait.refusal
+    entry, topology = machine.queue.waiting.get(refusal.gang), machine.scoring.topology
+    rows = [topology.row[node] for node in nodes]
+    too_few = refusal.resource == "GPUs" and refusal.missing > topology.gpus[rows].sum()
+    if entry is not None and too_few and not wait.loans:
+        return False
+    free = machine.capacity.open_to(gang, wait.loans).copy()
+    for row in rows:
+        free.set_up(row, True)
+    if entry is not None:
+        return placing.has_capacity(machine, free, probes.Probe(machine, entry.gang, entry).asked)
+    # The running pods may tie the gang to the domain that its rejection names.
+    domain = node_masks.rows_of(topology, refusal.nearest) or slice(None)
+    within = np.intersect1d(rows, np.arange(len(topology.nodes))[domain])
+    demands = (machine.scoring.demand(role.request) for role in gang.roles)
+    return any(node_capacity.pods_that_fit(free, pod)[within].any() for pod in demands)

@@ -1,0 +1,119 @@
+"""Message templates for the causes and remedies of a `Verdict`."""
+
+from collections.abc import Sequence
+
+from scheduler.controller.messages import wording
+from scheduler.core.model import devices
+from scheduler.core.model.causes import Cause
+from scheduler.core.model.reasons import counted, some
+
+NAMED = 2
+"""The maximum number of tenants or workloads listed in a message."""
+
+COMPLETE = frozenset({"OverLimit", "SharedLimit", "NotLentBy"})
+"""The causes that include what the gang lacks."""
+
+FOR_ADMINISTRATORS = frozenset({"RaiseLimit", "RaiseQuota", "Lend", "EnablePreemption"})
+
+
+def remedies(alternatives: Sequence[Cause]) -> str:
+    """Format what the gang's user can do, and then what an administrator can."""
+    own = [wording.describe([each]) for each in alternatives if each.reason not in FOR_ADMINISTRATORS]
+    theirs = " or ".join(wording.describe([each]) for each in alternatives if each.reason in FOR_ADMINISTRATORS)
+    return ", or ".join([*own, f"have an administrator {theirs}"] if theirs else own)
+
+
+def _number(milli: int) -> str:
+    return f"{milli / devices.WHOLE_GPU_MILLI:g}"
+
+
+def _gpus(milli: int, model: str = "") -> str:
+    return f"{_number(milli)} {model and f'{model} '}GPU{'s' * (milli != devices.WHOLE_GPU_MILLI)}"
+
+
+def _tenants(names: Sequence[str]) -> str:
+    return f"tenant{'s' * (len(names) > 1)} {some(names, NAMED)}"
+
+
+def _do_not_lend(names: Sequence[str]) -> str:
+    return f"{_tenants(names)} {'do' if names[1:] else 'does'} not lend"
+
+
+def _over_limit(tenant: str, child: str, model: str, used: int, most: int, need: int) -> str:
+    who = f"tenant {tenant}, to which {child} belongs," if child else f"tenant {tenant}"
+    uses = f"is already using {_number(used)} of" if used else "may use"
+    return f"it needs {_gpus(need, model)}, and {who} {uses} at most {_gpus(most, model)}"
+
+
+def _not_lent(tenants: Sequence[str], model: str, need: int, left: int, ever: bool) -> str:
+    gets = f"can get only {_number(left)}" if left else "can get none"
+    when = " even in an empty cluster" * ever
+    return (
+        f"it needs {_gpus(need, model)} and {gets}{when}, "
+        f"because {_do_not_lend(tenants)} {'their' if tenants[1:] else 'its'} unused quota"
+    )
+
+
+def _must_borrow(tenant: str, used: int, nominal: int, need: int, gangs: Sequence[str]) -> str:
+    if not used:
+        return (
+            f"it has to borrow GPUs, because it needs {_gpus(need)} and the quota of tenant {tenant} is "
+            f"{_number(nominal)}"
+        )
+    holders = f" for {some(gangs, NAMED)}" if gangs else ""
+    needs = f"it needs {_number(need)}, while " if used < nominal else ""
+    return (
+        f"it has to borrow GPUs, because {needs}tenant {tenant} has a quota of {_gpus(nominal)} and is using "
+        f"{_number(used)}{holders}"
+    )
+
+
+def _blocked_by_requests(tenants: Sequence[str], resources: Sequence[str], is_charged: bool) -> str:
+    what = " and ".join("CPU" if each == "cpu" else each for each in resources)
+    remedy = "have them request less" if is_charged else "have an administrator set --charge=blocked"
+    return (
+        f"pods of {_tenants(tenants)} make free GPUs unusable, because they request more {what} per GPU than the "
+        f"nodes have; wait for them to end, or {remedy}"
+    )
+
+
+wording.define(
+    ", ",
+    OverLimit=_over_limit,
+    SharedLimit=lambda tenant, causes: f"{wording.describe(causes)}, although {tenant} itself has enough quota",
+    HeldBy=lambda gangs: f"for {some(gangs, NAMED)}",
+    NotLentBy=_not_lent,
+    FreeButNotLent=lambda gpus, tenants: f"{_do_not_lend(tenants)} {gpus} of the free GPUs",
+)
+
+
+def _covered_in_the_way(tenant: str, borrowers: Sequence[str]) -> str:
+    if not borrowers:
+        return (
+            f"tenant {tenant} has enough quota for it, but the nodes are used by other tenants' workloads that are "
+            "within their own quotas"
+        )
+    return (
+        f"tenant {tenant} has enough quota for it, but taking back the GPUs borrowed by {_tenants(borrowers)} would "
+        "not free enough; the other workloads on those nodes are within their quotas, and Muster may not evict "
+        "enough of them"
+    )
+
+
+wording.define(
+    MustBorrow=_must_borrow,
+    QuotaLent=lambda tenant, borrowers: (
+        f"tenant {tenant} has enough quota for it, but {_tenants(borrowers)} {'have' if borrowers[1:] else 'has'} "
+        "borrowed GPUs"
+    ),
+    CoveredInTheWay=_covered_in_the_way,
+    BlockedByRequests=_blocked_by_requests,
+    QuotaAndCapacity="more quota alone would not start it, because the nodes do not have enough free capacity for it either",
+    WaitForEnds="wait for running workloads to end",
+    WaitForGangs=lambda gangs: f"wait for {some(gangs, NAMED)} to end",
+    RequestLess="request less",
+    RaiseQuota="raise the quota",
+    RaiseLimit=lambda tenant, model, gpus: f"raise that limit by {counted(gpus, f'{model} GPU' if model else 'GPU')}",
+    Lend=lambda tenants: f"raise the lendingLimit of {some(tenants, NAMED)}",
+    EnablePreemption="enable preemption (--preempt execute)",
+)

@@ -1,0 +1,231 @@
+"""Waits until no other claim holds the devices of a plan.
+
+The decision machine frees a gang's devices immediately, but they stay allocated in the API until the last pod is gone.
+New claims are written only after that, so no device is ever in two claims. The wait also covers preemption victims that
+block a pod's node in other ways, because the rest of the gang would otherwise start without that pod.
+"""
+
+import asyncio
+import math
+import time
+from collections.abc import Awaitable, Callable
+
+from scheduler.common.apiserver import timestamps
+from scheduler.controller.lifecycle import overdue_pods
+from scheduler.controller.lifecycle.views.planning import occupied_devices, plugin_capacity
+from scheduler.controller.lifecycle.views.planning.occupied_devices import Holder
+from scheduler.controller.messages import plugin_messages
+from scheduler.inputs.cluster import caches
+from scheduler.inputs.node_rules import inter_pod_affinity
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import identities, operators, plans
+
+WAIT_S = 90.0
+"""The minimum time to wait for terminating pods, and also how long to wait past their deletion deadline."""
+
+LONG_S = 35.0
+"""If a blocking pod has more grace period left than this, other devices are tried at once. The usual period is 30 s."""
+
+POLL_S = 0.05
+LATE_POLL_S = 1.0
+
+
+COMPETITOR_S = 1.0
+"""The time that kube-scheduler needs to bind a pod that was waiting for devices which have just become free."""
+
+UNADMITTED = 2
+"""With this many pods on their way to a node, further gangs wait for its kubelet, which may reject every pod."""
+
+ADMISSION_S = 2.0
+"""The longest time that a gang waits for a kubelet to admit the pods of other gangs, once one of them is bound."""
+
+BINDING_S = 8.0
+"""The longest time that it waits for that binding, which is slowest in a burst."""
+
+
+class Taken(Exception):
+    """Device plugin resources that a plan needs are taken or unusable. Nothing of the plan has been written."""
+
+
+async def claim_plugin_devices(cache: caches.ClusterCache, new: plans.Plan) -> None:
+    """Wait until a plan's pods fit their nodes' device plugin capacity, and from then on count them against it.
+
+    Competing pods that Muster does not manage go first, because kube-scheduler would bind them between the gang's pods.
+
+    Raises
+    ------
+    Taken
+    TimeoutError
+    """
+    if plugin_capacity.has_competitor(cache, new):
+        await asyncio.sleep(COMPETITOR_S)
+        cache.store.catch_up()
+    await _await_admissions(cache, new)
+    while (shortage := next(plugin_capacity.shortages(cache, new), None)) is not None:
+        if not shortage.passing:
+            raise Taken(plugin_messages.taken(shortage))
+        await wait(cache, new)
+    for pod in new.pods:
+        cache.live.plugins.begin_ungating(pod.uid, pod.node)
+
+
+async def _await_admissions(cache: caches.ClusterCache, new: plans.Plan) -> None:
+    """Wait until each node that is receiving a burst of pods has admitted one. Raise `Taken` if it rejects one."""
+    loop = asyncio.get_running_loop()
+    end, bound_by = loop.time() + ADMISSION_S, loop.time() + BINDING_S
+    for ahead in [uids for uids in plugin_capacity.unadmitted(cache, new) if len(uids) >= UNADMITTED]:
+        while there := [pod for pod in map(cache.pod_of, ahead) if pod is not None]:
+            if rejected := next((pod for pod in there if pod.rejected), None):
+                raise Taken(f"the kubelet of node {rejected.node} has just rejected another pod")
+            if not any(pod.node for pod in there) and any(plugin_capacity.is_bound_soon(cache, pod) for pod in there):
+                end = min(loop.time(), bound_by) + ADMISSION_S
+            if loop.time() >= end or not all(map(plugin_capacity.is_unadmitted, there)):
+                break
+            await asyncio.sleep(POLL_S)
+
+
+def taken_meanwhile(cache: caches.ClusterCache, new: plans.Plan) -> str:
+    """Return a message if other pods took the plan's plugin devices while its GangPlacement was written, otherwise ""."""
+    shortage = next(plugin_capacity.shortages(cache, new), None)
+    return plugin_messages.taken(shortage) if shortage else ""
+
+
+async def wait(
+    cache: caches.ClusterCache,
+    new: plans.Plan,
+    timeout_s: float | None = None,
+    late: Callable[[list[pods.Pod]], Awaitable[None]] | None = None,
+) -> None:
+    """Wait until no other claim holds a device of the plan, and no preemption victim blocks its pods.
+
+    Parameters
+    ----------
+    timeout_s : float, optional
+        The default is `WAIT_S`, extended for victims and for pods with a longer grace period.
+    late : callable, optional
+        Called every `LATE_POLL_S` with the blocking pods, which may have been overdue before the plan was made.
+
+    Raises
+    ------
+    TimeoutError
+        The message names the blocking pods, or the claims if they have no pods.
+    """
+    loop = asyncio.get_running_loop()
+    end = loop.time() + (WAIT_S if timeout_s is None else timeout_s)
+    report_at = loop.time()
+    # Recompute the full list only after every holder in it has changed.
+    while holding := occupied_devices.holders(cache, new) or _in_the_way(cache, new):
+        while holding := _remaining(cache, new, holding):
+            over = loop.time() >= end
+            if over and (timeout_s is not None or not _may_still_terminate(cache, holding)):
+                raise _timeout_error(cache, new, holding, is_final=timeout_s is None)
+            if late is not None and (over or loop.time() >= report_at):
+                report_at = loop.time() + LATE_POLL_S
+                await late(occupied_devices.users(cache, holding))
+            await asyncio.sleep(LATE_POLL_S if over else POLL_S)
+
+
+async def await_predecessors(cache: caches.ClusterCache, new: plans.Plan) -> None:
+    """Wait, for at most `WAIT_S`, until the evicted pods of a Job that starts again have ended or are due to.
+
+    A Job recreates uncounted pods at once. The new ranks would miss the last checkpoint, and could connect to old ones.
+    """
+    key, end = identities.base(new.identity).key, time.monotonic() + WAIT_S
+    kinds = {kind for kind, operator in operators.registry().workloads.items() if operator.counts_deleted_pods}
+    old = [pod for pod in cache.gangs.members(key) if pod.evicted and pod.node and pod.owner.kind in kinds]
+    for uid in (pod.uid for pod in old):
+        while (pod := cache.pod_of(uid)) and not pod.finished and left_s(pod) > WAIT_S and time.monotonic() < end:
+            await asyncio.sleep(POLL_S)
+
+
+def _may_still_terminate(cache: caches.ClusterCache, holding: list[Holder]) -> bool:
+    """Return whether a pod that occupies these devices is terminating, and the wait for it has not timed out."""
+    return any(pod.ends and awaited_s(cache, pod) > 0 for pod in occupied_devices.users(cache, holding))
+
+
+def _timeout_error(cache: caches.ClusterCache, new: plans.Plan, holding: list[Holder], is_final: bool) -> TimeoutError:
+    """Return an error that names the pods or claims which block a plan. `is_final` means that the wait is abandoned."""
+    named = sorted({name for holder in holding for name in _holders_of(cache, holder)})
+    if not occupied_devices.holders(cache, new):
+        what = "its pods can run on their nodes"
+    elif is_final:
+        what = "it has waited too long for its devices, which become free"
+    else:
+        what = "its devices become free"
+    return TimeoutError(f"{what} when the following have terminated: {', '.join(named[:3])}")
+
+
+def _remaining(cache: caches.ClusterCache, new: plans.Plan, holding: list[Holder]) -> list[Holder]:
+    """Return the occupants of planned devices whose claims are unchanged.
+
+    A device plugin's devices are interchangeable, so their occupants are recomputed.
+    """
+    if any(holder.claim is None for holder in holding):
+        return occupied_devices.holders(cache, new) or _in_the_way(cache, new)
+    return [
+        holder for holder in holding if cache.claim_index.on_pool.get(holder.node, {}).get(holder.key) is holder.claim
+    ]
+
+
+def _in_the_way(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
+    """Return the gang's preemption victims that still block its pods, by node resources or anti-affinity."""
+    if not cache.plans.leaving:
+        return []
+    places = [(pod, each.node) for each in new.pods if (pod := cache.pod_of(each.uid)) is not None and not pod.node]
+    gang = cache.gangs.gang_of((places[0][0].namespace, places[0][0].name)) if places else None
+    leaving = (cache.pod_of(uid) for uid, successor in cache.plans.leaving.items() if successor == gang)
+    victims = [pod for pod in leaving if pod and pod.node and not pod.finished]
+    apart = {pod.uid for pod in inter_pod_affinity.keeping_off(victims, places, cache)}
+    coming: dict[str, list[pods.Pod]] = {}
+    for pod, node in places:
+        coming.setdefault(node, []).append(pod)
+    in_way = [
+        pod
+        for pod in victims
+        if pod.uid in apart or (pod.node in coming and _holds_capacity_for(cache, pod, coming[pod.node]))
+    ]
+    return [Holder(pod.node, (pod.namespace, pod.name), None) for pod in in_way if pod.plugin_devices] + [
+        Holder(pod.node, key, claim)
+        for pod in in_way
+        for key in ((pod.namespace, ref.claim) for ref in pod.claims)
+        if (claim := cache.claim_index.on_pool.get(pod.node, {}).get(key)) is not None
+        and claim.uid not in cache.plans.holders
+    ]
+
+
+def _holds_capacity_for(cache: caches.ClusterCache, victim: pods.Pod, coming: list[pods.Pod]) -> bool:
+    """Return whether the `coming` pods may need the victim's pod slot, CPU, memory, host port or third-party device."""
+    node = cache.live.node(victim.node)
+    there = [*(pod for pod in cache.indexed.on_node(victim.node) if not pod.finished), *coming]
+    if node is None or len(there) > node.max_pods or sum(pod.cpu_milli for pod in there) > node.cpu_milli:
+        return True
+    has_foreign = any((victim.namespace, ref.claim) in cache.claim_index.foreign_claims for ref in victim.claims)
+    if has_foreign and any(len(pod.claims) > 1 for pod in coming):
+        return True
+    had = {name for name, _ in (*victim.resources, *victim.extended)}
+    wanted = (name for pod in coming for name, _ in (*pod.resources, *pod.extended))
+    return sum(pod.memory_mib for pod in there) > node.memory_mib or not had.isdisjoint(wanted)
+
+
+def is_held_long(cache: caches.ClusterCache, new: plans.Plan) -> bool:
+    """Return whether a terminating pod on the plan's devices has more than `LONG_S` of its grace period left."""
+    return any(
+        pod.ends and left_s(pod) - WAIT_S > LONG_S
+        for pod in occupied_devices.users(cache, occupied_devices.holders(cache, new))
+    )
+
+
+def left_s(pod: pods.Pod) -> float:
+    """Return the seconds until a pod's deletion deadline plus `WAIT_S`, or infinity if it is not being deleted."""
+    return timestamps.seconds(pod.ends) + WAIT_S - time.time() if pod.ends else math.inf
+
+
+def awaited_s(cache: caches.ClusterCache, pod: pods.Pod) -> float:
+    """Return how many more seconds a pod's devices count as about to be free, which prevents further preemptions."""
+    return left_s(pod) + (overdue_pods.VICTIM_S - WAIT_S if overdue_pods.is_victim(cache, pod) else 0.0)
+
+
+def _holders_of(cache: caches.ClusterCache, holder: Holder) -> list[str]:
+    """Return display names for the pods that occupy some devices, or for the claim if it has no pods."""
+    users = [f"pod {pod.name}" for pod in occupied_devices.users(cache, [holder])]
+    return users or [f"claim {'/'.join(holder.key)}"]

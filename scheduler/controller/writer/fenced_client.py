@@ -1,0 +1,317 @@
+"""The leader's API client.
+
+It limits concurrency, retries transient errors, and refuses writes after the term has ended.
+
+A stamp is an annotation with the term number of the leader that wrote it. A paused leader can't write half a plan when
+it resumes, for these reasons:
+
+1. Every write first calls `leads`, which checks this process's own clock. After a pause, only the writes that had
+   passed this check are still sent, and there are at most `FLIGHT` + `BINDING_FLIGHT`.
+2. Such a write targets a GangPlacement, a claim or a pod. A claim is allocated only after the API server has confirmed
+   that its plan is in a GangPlacement, or that the claim is stamped (for a standalone pod), so the next leader finds
+   it. Before deciding anything, that leader stamps every such unallocated claim and every gated pod of a plan
+   (`recovery.recover`). This changes the resourceVersion, so the delayed write, which carries the old version, is
+   refused. Status updates and deletions of GangPlacements carry a version too. The next leader finds these claims and
+   pods in lists, or in a mirror that is proven to be as fresh as a list (`watch.missed`). It decides only on data that
+   it has read in this way after stamping.
+3. If an eviction condition is written late, the current leader carries out that eviction. A pod is deleted only after
+   all pods of its gang have the condition, so a late deletion is one that the new leader would make too (ADR 0008).
+4. A leader that reads a stamp or a plan of a later term stops (`Fenced`). So even a leader with a wrong clock, which
+   reads and writes after the pause, does not get past step 2.
+
+Objects restored from another cluster's backup, or older than a recreated Lease, may have terms that no leader here has
+had. A leader that reads a later term therefore checks the Lease. If the Lease still has its own term, no later leader
+existed when the object was read, and it continues. Any subsequent leader changes the version as in step 2. The result
+is never cached, because the same number may belong to a real leader next time.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+import orjson
+
+from scheduler.common.apiserver import backoffs, client, errors
+from scheduler.common.apiserver.wire import metadata_fields
+from scheduler.core.model import names
+
+TERM = names.TERM
+
+FLIGHT = 32
+"""The maximum number of concurrent requests. Each needs a connection, and a TLS handshake costs both ends milliseconds."""
+
+BINDING_FLIGHT = 128
+"""The separate limit for Bindings. With fewer, a gang's last pods queue behind the status updates of its first ones."""
+
+TRIES = 6
+"""The maximum number of read-modify-write attempts after conflicts."""
+
+PATIENCE_S = 20.0
+PAUSES = backoffs.Backoff(0.1, 2.0, jitter=0.25)
+
+
+class Fenced(Exception):
+    """This process is no longer the leader, and must not write."""
+
+
+class Refused(Exception):
+    """A write can't proceed because an API object is not in the state that the plan requires."""
+
+
+class Contended(Refused):
+    """All `TRIES` attempts to write an object hit a conflict. A later attempt may succeed."""
+
+
+class Gone(Refused):
+    """An object is being deleted, or another one has its name."""
+
+
+def in_words(error: BaseException) -> str:
+    """Return a user-facing message for a failed request, including timeouts, which have no message of their own."""
+    if isinstance(error, errors.NotFound):
+        named = error.details if isinstance(error.details, dict) else {}
+        if named.get("kind") and named.get("name"):
+            return f"{str(named['kind']).removesuffix('s')} {named['name']} was deleted"
+    if isinstance(error, errors.UNANSWERED):
+        return f"the API server did not answer{f': {error}' if str(error) else ''}"
+    return str(error)
+
+
+def refused(error: BaseException) -> bool:
+    """Return whether an error is a permanent refusal by the API server, so that retrying is pointless."""
+    return isinstance(error, errors.ApiError) and not error.passing
+
+
+def _changes_spec(error: errors.ApiError) -> bool:
+    """Return whether the API server rejected a metadata write because it saw a change of the immutable spec."""
+    causes = error.details.get("causes") if isinstance(error.details, dict) else None
+    return error.status == 422 and any(cause.get("field") == "spec" for cause in causes or ())
+
+
+def always() -> bool:
+    """Return True: without an election this process always leads."""
+    return True
+
+
+Latest = Callable[[int], Awaitable[bool]]
+"""A callback that returns whether the given term is still the latest, so that no later leader exists."""
+
+
+async def unknown(_: int) -> bool:
+    """Return False, for "a later leader may exist". This is the default check when there is no Lease to read."""
+    return False
+
+
+async def unopposed(_: int) -> bool:
+    """Return True, for "no later leader exists". This is the check when leader election is off."""
+    return True
+
+
+def _stamp(item: Mapping[str, Any]) -> int:
+    stamp = (item["metadata"].get("annotations") or {}).get(TERM) or "0"
+    return int(stamp) if stamp.isdecimal() else 0
+
+
+@dataclass(slots=True, eq=False)
+class FencedClient:
+    """An API client for one leadership term. It retries transient errors, and refuses writes once the term has ended.
+
+    Attributes
+    ----------
+    leads : callable
+        Returns whether the term is still running. It is called before each write.
+    patience_s : float
+        How long a request is retried.
+    fenced : callable
+        Called for each write that is refused because the term has ended.
+    latest : callable
+        Checks the Lease when an object carries a later term.
+    """
+
+    api: client.Client
+    term: int
+    leads: Callable[[], bool] = always
+    patience_s: float = PATIENCE_S
+    fenced: Callable[[], None] = lambda: None
+    _gate: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(FLIGHT))
+    latest: Latest = field(default=unknown, kw_only=True)
+    _binding_gate: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(BINDING_FLIGHT), init=False)
+
+    async def get(self, path: str, **params: str) -> Any:
+        return await self._ask(lambda: self.api.get(path, **params))
+
+    async def get_same(self, path: str, uid: str) -> Any:
+        """Read an object for an update.
+
+        Raise `Gone` if it is terminating or has another UID, or `Fenced` if a later leader has annotated it.
+        """
+        item = await self.get(path)
+        await self.drop_foreign_stamp(item)
+        self.same(path, item, uid)
+        return item
+
+    async def listed(self, path: str, **params: str) -> list[Any]:
+        items, _ = await self._ask(lambda: self.api.list(path, **params))
+        return list(items)
+
+    async def projected(self, path: str, project: Callable[[dict[str, Any]], Any]) -> list[Any]:
+        items, _ = await self._ask(lambda: self.api.projected(path, project))
+        return list(items)
+
+    async def create(self, path: str, item: Mapping[str, Any]) -> Any:
+        return await self._write(lambda: self.api.create(path, item))
+
+    async def bind(self, pod_path: str, binding: Mapping[str, Any]) -> None:
+        await self._write(lambda: self.api.create(f"{pod_path}/binding", binding), self._binding_gate)
+
+    async def dry_bind(self, pod_path: str, binding: Mapping[str, Any]) -> None:
+        await self._ask(lambda: self.api.create(f"{pod_path}/binding", binding, dryRun="All"))
+
+    async def dry_patch(self, path: str, change: Any) -> None:
+        await self._ask(lambda: self.api.patch(path, change, client.MERGE, dryRun="All"))
+
+    async def replace(self, path: str, item: Mapping[str, Any]) -> Any:
+        """Replace an object at its resourceVersion. A retry after a lost response fails with a conflict."""
+        return await self._write(lambda: self.api.replace(path, item))
+
+    async def patch(self, path: str, change: Any, content: str = client.MERGE) -> Any:
+        return await self._write(lambda: self.api.patch(path, change, content))
+
+    async def amend(self, path: str, uid: str, change: Callable[[dict[str, Any]], dict[str, Any] | None]) -> bool:
+        """Apply the merge patch that `change` returns for an object's latest version, and return whether there was one.
+
+        An object that is gone needs none. Raise `Contended` if somebody else always writes first.
+        """
+        for _ in range(TRIES):
+            item = await errors.ignore_not_found(self.get(path))
+            if item is None or item["metadata"]["uid"] != uid or (patch := change(item)) is None:
+                return False
+            metadata = patch.get("metadata", {}) | {"resourceVersion": item["metadata"]["resourceVersion"]}
+            with contextlib.suppress(errors.Conflict, errors.NotFound):
+                await self.patch(path, patch | {"metadata": metadata})
+                return True
+        raise Contended(f"{path} was modified concurrently on every attempt")
+
+    async def patch_claim(self, path: str, change: Mapping[str, Any], content: str = client.MERGE) -> Any:
+        """Set annotations and add finalizers on a ResourceClaim, using protobuf if its opaque config makes JSON writes fail."""
+        try:
+            return await self.patch(path, change, content)
+        except errors.ApiError as error:
+            if not _changes_spec(error):
+                raise
+            refusal, wanted = error, change["metadata"]
+        for _ in range(TRIES):
+            metadata = (await self.get(path))["metadata"]
+            if metadata["uid"] != wanted["uid"]:
+                raise refusal
+            notes = (metadata.get("annotations") or {}) | wanted.get("annotations", {})
+            finalizers = list(dict.fromkeys((*metadata.get("finalizers", ()), *wanted.get("finalizers", ()))))
+            try:
+                return await self._rewrite(path, metadata | wanted | {"annotations": notes, "finalizers": finalizers})
+            except errors.Conflict:
+                if "resourceVersion" in wanted:  # a patch that names no version has no conflict
+                    raise
+        raise Contended(f"{path.rpartition('namespaces/')[2]} was modified concurrently on every attempt")
+
+    async def replace_claim(self, path: str, item: Mapping[str, Any]) -> Any:
+        """Replace a ResourceClaim's annotations and finalizers, using protobuf if its opaque config makes JSON writes fail."""
+        try:
+            return await self.replace(path, item)
+        except errors.ApiError as error:
+            if not _changes_spec(error):
+                raise
+        return await self._rewrite(path, item["metadata"])
+
+    async def _rewrite(self, path: str, metadata: Mapping[str, Any]) -> Any:
+        """Update an object's annotations and finalizers in protobuf, conditional on the resourceVersion in `metadata`."""
+        body = await self._ask(lambda: self.api.request("GET", path, content=metadata_fields.CONTENT))
+        try:
+            fields = metadata["resourceVersion"], metadata.get("annotations") or {}, metadata.get("finalizers") or ()
+            body = metadata_fields.changed(body, *fields)
+        except ValueError as problem:
+            raise Refused(f"{path.rpartition('namespaces/')[2]} cannot be written as JSON, and {problem}") from problem
+        return orjson.loads(await self._write(lambda: self.api.request("PUT", path, body, metadata_fields.CONTENT)))
+
+    async def apply(self, path: str, item: Mapping[str, Any], manager: str) -> Any:
+        return await self._write(lambda: self.api.apply(path, item, manager))
+
+    async def delete(
+        self, path: str, uid: str | None = None, version: str | None = None, grace_s: int | None = None
+    ) -> None:
+        await self._write(lambda: self.api.delete(path, uid=uid, version=version, grace_s=grace_s))
+
+    async def all(self, jobs: Iterable[Awaitable[None]]) -> None:
+        """Run all jobs concurrently, wait for all of them, and then raise the first error.
+
+        Errors that leave the outcome of a write uncertain take precedence over definite refusals.
+        """
+        results = await asyncio.gather(*jobs, return_exceptions=True)
+        errors_of = [result for result in results if isinstance(result, BaseException)]
+        if errors_of:
+            raise min(errors_of, key=refused)
+
+    async def is_foreign(self, term: int) -> bool:
+        """Return whether a leadership term number is above this leader's although the Lease shows no later leader.
+
+        That happens after a restore.
+        """
+        if term <= self.term:
+            return False
+        try:
+            return bool(await self._ask(lambda: self.latest(self.term)))
+        except errors.FAILED:
+            return False
+
+    async def drop_foreign_stamp(self, item: Mapping[str, Any]) -> None:
+        """Remove a later leadership term's annotation from the in-memory object if no real leader wrote it.
+
+        It would otherwise stop this leader's writes.
+        """
+        if await self.is_foreign(_stamp(item)):
+            del item["metadata"]["annotations"][TERM]
+
+    def check(self, item: Mapping[str, Any]) -> None:
+        """Raise `Fenced`, to stop a former leader's write, if the object is annotated with a later leadership term."""
+        self.compare(_stamp(item))
+
+    def compare(self, term: int) -> None:
+        """Raise `Fenced`, to stop a former leader's write, if `term` is later than this process's leadership term."""
+        if term > self.term:
+            self.fenced()
+            raise Fenced(f"the leader of term {term} has taken over from that of term {self.term}")
+
+    def same(self, path: str, item: Mapping[str, Any], uid: str) -> None:
+        """Raise `Fenced` if a later leader has annotated the object, or `Gone` if it is terminating or has another UID."""
+        self.check(item)
+        if item["metadata"]["uid"] != uid or "deletionTimestamp" in item["metadata"]:
+            raise Gone(f"{path.rpartition('namespaces/')[2]} has been recreated, or is being deleted")
+
+    async def _write(self, ask: Callable[[], Awaitable[Any]], gate: asyncio.Semaphore | None = None) -> Any:
+        async def once() -> Any:
+            if not self.leads():
+                self.fenced()
+                raise Fenced(f"the term {self.term} of this process has ended")
+            return await ask()
+
+        return await self._ask(once, gate)
+
+    async def _ask(self, ask: Callable[[], Awaitable[Any]], gate: asyncio.Semaphore | None = None) -> Any:
+        """Send a request, retrying transient errors with back-off for up to `patience_s`."""
+        loop = asyncio.get_running_loop()
+        end, failures = loop.time() + self.patience_s, 0
+        while True:
+            failures += 1
+            pause_s = PAUSES.pause_s(failures)
+            try:
+                async with gate or self._gate:
+                    return await ask()
+            except errors.ApiError as error:
+                pause_s = max(error.retry_after_s or 0.0, pause_s)
+                if not error.passing or error.budget or loop.time() + pause_s > end:
+                    raise
+            except errors.UNANSWERED:
+                if loop.time() + pause_s > end:
+                    raise
+            await asyncio.sleep(pause_s)

@@ -1,0 +1,123 @@
+"""Evicts a whole Job or JobSet by suspending it, as Kueue does. The Job controller does not count the pods that it deletes.
+
+The suspension lasts only until the controller has acted. The new pods then wait at the gate, so to the rest of the
+scheduler this is an eviction like any other (ADR 19).
+"""
+
+import asyncio
+import functools
+import time
+from collections.abc import Sequence
+from typing import Protocol
+
+import structlog
+
+from scheduler.common import faultpoint
+from scheduler.common.apiserver import errors
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.controller.writer import annotated_jobs, background_writes, fenced_client
+from scheduler.controller.writer.annotated_jobs import Job
+from scheduler.inputs.cluster import caches, suspended_owners
+from scheduler.inputs.objects import job_suspensions, pods
+from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines
+
+CONTROLLER_S = 10.0
+"""How long the controller gets to act on a suspension. Muster then deletes the remaining pods itself, and resumes."""
+
+LOOK_S = 0.2
+
+log = structlog.get_logger()
+
+
+class Kueue(Protocol):
+    """The part of the admission check that has Kueue suspend a job. `Requeues` documents the members."""
+
+    def can_requeue(self, victims: Sequence[pods.Pod]) -> bool: ...
+
+    def requeue(self, victims: Sequence[pods.Pod], reason: str) -> bool: ...
+
+
+def with_leaders(
+    cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, victims: Sequence[pods.Pod]
+) -> list[pods.Pod]:
+    """Add to the victims of a JobSet's later stage its other pods without devices, which may fail without their workers."""
+    others = (
+        cache.gangs.members(identities.base(workload.identity).key) if identities.parents(workload.identity) else ()
+    )
+    leaders = (pod for pod in others if pod.tracked and pod.node and not pod.has_devices)
+    return list({pod.uid: pod for pod in (*victims, *leaders)}.values())
+
+
+def job_of(
+    cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, victims: Sequence[pods.Pod]
+) -> Job | None:
+    """Return the job whose suspension would evict the `victims` and no other running pod, unless others own that field."""
+    identity = identities.base(workload.identity)
+    kind = operators.registry().kinds.get(identity.kind)
+    if not (kind and kind.suspends and any(pod.tracked for pod in victims)):
+        return None
+    item = cache.store[kind.store].get((identity.namespace, identity.owner))
+    if item is None or item["metadata"]["uid"] != workload.owner.uid or _is_suspended_by_others(cache, item):
+        return None
+    leaving = {pod.uid for pod in victims}
+    running = (pod for pod in cache.gangs.members(identity.key) if pod.node and not (pod.gone or pod.deleting))
+    if any(pod.uid not in leaving for pod in running):
+        return None
+    return annotated_jobs.of(item, kind)
+
+
+def _is_suspended_by_others(cache: caches.ClusterCache, item: JsonObject) -> bool:
+    """Return whether Kueue, or an operator that has created a job, decides on its ``spec.suspend``."""
+    is_queued = suspended_owners.QUEUE_NAME in outlines.labels(item) or bool(suspended_owners.workloads(cache, item))
+    return is_queued or pods.controller(item["metadata"]).kind not in ("", "CronJob")
+
+
+async def suspend(
+    api: fenced_client.FencedClient, cache: caches.ClusterCache, job: Job, reason: str, victims: Sequence[pods.Pod]
+) -> list[pods.Pod]:
+    """Suspend a job, wait for its controller, and return the `victims` that the controller has not deleted."""
+    try:
+        if await api.amend(job.path, job.uid, functools.partial(job_suspensions.suspension, reason)):
+            faultpoint.reach("job-suspended")
+    except (*errors.FAILED, fenced_client.Contended) as error:
+        log.warning("job not suspended; its pods are evicted one by one", job=job.path, problem=str(error))
+        return list(victims)
+    return await _await_controller(cache, victims)
+
+
+async def suspend_by_kueue(
+    kueue: Kueue, cache: caches.ClusterCache, reason: str, victims: Sequence[pods.Pod]
+) -> list[pods.Pod]:
+    """Have Kueue suspend a job, wait for its controller, and return the `victims` that the controller has not deleted."""
+    return await _await_controller(cache, victims) if kueue.requeue(victims, reason) else list(victims)
+
+
+async def _await_controller(cache: caches.ClusterCache, victims: Sequence[pods.Pod]) -> list[pods.Pod]:
+    left, end = list(victims), time.monotonic() + CONTROLLER_S
+    while (left := [pod for pod in left if _runs(cache.pod_of(pod.uid))]) and time.monotonic() < end:
+        await asyncio.sleep(LOOK_S)
+    return left
+
+
+def _runs(pod: pods.Pod | None) -> bool:
+    return pod is not None and not (pod.deleting or pod.finished)
+
+
+async def resume_all(api: fenced_client.FencedClient, cache: caches.ClusterCache) -> None:
+    """Resume every job that this or an earlier leader has suspended, until cancelled."""
+    await annotated_jobs.follow(cache, job_suspensions.is_annotated, functools.partial(_resume, api))
+
+
+async def _resume(api: fenced_client.FencedClient, job: Job, mirrored: annotated_jobs.Mirrored) -> None:
+    """Resume a job once its suspension has taken effect, and return when the mirror shows that."""
+    end = time.monotonic() + CONTROLLER_S
+    while item := mirrored():
+        pause_s = LOOK_S
+        if job_suspensions.has_taken_effect(item) or time.monotonic() >= end:
+            try:
+                if await api.amend(job.path, job.uid, job_suspensions.resumption):
+                    faultpoint.reach("job-resumed")
+            except (*errors.FAILED, fenced_client.Contended) as error:
+                log.error("job not resumed yet", job=job.path, problem=fenced_client.in_words(error))
+                pause_s = background_writes.AGAIN_S
+        await asyncio.sleep(pause_s)

@@ -1,0 +1,315 @@
+"""Writes a plan to the GangPlacement, the claims and the pods, in that order, and rolls it back on failure.
+
+The number of sequential round trips does not depend on the gang's size: 1 for the GangPlacement, 2 for the claims, 1
+for the pods and 1 for the final status. A standalone pod has no GangPlacement, because a single claim can't be half
+allocated and the term annotation on the claim serves for recovery (ADR 0007).
+
+`scheduler.controller.writer.fenced_client` explains why a paused leader can't interfere with the next one.
+"""
+
+import asyncio
+import contextlib
+import functools
+import math
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from dataclasses import dataclass, field, replace
+
+import structlog
+
+from scheduler.common.apiserver import client, errors
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.controller.writer import (
+    allocation_status,
+    claim_writer,
+    dry_runs,
+    fenced_client,
+    gang_placement,
+    observers,
+    placement_writer,
+    pod_binder,
+    pod_writer,
+)
+from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.objects.claims import Claim
+from scheduler.inputs.workloads import observed_gangs, plans
+
+log = structlog.get_logger()
+
+
+class StartFailed(Exception):
+    """A plan could not be written.
+
+    Attributes
+    ----------
+    stands : Plan or None
+        The plan that now applies: the new plan if it can no longer be rolled back, otherwise the previous one.
+    ungate_refused : bool
+        Whether the API server refused to ungate every pod, possibly permanently.
+    """
+
+    def __init__(self, detail: str, stands: plans.Plan | None = None, ungate_refused: bool = False) -> None:
+        super().__init__(detail)
+        self.stands = stands
+        self.ungate_refused = ungate_refused
+
+
+FAILED = (*errors.FAILED, fenced_client.Refused, StartFailed, LookupError)
+"""The errors of a failed plan write. `fenced_client.Fenced` is excluded, because a former leader must not roll back."""
+
+
+@dataclass(slots=True, eq=False)
+class PlanWriter:
+    """Starts gangs during one leadership term: it stores each plan, allocates the claims and ungates the pods.
+
+    Parameters
+    ----------
+    leads : callable
+        Returns whether this process still leads. It is called before each write.
+    seen : callable
+        Finds a pod in the mirror.
+    conditions : callable
+        Finds the binding conditions of a device.
+    latest : callable
+        Checks that no later leader exists.
+    obstacle : callable
+        A last check before ungating. It returns a reason to abort the plan, or "".
+    caught_up : callable, optional
+        Returns a stopped mirror that reflects all writes before the call. Recovery reads it instead of listing.
+    queued_s, lasts_s, counts : callable
+        Return a gang's queue time, expected run time and pod counts, for its GangPlacement.
+    cache, binds_labels
+        For the `pod_binder.PodBinder`. Without a cache, no pod is bound.
+    """
+
+    api: client.Client
+    term: int
+    device_class: Callable[[str], JsonDict | None]
+    leads: Callable[[], bool] = fenced_client.always
+    seen: pod_writer.Seen = pod_writer.nothing
+    observer: observers.Observer = field(default_factory=observers.Observer)
+    conditions: allocation_status.Conditions = allocation_status.unconditional
+    latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
+    uuids: claim_writer.Uuids = field(default=claim_writer.no_uuids, kw_only=True)
+    obstacle: Callable[[plans.Plan], str] = field(default=lambda _: "", kw_only=True)
+    caught_up: Callable[[], Awaitable[mirror.Mirror]] | None = field(default=None, kw_only=True)
+    queued_s: Callable[[str], float] = field(default=lambda _: math.inf, kw_only=True)
+    lasts_s: Callable[[str], float | None] = field(default=lambda _: None, kw_only=True)
+    counts: Callable[[str], gang_placement.PodCounts | None] = field(default=lambda _: None, kw_only=True)
+    cache: caches.ClusterCache | None = field(default=None, kw_only=True)
+    binds_labels: bool = field(default=True, kw_only=True)
+    binder: pod_binder.PodBinder = field(init=False)
+    fenced: fenced_client.FencedClient = field(init=False)
+    claims: claim_writer.ClaimWriter = field(init=False)
+    pods: pod_writer.PodWriter = field(init=False)
+    records: placement_writer.PlacementWriter = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.fenced = fenced_client.FencedClient(
+            self.api, self.term, self.leads, fenced=self.observer.fenced, latest=self.latest
+        )
+        self.claims = claim_writer.ClaimWriter(self.fenced, self.device_class, self.conditions, self.uuids)
+        self.pods = pod_writer.PodWriter(self.fenced, self.seen)
+        self.binder = pod_binder.PodBinder(self.fenced, self.cache or caches.ClusterCache(self.api), self.binds_labels)
+        self.records = placement_writer.PlacementWriter(
+            self.fenced, self.observer.trace, queued_s=self.queued_s, lasts_s=self.lasts_s, counts=self.counts
+        )
+
+    async def start(
+        self,
+        gang: observed_gangs.ObservedGang,
+        new: plans.Plan,
+        before: plans.Plan | None,
+        defer: Callable[[JsonDict], None] | None = None,
+    ) -> None:
+        """Store the plan `new` in the GangPlacement, then allocate the claims of the pods not in `before` and ungate them.
+
+        While other gangs start too, no status is written, and `defer` gets the GangPlacement to set it to Running later.
+
+        Raises
+        ------
+        StartFailed
+            The plan was rolled back, unless a pod was already ungated or the API server was unreachable.
+        """
+        had = {pod.uid for pod in before.pods} if before else set()
+        fresh = [pod for pod in new.pods if pod.uid not in had]
+        try:
+            with self.observer.stage(new.identity.key, "record"):
+                item = await self.records.write(gang, new)
+            with self.observer.stage(new.identity.key, "claims"):
+                item = await self._allocating(item, new, fresh)
+            if obstacle := self.obstacle(new):
+                raise StartFailed(obstacle)
+            self.binder.check(fresh)
+        except fenced_client.Fenced as error:
+            raise StartFailed(fenced_client.in_words(error), new) from error
+        except FAILED as error:
+            why = fenced_client.in_words(error)
+            await self._roll_back(gang, new, before, fresh, why)
+            raise StartFailed(why, before) from error
+        await self._ungate_all(new, fresh, functools.partial(self._roll_back, gang, new, before, fresh), before)
+        if defer is not None and self.records.burst.starts > 1:
+            defer(item)
+        else:
+            await self.report_running(item)
+
+    async def dry_run(self, gang: observed_gangs.Identity, planned: Iterable[plans.PlannedPod]) -> None:
+        """Raise `dry_runs.Denied` if the API server would let only some of the pods start."""
+        found = ((pod, each) for each in planned if (pod := self.seen((gang.namespace, each.name))) is not None)
+        await dry_runs.check(self.fenced, gang.name, found, self.binds_labels)
+
+    async def start_lone(self, new: plans.Plan, claim: Claim | None) -> None:
+        """Allocate a standalone pod's claim, if it has one, and ungate the pod. No GangPlacement is written.
+
+        `claim` is the mirror's copy of the claim.
+
+        Raises
+        ------
+        StartFailed
+        """
+        (pod,) = new.pods
+        space = new.identity.namespace
+        try:
+            if claim is not None:
+                with self.observer.stage(new.identity.key, "claims"):
+                    await self.claims.allocate_lone(space, pod, claim)
+            self.binder.check(new.pods)
+        except fenced_client.Fenced as error:
+            raise StartFailed(fenced_client.in_words(error), new) from error
+        except FAILED as error:
+            why = fenced_client.in_words(error)
+            await self._take_back_lone(new, why)
+            raise StartFailed(why) from error
+        await self._ungate_all(new, new.pods, functools.partial(self._take_back_lone, new))
+
+    async def resume(self, whole: plans.Plan, pending: Iterable[plans.PlannedPod]) -> None:
+        """Finish a partly written plan by allocating the claims of its `pending` pods and ungating them.
+
+        Raises
+        ------
+        StartFailed
+            If no pod was ungated yet, the plan was rolled back. Otherwise as much as possible was written, and `stands`
+            is the plan, without the pods that Muster was to bind and that no longer fit on their nodes.
+        """
+        pending = list(pending)
+        try:
+            self.binder.check(pending)
+        except pod_binder.Unbindable as error:
+            raise StartFailed(str(error), await self._resume_without(whole, pending, error)) from error
+        try:
+            await self.claims.allocate_all(whole, pending)
+        except fenced_client.Fenced as error:
+            raise StartFailed(fenced_client.in_words(error), whole) from error
+        except FAILED as error:
+            why = fenced_client.in_words(error)
+            if not await self.pods.any_ungated(whole):
+                await self.undo(whole, whole.pods, why)
+                raise StartFailed(why) from error
+            log.warning("a gang with running pods is incomplete", gang=whole.identity.key, problem=why)
+        await self._ungate_all(whole, pending, functools.partial(self.undo, whole, whole.pods))
+        item = await self.records.read(whole.identity)
+        if item is not None:
+            await self.report_running(item)
+
+    async def _resume_without(
+        self, whole: plans.Plan, pending: list[plans.PlannedPod], unfit: pod_binder.Unbindable
+    ) -> plans.Plan | None:
+        """Roll a plan back or, if a pod has started, finish it without the `unfit` pods. Return what is left of it."""
+        if not await self.pods.any_ungated(whole):
+            await self.undo(whole, whole.pods, str(unfit))
+            return None
+        with _rolling_back(whole, str(unfit)):
+            await self.claims.take_back(whole.identity.namespace, (pod for pod in pending if pod.uid in unfit.uids))
+        await self.resume(whole, (pod for pod in pending if pod.uid not in unfit.uids))
+        return replace(whole, pods=tuple(pod for pod in whole.pods if pod.uid not in unfit.uids))
+
+    async def undo(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod], why: str) -> None:
+        """Deallocate the unused claims of the `planned` pods, then remove the plan from its GangPlacement.
+
+        Raises
+        ------
+        StartFailed
+            The rollback failed, so the plan still applies.
+        """
+        with _rolling_back(whole, why):
+            await self.claims.take_back(whole.identity.namespace, planned)
+            await self.records.clear(whole.identity, why)
+
+    async def _take_back_lone(self, new: plans.Plan, why: str) -> None:
+        with _rolling_back(new, why), self.observer.stage(new.identity.key, "rollback"):
+            await self.claims.take_back(new.identity.namespace, new.pods)
+
+    async def _roll_back(
+        self,
+        gang: observed_gangs.ObservedGang,
+        new: plans.Plan,
+        before: plans.Plan | None,
+        fresh: list[plans.PlannedPod],
+        why: str,
+    ) -> None:
+        """Deallocate the `fresh` pods' claims and revert the GangPlacement to `before`, so that no later leader resumes `new`."""
+        with self.observer.stage(new.identity.key, "rollback"):
+            if before is None:
+                await self.undo(new, fresh, why)
+                return
+            with _rolling_back(new, why):
+                await self.claims.take_back(new.identity.namespace, fresh)
+                record = await self.records.write(gang, before)
+                await self.records.update_status(record, gang_placement.Phase.RUNNING, "", why)
+
+    async def _allocating(self, item: JsonDict, new: plans.Plan, fresh: Iterable[plans.PlannedPod]) -> JsonDict:
+        """Allocate the claims and concurrently set the phase to Allocating. Wait for both, even if one fails."""
+        if not any(pod.claims for pod in new.pods):
+            return item  # there is nothing to allocate, and the status that follows the ungating is moments away
+        if self.records.burst.starts > 1:
+            await self.claims.allocate_all(new, fresh)
+            return item
+        updating = self.records.update_status(item, gang_placement.Phase.ALLOCATING, "", "")
+        allocating = self.claims.allocate_all(new, fresh)
+        done, updated = await asyncio.gather(allocating, updating, return_exceptions=True)
+        for result in (done, updated):
+            if isinstance(result, BaseException):
+                raise result
+        return updated  # type: ignore[return-value]
+
+    async def _ungate_all(
+        self,
+        whole: plans.Plan,
+        planned: Iterable[plans.PlannedPod],
+        undo: Callable[[str], Awaitable[None]],
+        before: plans.Plan | None = None,
+    ) -> None:
+        """Ungate or bind the `planned` pods. If all are denied, call `undo`, so that the devices do not stay blocked."""
+        planned = list(planned)
+        gated = [pod for pod in planned if not self.binder.is_own(pod)]
+        binds = len(gated) < len(planned)
+        try:
+            with self.observer.stage(whole.identity.key, "release"):
+                if binds:
+                    await self.binder.bind_all(whole, planned)
+                await self.pods.ungate_all(whole, gated)
+        except (*FAILED, fenced_client.Fenced) as error:
+            why = f"not all pods were {'bound' if binds else 'ungated'}: {fenced_client.in_words(error)}"
+            if not fenced_client.refused(error) or await self.pods.any_ungated(whole):
+                raise StartFailed(why, whole) from error
+            await undo(why)
+            raise StartFailed(why, before, ungate_refused=True) from error
+
+    async def report_running(self, item: JsonDict) -> None:
+        """Set a GangPlacement's phase to Running. A failure is only noted for a later retry, since the gang runs anyway."""
+        key, running = f"{item['metadata']['namespace']}/{item['metadata']['name']}", gang_placement.Phase.RUNNING
+        try:
+            with self.observer.stage(key, "status"):
+                item = await self.records.update_status(item, running, "", "")
+        except (*FAILED, fenced_client.Fenced) as error:
+            log.warning("status not written", placement=item["metadata"]["name"], problem=fenced_client.in_words(error))
+        if (item.get("status") or {}).get("phase") != running.value:
+            self.records.mark_behind(key)
+
+
+@contextlib.contextmanager
+def _rolling_back(plan: plans.Plan, why: str) -> Iterator[None]:
+    """Turn an error during a rollback into a `StartFailed` that reports `plan` as still applying."""
+    try:
+        yield
+    except (*FAILED, fenced_client.Fenced) as error:
+        raise StartFailed(f"{why}; and it could not be rolled back: {fenced_client.in_words(error)}", plan) from error

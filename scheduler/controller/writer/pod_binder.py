@@ -1,0 +1,292 @@
+"""The last step for pods with `schedulerName: muster`: what kube-scheduler does after it has chosen a node.
+
+Until such a pod is bound it is read as gated, so all earlier steps are those of gated pods. A Binding carries the plan's
+annotations and the pod's resourceVersion. It thus replaces the patch that ungates a pod, and is fenced in the same way.
+Volumes are provisioned before anything of a plan is written, so that a gang is not bound in part while one is missing.
+`spare_nodes` has the exception.
+"""
+
+import asyncio
+import contextlib
+import math
+import time
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from scheduler.common import faultpoint
+from scheduler.common.apiserver import errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.controller.lifecycle import patience
+from scheduler.controller.lifecycle.phases import bindings
+from scheduler.controller.lifecycle.views.binding import spare_nodes
+from scheduler.controller.lifecycle.views.binding.node_filters import Misfit, NodeFilters
+from scheduler.controller.messages import binding_messages
+from scheduler.controller.writer import devices_free, fenced_client, pod_patch
+from scheduler.core.model import names
+from scheduler.core.model.causes import Cause
+from scheduler.inputs.cluster import caches
+from scheduler.inputs.node_rules import binding_limits
+from scheduler.inputs.objects import pods, volumes
+from scheduler.inputs.workloads import plans
+from scheduler.inputs.workloads.plans import PlannedPod
+
+POLL_S = 0.5
+
+LABELS_SINCE = (1, 35)
+"""From this version of Kubernetes on, the API server copies a Binding's labels to the pod, as it does annotations."""
+
+Target = tuple[pods.Pod, PlannedPod]
+
+
+class Unbindable(fenced_client.Refused):
+    """The pods `uids` do not fit on their planned nodes. The next plan should avoid the nodes of those in `avoid`."""
+
+    def __init__(self, misfits: Mapping[PlannedPod, Misfit]) -> None:
+        first = next(iter(misfits))
+        super().__init__(binding_messages.misfit(first.name, first.node, misfits[first].cause))
+        self.uids = frozenset(pod.uid for pod in misfits)
+        self.avoid = frozenset(pod.uid for pod, misfit in misfits.items() if misfit.repeats)
+
+
+@dataclass(frozen=True, slots=True)
+class PodBinder:
+    """Binds pods during one leadership term. Each method ignores the pods of other schedulers."""
+
+    api: fenced_client.FencedClient
+    cache: caches.ClusterCache
+    binds_labels: bool = True
+
+    def is_own(self, planned: PlannedPod) -> bool:
+        return (pod := self.cache.pod_of(planned.uid)) is not None and pod.binds_directly
+
+    async def prepare(self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]]) -> None:
+        """Have the pods' volumes provisioned, and wait for them and for terminating pods. A long wait is reported.
+
+        Another scheduler does not see a Binding that is under way, so its pending pods get the first turn on a node
+        that can't hold all.
+
+        Raises
+        ------
+        Unbindable, ApiError, Refused
+        """
+        nominated: list[Target] = []
+        try:
+            await self._prepare(planned, report, nominated)
+        except (*errors.FAILED, fenced_client.Refused):
+            await self.api.all(self._nominate(pod, None) for pod, _ in nominated)
+            raise
+
+    async def _prepare(
+        self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]], nominated: list[Target]
+    ) -> None:
+        loop = asyncio.get_running_loop()
+        began, selected, yields_until = loop.time(), set[str](), math.inf
+        while targets := self._targets(planned):
+            self._check_complete(planned)
+            waited_s, misfits = loop.time() - began, self._misfits(targets)
+            overdue = waited_s >= bindings.PROVISION_S
+            if lasting := {pod: misfit for pod, misfit in misfits.items() if overdue or not _passes(misfit)}:
+                raise Unbindable(lasting)
+            waits = [
+                (pod, Cause.of("TerminationAwaited", count=len(each.terminating))) for pod, each in misfits.items()
+            ]
+            unbound = {name: (pod, place) for pod, place in targets for name in self._unbound_claims(pod)}
+            if unbound and not self._binds_early(targets, unbound):
+                waits += [(place, Cause.of("VolumeAwaited", claim=name)) for name, (_, place) in unbound.items()]
+            yields_until = math.inf if waits else min(yields_until, loop.time() + patience.BACKOFF_S)
+            if not waits and loop.time() < yields_until:
+                node = NodeFilters(self.cache, {place.uid: place.node for _, place in targets}).contested_node(
+                    time.time()
+                )
+                waits = [(place, Cause("CompetitorAwaited")) for _, place in targets if place.node == node]
+            if not waits:
+                return
+            if unbound and not nominated:
+                nominated += targets
+                await self.api.all(self._nominate(pod, place.node) for pod, place in targets)
+            await self.api.all(self._provision(name, each, name in selected, overdue) for name, each in unbound.items())
+            selected.update(unbound)
+            if waited_s >= patience.REPORT_S:
+                place, cause = waits[0]
+                await report(binding_messages.awaited(place.name, place.node, cause))
+            await asyncio.sleep(POLL_S)
+
+    async def give_way(self, planned: Sequence[PlannedPod]) -> None:
+        """Give pending pods of other schedulers their turn on the planned nodes. Raise `Unbindable` if they fill one."""
+        loop, nodes = asyncio.get_running_loop(), {place.uid: place.node for _, place in self._targets(planned)}
+        until = loop.time() + patience.BACKOFF_S
+        if not (nodes and NodeFilters(self.cache, nodes).contested_node(time.time())):
+            return
+        while loop.time() < until:
+            await asyncio.sleep(POLL_S)
+            if not NodeFilters(self.cache, nodes).contested_node(time.time()):
+                break
+        misfits = self._misfits(self._targets(planned)).items()
+        if full := {
+            pod: each for pod, each in misfits if each.cause.reason == "NodeLacksResource" and not _passes(each)
+        }:
+            raise Unbindable(full)
+
+    def _binds_early(self, targets: Sequence[Target], unbound: Iterable[str]) -> bool:
+        """Return whether the pods of a plan have to hold their nodes while their `unbound` claims are provisioned."""
+        first, claims = targets[0][0], self.cache.store["volumeclaims"]
+        under_way = all((claim := claims.get((first.namespace, name))) and claim.selected for name in unbound)
+        return under_way and first.uid in self.cache.plans.planned and not spare_nodes.exist(self.cache, targets)
+
+    async def _nominate(self, pod: pods.Pod, node: str | None) -> None:
+        """Show autoscalers and people the chosen node, or with None withdraw it. The start does not depend on this."""
+        path = paths.of("v1", "pods", pod.namespace, pod.name, "status")
+        with contextlib.suppress(*errors.FAILED):
+            await self.api.patch(path, {"metadata": {"uid": pod.uid}, "status": {"nominatedNodeName": node}})
+
+    def check(self, planned: Iterable[PlannedPod]) -> None:
+        """Raise `Unbindable` unless all the pods fit on their nodes now."""
+        if (targets := self._targets(planned)) and (misfits := self._misfits(targets)):
+            raise Unbindable(misfits)
+
+    async def bind_all(self, whole: plans.Plan | None, planned: Iterable[PlannedPod]) -> None:
+        """Reserve the pods' shared claims, and then bind them concurrently. `whole` is their plan, if they have one.
+
+        Raises
+        ------
+        ApiError, Refused, Fenced
+            The first error, after all requests have finished.
+        """
+        targets = self._targets(planned)
+        unbound = {pod.uid for pod, _ in targets}
+
+        async def bind(pod: pods.Pod, place: PlannedPod) -> None:
+            await self._bind(pod, place, whole)
+            unbound.discard(pod.uid)
+
+        for pod, place in targets:
+            self.cache.assume(pod.uid, place.node)
+        try:
+            if shared := _shared_claims(targets):
+                await self.api.all(self._reserve(name, users) for name, users in shared.items())
+            await self.api.all(bind(pod, place) for pod, place in targets)
+        finally:
+            for uid in unbound:
+                self.cache.assume(uid, "")
+
+    def _check_complete(self, planned: Iterable[PlannedPod]) -> None:
+        """Raise `Refused` if a pod was deleted while the plan waited, because the others must not start without it."""
+        for place in planned:
+            if (pod := self.cache.pod_of(place.uid)) is None or (pod.deleting and not pod.node):
+                raise fenced_client.Refused(f"pod {place.name} was deleted")
+
+    def _targets(self, planned: Iterable[PlannedPod]) -> list[Target]:
+        found = ((self.cache.pod_of(place.uid), place) for place in planned)
+        return [(pod, place) for pod, place in found if pod is not None and pod.binds_directly and not pod.node]
+
+    def _misfits(self, targets: Sequence[Target]) -> dict[PlannedPod, Misfit]:
+        self.cache.store.catch_up()
+        filters, misfits = NodeFilters(self.cache, {place.uid: place.node for _, place in targets}), {}
+        for pod, place in targets:
+            rows = (row for claim in place.claims for row in claim.rows)
+            if any("bindingConditions" in self.cache.live.binding_conditions(row) for row in rows):
+                misfits[place] = Misfit(Cause("DevicesNeedAttaching"), repeats=True)
+            elif misfit := filters.misfit(pod, place.node):
+                misfits[place] = misfit
+        return misfits
+
+    def _unbound_claims(self, pod: pods.Pod) -> Iterable[str]:
+        store = self.cache.store
+        for volume in pod.volumes:
+            claim = store["volumeclaims"].get((pod.namespace, volume.claim))
+            if claim is None or not claim.bound or ("", claim.volume) not in store["volumes"]:
+                yield volume.claim
+
+    async def _provision(self, name: str, target: Target, was_selected: bool, overdue: bool) -> None:
+        """Select the node of a PersistentVolumeClaim. A provisioner that gives up on the node removes the annotation."""
+        pod, place = target
+        failure = Unbindable({place: Misfit(Cause.of("ProvisioningFailed", claim=name), repeats=True)})
+        if overdue:
+            raise failure
+        seen = self.cache.store["volumeclaims"].get((pod.namespace, name))
+        if seen and (
+            seen.volume or seen.selected or binding_limits.has_reserved_volume(pod.namespace, name, self.cache)
+        ):
+            return
+        await self.select_node(pod.namespace, name, place.node, failure if was_selected else None)
+
+    async def select_node(self, namespace: str, name: str, node: str, instead: Unbindable | None = None) -> None:
+        """Write the node for which a claim's volume is provisioned, or raise `instead`, unless it has a node or volume."""
+        path = paths.of("v1", "persistentvolumeclaims", namespace, name)
+        for _ in range(fenced_client.TRIES):
+            claim = volumes.read_claim(item := await self.api.get(path))
+            if claim.volume or claim.selected:
+                return
+            if instead is not None:
+                raise instead
+            version, notes = item["metadata"]["resourceVersion"], {volumes.SELECTED_NODE: node}
+            with contextlib.suppress(errors.Conflict):
+                await self.api.patch(path, {"metadata": {"resourceVersion": version, "annotations": notes}})
+                return
+        raise _contended(path)
+
+    async def _reserve(self, name: str, users: Sequence[pods.Pod]) -> None:
+        """Add pods to the `reservedFor` of an allocated claim, without which the kubelet does not start them."""
+        path = paths.of(paths.RESOURCE, "resourceclaims", users[0].namespace, name)
+        for _ in range(fenced_client.TRIES):
+            item = await self.api.get(path)
+            if "deletionTimestamp" in item["metadata"] or not (item.get("status") or {}).get("allocation"):
+                raise fenced_client.Refused(f"claim {users[0].namespace}/{name} has lost its devices")
+            reserved = item["status"].setdefault("reservedFor", [])
+            present = {each["uid"] for each in reserved}
+            if not (new := [pod for pod in users if pod.uid not in present]):
+                return
+            reserved += ({"resource": "pods", "name": pod.name, "uid": pod.uid} for pod in new)
+            with contextlib.suppress(errors.Conflict):
+                await self.api.replace(f"{path}/status", item)
+                return
+        raise _contended(path)
+
+    async def _bind(self, pod: pods.Pod, place: PlannedPod, whole: plans.Plan | None) -> None:
+        """Bind a pod with one request. It is read first if it has changed, has a real gate, or has a leader's stamp."""
+        path, version = paths.of("v1", "pods", pod.namespace, pod.name), pod.version
+        added = _metadata(pod, place, whole) if whole else {}
+        for attempt in range(fenced_client.TRIES):
+            change: JsonDict = {"metadata": {"labels": added["labels"]}} if added and not self.binds_labels else {}
+            if attempt or names.TERM in pod.annotations:
+                item = await self.api.get_same(path, pod.uid)
+                if item["spec"].get("nodeName"):
+                    return
+                version = item["metadata"]["resourceVersion"]
+                if pod_patch.gated(item):
+                    pod_patch.ungate(item)
+                    change["spec"] = {"schedulingGates": item["spec"]["schedulingGates"]}
+            with contextlib.suppress(errors.Conflict):
+                if change:
+                    change.setdefault("metadata", {})["resourceVersion"] = version
+                    version = (await self.api.patch(path, change))["metadata"]["resourceVersion"]
+                metadata = {"name": pod.name, "uid": pod.uid, "resourceVersion": version, **added}
+                binding = {"metadata": metadata, "target": {"kind": "Node", "name": place.node}}
+                await self.api.bind(path, {"apiVersion": "v1", "kind": "Binding", **binding})
+                faultpoint.reach("pod-released" if whole else "gate-dropped")
+                return
+        raise _contended(path)
+
+
+def _metadata(pod: pods.Pod, place: PlannedPod, whole: plans.Plan) -> JsonDict:
+    """Return the label and the annotations that a gated pod gets when it is ungated."""
+    notes = pod_patch.plan_annotations(whole, place, pod.annotations)
+    return {"labels": {names.GANG: whole.identity.name}, "annotations": notes}
+
+
+def _passes(misfit: Misfit) -> bool:
+    return bool(misfit.terminating) and all(devices_free.left_s(pod) > 0 for pod in misfit.terminating)
+
+
+def _shared_claims(targets: Iterable[Target]) -> dict[str, list[pods.Pod]]:
+    """Return the users of each claim that was not certainly reserved for its pod when it was allocated."""
+    users: dict[str, list[pods.Pod]] = {}
+    for pod, place in targets:
+        allocated = {claim.name for claim in place.claims}
+        for name in {ref.claim for ref in pod.claims if not (ref.template and ref.claim in allocated)}:
+            users.setdefault(name, []).append(pod)
+    return users
+
+
+def _contended(path: str) -> fenced_client.Contended:
+    return fenced_client.Contended(f"{path.rpartition('namespaces/')[2]} was modified concurrently on every attempt")

@@ -1,0 +1,363 @@
+"""Completes or rolls back the plans that the previous leader left half written. A new leader does this first.
+
+Before any decision about a plan, its unallocated claims and gated pods are stamped, that is, annotated with the new
+leader's term. If the previous leader was only paused, its pending writes then fail on their old resourceVersions, and
+it stops when it reads the stamp. So each plan has a single writer. See `scheduler.controller.writer.fenced_client`.
+
+- If all pods and claims of the plan still exist, or a pod was ungated already, it writes what is missing.
+- If one of them is gone and no pod was ungated, or another claim has the devices by now, it deallocates the claims. The
+  gang waits again.
+- A standalone pod keeps the devices that its claim has already. Without any, it is planned again.
+"""
+
+import asyncio
+import contextlib
+import dataclasses
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass
+
+import structlog
+
+from scheduler.common import faultpoint
+from scheduler.common.apiserver import errors, paths
+from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
+from scheduler.controller.writer import fenced_client, gang_placement, plan_writer, pod_writer
+from scheduler.core.model import names
+from scheduler.core.model.claims import Allocation
+from scheduler.inputs.cluster import mirror
+from scheduler.inputs.objects import claims, pods, resource_slices
+from scheduler.inputs.workloads import identities, plans
+
+LISTS = (
+    paths.of("v1", "pods"),
+    paths.of(paths.RESOURCE, "resourceclaims"),
+    paths.of(paths.RESOURCE, "deviceclasses"),
+)
+
+
+Published = Mapping[tuple[str, str, str], JsonObject]
+"""The binding conditions of devices by driver, pool and name."""
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class KnownPlan:
+    """A plan that a previous leader stored in a GangPlacement, together with the current state of its pods and claims.
+
+    Attributes
+    ----------
+    pods : dict of UID to Pod
+        The planned pods that exist and are neither terminating nor finished.
+    claims : dict of UID to Claim
+    ending : frozenset of UID
+        The planned pods that are terminating on their nodes, and so still use their devices.
+    """
+
+    plan: plans.Plan
+    pods: dict[str, pods.Pod]
+    claims: dict[str, claims.Claim]
+    ending: frozenset[str] = frozenset()
+
+    @property
+    def finished(self) -> bool:
+        """Return whether the plan needs no recovery, because nothing remains to be written or deallocated."""
+        return not self.pending and not self.left
+
+    @property
+    def pending(self) -> list[plans.PlannedPod]:
+        """Return the existing unbound pods that are still gated or have an unallocated claim."""
+        lacking = {claim.uid for claim in self.unallocated}
+        there = [(planned, self.pods[planned.uid]) for planned in self.plan.pods if planned.uid in self.pods]
+        return [
+            planned
+            for planned, pod in there
+            if not pod.node and (names.GATE in pod.gates or any(claim.uid in lacking for claim in planned.claims))
+        ]
+
+    @property
+    def left(self) -> list[plans.PlannedPod]:
+        """Return the planned pods that are gone but whose claims are still allocated and unused, with only those claims."""
+        there = self.ending.union(self.pods)
+        used = {claim.uid for pod in self.plan.pods if pod.uid in there for claim in pod.claims}
+        gone = (pod for pod in self.plan.pods if pod.uid not in there)
+        candidates = (
+            (pod, tuple(claim for claim in pod.claims if claim.uid not in used and self._idle(pod, claim)))
+            for pod in gone
+        )
+        return [dataclasses.replace(pod, claims=idle) for pod, idle in candidates if idle]
+
+    def _idle(self, pod: plans.PlannedPod, planned: plans.PlannedClaim) -> bool:
+        claim = self.claims.get(planned.uid)
+        return claim is not None and claim.rows == planned.rows and set(claim.reserved) <= {pod.uid}
+
+    def bound(self, planned: plans.PlannedPod) -> bool:
+        return planned.uid in self.pods and bool(self.pods[planned.uid].node)
+
+    def unpublished(self, published: Published) -> list[str]:
+        """Return the nodes that no longer publish the planned devices of a `pending` pod."""
+        rows = (row for pod in self.pending for claim in pod.claims for row in claim.rows)
+        return sorted({row.pool for row in rows if _device(row) not in published})
+
+    @property
+    def whole(self) -> bool:
+        """Return whether all pods and claims of the plan still exist."""
+        claimed = [claim for pod in self.plan.pods for claim in pod.claims]
+        return all(pod.uid in self.pods for pod in self.plan.pods) and all(
+            claim.uid in self.claims for claim in claimed
+        )
+
+    @property
+    def ungated(self) -> bool:
+        """Return whether any pod of the plan is already ungated."""
+        return any(names.GATE not in pod.gates for pod in self.pods.values())
+
+    @property
+    def unallocated(self) -> list[plans.PlannedClaim]:
+        """Return the planned claims that are missing or do not have the planned devices."""
+        claimed = [claim for pod in self.plan.pods for claim in pod.claims]
+        return [claim for claim in claimed if claim.uid not in self.claims or self.claims[claim.uid].rows != claim.rows]
+
+
+Pods = dict[str, pods.Pod]
+Claims = dict[str, claims.Claim]
+"""Claims by UID. `Pods` is keyed by UID too."""
+
+
+@dataclass(frozen=True, slots=True)
+class Cluster:
+    """The pods, claims and DeviceClasses from which a new leader finishes or undoes half-written plans.
+
+    `read` fills only the parsed forms of pods and claims.
+    """
+
+    pods: list[JsonDict]
+    claims: list[JsonDict]
+    classes: list[JsonDict]
+    read_pods: Pods = dataclasses.field(default_factory=dict)
+    read_claims: Claims = dataclasses.field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self.read_pods.update((pod.uid, pod) for pod in map(pods.read, self.pods))
+        self.read_claims.update((claim.uid, claim) for claim in map(claims.read, self.claims))
+
+    @classmethod
+    async def read(cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan]) -> "Cluster":
+        """List from the API server the pods of the `recorded` plans, and all claims and DeviceClasses."""
+        of_pods, of_claims, of_classes = LISTS
+        uids = {pod.uid for plan in recorded for pod in plan.pods}
+
+        def planned(item: JsonDict) -> pods.Pod | None:
+            return pods.read(item) if item["metadata"]["uid"] in uids else None
+
+        read_pods = {pod.uid: pod for pod in await api.projected(of_pods, planned)} if uids else {}
+        read_claims = {claim.uid: claim for claim in await api.projected(of_claims, _readable_claim)}
+        return cls([], [], await api.listed(of_classes), read_pods, read_claims)
+
+    @classmethod
+    async def mirrored(
+        cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan], store: mirror.Mirror
+    ) -> "Cluster":
+        """Take the `recorded` plans' pods and all claims from an up-to-date watch cache, and list only the DeviceClasses."""
+        named = (store["pods"].get((plan.identity.namespace, pod.name)) for plan in recorded for pod in plan.pods)
+        read_pods = {pod.uid: pod for pod in named if pod is not None}
+        read_claims = {claim.uid: claim for claim in store["claims"].values()}
+        return cls([], [], await api.listed(LISTS[2]), read_pods, read_claims)
+
+    def compare(self, plan: plans.Plan) -> KnownPlan:
+        """Return the plan together with the current state of its pods and claims."""
+        read = [self.read_pods[pod.uid] for pod in plan.pods if pod.uid in self.read_pods]
+        have = filter(None, (self.read_claims.get(claim.uid) for pod in plan.pods for claim in pod.claims))
+        return KnownPlan(
+            plan,
+            {pod.uid: pod for pod in read if not pod.deleting and not pod.finished},
+            {claim.uid: claim for claim in have},
+            frozenset(pod.uid for pod in read if pod.deleting and pod.node and not pod.finished),
+        )
+
+    def taken(self, plan: plans.Plan) -> list[str]:
+        """Return the keys of other claims that hold devices of the plan. Devices that the plan only shares are ignored."""
+        own = {claim.uid for pod in plan.pods for claim in pod.claims}
+        wanted = {_device(row) for pod in plan.pods for claim in pod.claims for row in claim.rows if not row.share_id}
+        others = (claim for uid, claim in self.read_claims.items() if uid not in own)
+        return sorted(claim.key for claim in others if any(_device(row) in wanted for row in claim.rows or ()))
+
+    def device_class(self, name: str) -> JsonDict | None:
+        return next((item for item in self.classes if item["metadata"]["name"] == name), None)
+
+
+def _readable_claim(item: JsonDict) -> claims.Claim | None:
+    """Parse a claim, or return None if it is malformed. The mirror reports malformed claims."""
+    try:
+        return claims.read(item)
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return None
+
+
+async def recover(writer: plan_writer.PlanWriter) -> int:
+    """Finish or undo every gang start that a previous leader left half-written, and return how many there were."""
+    recorded = [(item, gang_placement.read_plan(item)) for item in await _records(writer.fenced)]
+    writer.records.inherit([item for item, _ in recorded])
+    writer.records.note_statuses(item for item, plan in recorded if plan is None)
+    every = [plan for _, plan in recorded if plan is not None]
+    store = await writer.caught_up() if writer.caught_up else None
+    there = await (Cluster.mirrored(writer.fenced, every, store) if store else Cluster.read(writer.fenced, every))
+    begun = await _touch_begun(writer.fenced, there.read_claims)
+    planned = [(item, there.compare(plan)) for item, plan in recorded if plan and not (store and _stays(plan, store))]
+    unfinished = [known for _, known in planned if not known.finished]
+    published = await _published(writer.fenced, unfinished)
+    writer = dataclasses.replace(
+        writer,
+        device_class=there.device_class,
+        conditions=lambda row: published.get(_device(row), {}),
+        seen=pod_writer.nothing,
+    )
+    for known in unfinished:
+        await _touch(writer.fenced, known)
+    for known in unfinished:
+        await _resolve(writer, known, there, published)
+    for item, known in planned:
+        if known.finished and known.pods and not _shows_running(item):
+            await writer.report_running(item)
+    if store and (begun or unfinished):
+        store.invalidate()  # the mirror lacks these writes, and any delayed writes that preceded a stamp
+    return len(unfinished)
+
+
+def _stays(plan: plans.Plan, store: mirror.Mirror) -> bool:
+    """Return whether a plan's recovery has failed before, or would take an object that is left out for a deleted one."""
+    space = plan.identity.namespace
+    for pod in plan.pods if store.left_out else ():
+        own = ("pods", (space, pod.name)), *(("claims", (space, claim.name)) for claim in pod.claims)
+        if any(each in store.left_out for each in own):
+            return True
+    return store.quarantine.ignores(space, identities.base(plan.identity).name)
+
+
+async def _published(api: fenced_client.FencedClient, unfinished: Sequence[KnownPlan]) -> Published:
+    """List the published devices and their binding conditions on the nodes of pending pods. There may be no mirror yet."""
+    nodes = {planned.node for known in unfinished for planned in known.pending}
+    path = paths.of(paths.RESOURCE, "resourceslices")
+    listed = await asyncio.gather(*(api.listed(path, fieldSelector=f"spec.nodeName={node}") for node in sorted(nodes)))
+    slices = sorted(
+        (resource_slices.read(item) for items in listed for item in items), key=lambda part: part.generation
+    )
+    return {
+        (part.driver, part.pool, entry["name"]): resource_slices.binding_conditions(part.content).get(entry["name"], {})
+        for part in slices
+        for entry in part.content.entries()
+    }
+
+
+def _shows_running(item: JsonDict) -> bool:
+    """Return whether a GangPlacement is Running and has no message. A previous leader's message may be outdated."""
+    remark = (item.get("status") or {}).get("message")
+    return gang_placement.phase(item) == gang_placement.Phase.RUNNING.value and not remark
+
+
+async def sweep(api: fenced_client.FencedClient, tracked: Container[str], listed: list[JsonDict] | None = None) -> None:
+    """Delete the GangPlacements of untracked gangs, which ended while there was no leader or while writes failed.
+
+    Parameters
+    ----------
+    tracked : container of str
+        A live view of the keys of the tracked gangs.
+    listed : list, optional
+        All GangPlacements, if the caller has just listed them.
+    """
+    try:
+        for item in await _records(api) if listed is None else listed:
+            metadata = item["metadata"]
+            if f"{metadata['namespace']}/{metadata['name']}" not in tracked:
+                await _end(api, metadata)
+    except (*errors.FAILED, fenced_client.Fenced) as error:
+        log.warning("records of gangs that ended not deleted", problem=f"{type(error).__name__}: {error}")
+
+
+async def _end(api: fenced_client.FencedClient, metadata: JsonDict) -> None:
+    """Delete a GangPlacement unless it has changed since it was listed, in which case a new gang uses it."""
+    path = paths.of(names.API_VERSION, names.PLURAL, metadata["namespace"], metadata["name"])
+    with contextlib.suppress(errors.NotFound, errors.Conflict):
+        await api.delete(path, metadata["uid"], metadata["resourceVersion"])
+        faultpoint.reach("record-deleted")
+
+
+async def _records(api: fenced_client.FencedClient) -> list[JsonDict]:
+    return await errors.ignore_not_found(api.listed(paths.of(names.API_VERSION, names.PLURAL))) or []
+
+
+async def _touch_begun(api: fenced_client.FencedClient, listed: Claims) -> int:
+    """Write this leadership term's number on standalone pods' claims that a leader began to allocate, and count them.
+
+    This makes the previous leader's allocation fail if it is still in flight.
+    """
+    stamped = (claim for claim in listed.values() if fenced_client.TERM in (claim.annotations or {}))
+    begun = [claim for claim in stamped if claim.rows is None and not claim.deleting]
+    await api.all(
+        _stamp(api, paths.of(paths.RESOURCE, "resourceclaims", claim.namespace, claim.name), claim) for claim in begun
+    )
+    return len(begun)
+
+
+async def _resolve(writer: plan_writer.PlanWriter, known: KnownPlan, there: Cluster, published: Published) -> None:
+    """Complete an unfinished plan if it is intact or a pod is already ungated, and otherwise roll it back.
+
+    A plan whose devices have vanished is not intact, because its pods would be ungated for nodes where they can't
+    start. If the writes fail, the plan stays in its GangPlacement. Its allocated claims keep their devices, but the
+    other devices may be reassigned, which the next leader detects (`Cluster.taken`).
+    """
+    key = known.plan.identity.key
+    taken, lost = there.taken(known.plan), known.unpublished(published)
+    unreserved = any(pod.plugin_devices for pod in known.pods.values())
+    try:
+        if (known.ungated or (known.whole and not (lost or unreserved))) and not taken:
+            await writer.resume(known.plan, known.pending)
+            await writer.claims.take_back(known.plan.identity.namespace, known.left)
+            log.info("plan of the previous leader finished", gang=key)
+            return
+        why = (
+            "one of its pods was deleted before any was ungated"
+            if known.pods
+            else "its pods have ended, or are being deleted"
+        )
+        if taken:
+            why = f"its devices are now allocated to claim {taken[0]}"
+        elif lost:
+            why = f"node {lost[0]} does not publish its devices any more"
+        elif unreserved and known.whole:
+            why = "its device plugin devices were not reserved while there was no leader"
+        await writer.undo(known.plan, [pod for pod in known.plan.pods if not known.bound(pod)], why)
+        log.info("plan of the previous leader rolled back", gang=key, because=why)
+    except plan_writer.FAILED as error:
+        log.error("plan of the previous leader not resolved", gang=key, problem=str(error))
+
+
+async def _touch(api: fenced_client.FencedClient, known: KnownPlan) -> None:
+    """Write this leadership term's number on a plan's unallocated claims and gated pods.
+
+    The previous leader's writes then conflict.
+    """
+    space = known.plan.identity.namespace
+    planned = [known.claims[claim.uid] for claim in known.unallocated if claim.uid in known.claims]
+    gated = [pod for pod in known.pods.values() if names.GATE in pod.gates]
+    claimed = [_stamp(api, paths.of(paths.RESOURCE, "resourceclaims", space, claim.name), claim) for claim in planned]
+    await api.all([*claimed, *(_stamp(api, paths.of("v1", "pods", space, pod.name), pod) for pod in gated)])
+
+
+async def _stamp(api: fenced_client.FencedClient, path: str, seen: claims.Claim | pods.Pod) -> None:
+    stamp = str(api.term)
+    if (seen.annotations or {}).get(fenced_client.TERM) == stamp:
+        # A restored object may already have this value, and an identical patch would not change its version.
+        stamp = f"0{stamp}"
+    patch = api.patch_claim if isinstance(seen, claims.Claim) else api.patch
+    try:
+        await patch(path, {"metadata": {"uid": seen.uid, "annotations": {fenced_client.TERM: stamp}}})
+        faultpoint.reach("recovery-stamped")
+    except errors.ApiError as error:
+        another = error.status == 422  # the API server's response to a UID mismatch
+        if not (error.missing or error.conflict or another):
+            raise
+
+
+def _device(row: Allocation) -> tuple[str, str, str]:
+    return row.driver, row.pool, row.device

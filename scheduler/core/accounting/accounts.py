@@ -1,0 +1,247 @@
+"""GPU time by period, tenant, workload, GPU model and state."""
+
+import enum
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from scheduler.core.model import devices
+
+HOUR_S, DAY_S = 3600.0, 86400.0
+
+HOURLY_S, KEPT_S = 2 * DAY_S, 92 * DAY_S
+"""The ages at which the hours of a day are merged, and at which the day is dropped."""
+
+MAX_ENTRIES = 20_000
+
+MAX_TENANTS = 100
+"""The first so many tenants have their own `Account.totals`. Choosing by size would make a total shrink."""
+
+MAX_ESTIMATE_S = 1800.0
+"""The longest gap between two leaders' records that is estimated. A longer one is reported as missing."""
+
+OTHER = "(other)"
+"""Stands for the workloads of a namespace that were merged to keep the account small."""
+
+
+class State(enum.StrEnum):
+    """What a GPU's time went to. Each GPU is in exactly one state at a time."""
+
+    USED = "used"
+    IDLE = "idle"
+    LOST_TO_FAILURES = "lostToFailures"
+    LOST_TO_EVICTIONS = "lostToEvictions"
+    RESERVED = "reserved"
+    UNAVAILABLE = "unavailable"
+    FREE = "free"
+    MISSING = "missing"
+
+
+class Key(NamedTuple):
+    """`tenant` and `workload` are empty for GPUs that belong to nobody."""
+
+    tenant: str
+    workload: str
+    model: str
+    state: State
+
+    def merged(self) -> "Key":
+        """Return the key without the workload's name. The namespace stays, because it decides who may read the entry."""
+        namespace, slash, _ = self.workload.rpartition("/")
+        return Key(self.tenant, self.workload and namespace + slash + OTHER, self.model, self.state)
+
+
+Rates = Mapping[Key, int]
+"""Milli-GPUs."""
+
+
+@dataclass(slots=True)
+class Period:
+    """An hour or a day, with the seconds of it that are estimated, and those in which some gang had GPU metrics.
+
+    `omitted` names the kinds of accelerator that the cluster had then, and that `gpu_s` lacks.
+    """
+
+    gpu_s: defaultdict[Key, float] = field(default_factory=lambda: defaultdict(float))
+    estimated_s: float = 0.0
+    idle_measured_s: float = 0.0
+    omitted: frozenset[str] = frozenset()
+
+    def add(self, other: "Period") -> None:
+        for key, gpu_s in other.gpu_s.items():
+            self.gpu_s[key] += gpu_s
+        self.estimated_s += other.estimated_s
+        self.idle_measured_s += other.idle_measured_s
+        self.omitted |= other.omitted
+
+
+@dataclass(slots=True, eq=False)
+class Account:
+    """Integrates rates over time. An entry is touched only when its rate changes, or on `advance`.
+
+    Attributes
+    ----------
+    began, until : float
+        The times between which `periods` is complete.
+    hourly : bool
+        If false, there is only one period.
+    periods : dict of (start, end) to Period
+    totals : dict of (tenant, model, state) to float
+        The GPU-seconds that this object has counted. They only grow, so lost time also remains in `State.USED`.
+    """
+
+    began: float = 0.0
+    until: float = 0.0
+    hourly: bool = True
+    periods: defaultdict[tuple[float, float], Period] = field(default_factory=lambda: defaultdict(Period))
+    rates: dict[Key, int] = field(default_factory=dict)
+    totals: defaultdict[tuple[str, str, State], float] = field(default_factory=lambda: defaultdict(float))
+    _measures_idle: bool = False
+    _omitted: frozenset[str] = frozenset()
+    _since: dict[Key, float] = field(default_factory=dict)
+    _models: dict[str, None] = field(default_factory=dict)
+    _tenants: set[str] = field(default_factory=lambda: {""})
+
+    def change(self, by: Rates, now: float) -> None:
+        """Add to the rates from `now` on."""
+        for key, milli in by.items():
+            if milli:
+                self._settle(key, now)
+                self._models[key.model] = None
+                self.rates[key], self._since[key] = self.rates.get(key, 0) + milli, now
+                if not self.rates[key]:
+                    del self.rates[key], self._since[key]
+
+    def advance(self, now: float) -> None:
+        """Count everything up to `now`."""
+        for key in self.rates:
+            self._settle(key, now)
+        for period, seconds in self._spans(self.until, now) if self._measures_idle or self._omitted else ():
+            period.idle_measured_s += seconds * self._measures_idle
+            period.omitted |= self._omitted
+        self.until = max(self.until, now)
+
+    def measure_idle(self, measures: bool, now: float) -> None:
+        """Record whether any gang has GPU metrics from `now` on."""
+        if measures != self._measures_idle:
+            self.advance(now)
+            self._measures_idle = measures
+
+    def omit(self, kinds: frozenset[str], now: float) -> None:
+        """Record the kinds of accelerator that the rates lack from `now` on."""
+        if kinds != self._omitted:
+            self.advance(now)
+            self._omitted = kinds
+
+    def lose(
+        self, tenant: str, workload: str, cause: State, first: float, last: float, part: Mapping[str, int] | None = None
+    ) -> None:
+        """Move the time that a workload used between two past moments to `cause`. Call this before its rates fall.
+
+        `part` has the milli-GPUs by model whose work is lost; by default all that the workload has.
+        """
+        for model in self._models:
+            own = Key(tenant, workload, model, State.USED)
+            milli = self.rates.get(own, 0) + self.rates.get(own._replace(state=State.IDLE), 0)
+            milli = milli if part is None else min(milli, part.get(model, 0))
+            if not milli:
+                continue
+            self._settle(own, last)
+            for (start, end), period in self.periods.items():
+                if (seconds := min(end, last) - max(start, first)) <= 0:
+                    continue
+                key = own if own in period.gpu_s else own.merged()
+                if gpu_s := min(period.gpu_s.get(key, 0.0), seconds * milli / devices.WHOLE_GPU_MILLI):
+                    period.gpu_s[key] -= gpu_s
+                    period.gpu_s[key._replace(state=cause)] += gpu_s
+                    self._count(key._replace(state=cause), gpu_s)
+
+    def inherit(self, earlier: "Account", first_rates: Rates, unsaved_s: float) -> None:
+        """Add the previous leader's account, and fill the gap between its end and the beginning of this one.
+
+        That leader saved each change within `unsaved_s`, so its last rates probably held for most of a long gap.
+        """
+        for span, period in earlier.periods.items():
+            self.periods[span].add(period)
+        first, last = max(earlier.until, self.began - KEPT_S), self.began
+        if last - first > MAX_ESTIMATE_S:
+            for key, milli in earlier.rates.items():
+                self._book(Key("", "", key.model, State.MISSING), milli, first, last)
+        else:
+            turn = last - min((last - first) / 2, unsaved_s)
+            for rates, start, end in ((earlier.rates, first, turn), (first_rates, turn, last)):
+                for key, milli in rates.items():
+                    self._book(key, milli, start, end)
+            for period, seconds in self._spans(first, last):
+                period.estimated_s += seconds
+        self.began = min(self.began, earlier.began)
+
+    def compact(self, most: int) -> None:
+        """Merge old hours into days, and keep at most `most` entries.
+
+        Small and old workloads lose their names first, which changes no tenant's sum. The oldest periods are dropped
+        if the entries without names would take more than half of the space.
+        """
+        for start, end in sorted(self.periods):
+            day = start - start % DAY_S
+            if end <= self.until - KEPT_S:
+                self._drop(start, end)
+            elif end - start < DAY_S and day + DAY_S <= self.until - HOURLY_S:
+                self.periods[day, day + DAY_S].add(self.periods.pop((start, end)))
+        if sum(len(period.gpu_s) for period in self.periods.values()) <= most:
+            return
+        merged = {key: key.merged() for key in set[Key]().union(*(each.gpu_s for each in self.periods.values()))}
+        sizes = {span: len({merged[key] for key in self.periods[span].gpu_s}) for span in sorted(self.periods)}
+        for span in list(sizes):
+            if sum(sizes.values()) > most // 2:
+                self._drop(*span)
+                del sizes[span]
+        named = self._largest(most * 9 // 10 - sum(sizes.values()))  # the spare tenth postpones the next merge
+        for period in self.periods.values():
+            for key in [key for key in period.gpu_s if key.workload not in named]:
+                gpu_s = period.gpu_s.pop(key)
+                period.gpu_s[merged[key]] += gpu_s
+
+    def _largest(self, space: int) -> set[str]:
+        """Return the workloads that keep their names within `space` entries: running ones, then large and recent ones."""
+        weights, sizes = defaultdict[str, float](float), Counter[str]()
+        for (start, _), period in self.periods.items():
+            for key, gpu_s in period.gpu_s.items():
+                weights[key.workload] += gpu_s / max(DAY_S, self.until - start)
+                sizes[key.workload] += 1
+        running, named = {key.workload for key in self.rates}, set()
+        for name in sorted(weights, key=lambda name: (name not in running, -weights[name], name)):
+            if name and not name.endswith(OTHER) and sizes[name] <= space:
+                named.add(name)
+                space -= sizes[name]
+        return named
+
+    def _drop(self, start: float, end: float) -> None:
+        del self.periods[start, end]
+        self.began = max(self.began, min(end, self.until))
+
+    def _settle(self, key: Key, now: float) -> None:
+        since = self._since.get(key, now)
+        if since < now:
+            self._book(key, self.rates[key], since, now)
+            self._count(key, self.rates[key] * (now - since) / devices.WHOLE_GPU_MILLI)
+            self._since[key] = now
+
+    def _count(self, key: Key, gpu_s: float) -> None:
+        if len(self._tenants) <= MAX_TENANTS:
+            self._tenants.add(key.tenant)
+        self.totals[key.tenant if key.tenant in self._tenants else "other", key.model, key.state] += gpu_s
+
+    def _book(self, key: Key, milli: int, first: float, last: float) -> None:
+        for period, seconds in self._spans(first, last):
+            period.gpu_s[key] += milli * seconds / devices.WHOLE_GPU_MILLI
+
+    def _spans(self, first: float, last: float) -> Iterator[tuple[Period, float]]:
+        """Yield the periods between two moments, each with its seconds between them."""
+        while first < last:
+            hour = first // HOUR_S * HOUR_S
+            start, end = (hour, hour + HOUR_S) if self.hourly else (self.began, math.inf)
+            yield self.periods[start, end], min(end, last) - first
+            first = end

@@ -1,0 +1,283 @@
+"""Reads from the decision machine what each GPU is doing, and keeps the rates of an account up to date.
+
+Only nodes that have changed are read. A node's rates always add up to its GPUs, so the account adds up to the cluster.
+"""
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Container, Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import numpy as np
+
+from scheduler.core.accounting import accounts
+from scheduler.core.accounting.accounts import Key, State
+from scheduler.core.gang import effects, events, state_views
+from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts.reserved_capacity import Purpose
+from scheduler.core.model import gangs, nodes
+from scheduler.core.model.activities import Activity
+from scheduler.core.snapshot import snapshots, topologies
+
+Use = tuple[str, str, State]
+"""A tenant, a workload and a state."""
+
+Share = tuple[Use, snapshots.Grant]
+
+FREE: Use = "", "", State.FREE
+UNAVAILABLE: Use = "", "", State.UNAVAILABLE
+
+PRECEDENCE = {State.USED: 0, State.IDLE: 0, State.UNAVAILABLE: 1, State.RESERVED: 2}
+"""Decides who is charged for a contested GPU: a terminating pod still uses the GPU that its preemptor has reserved."""
+
+
+class Pods:
+    """What the decision machine does not know about pods. The defaults suit the simulator."""
+
+    def running(self, holding: holdings.Holding) -> Container[int]:
+        """Return the ranks whose pods are bound and have not finished."""
+        return range(len(holding.placement.grants))
+
+    def idle_gpus(self, holding: holdings.Holding) -> Mapping[int, int]:
+        """Return by rank how many GPUs are idle, whatever the rest of the gang does."""
+        return {}
+
+    def has_worked(self, name: str) -> bool:
+        """Return False if a gang is known never to have used its GPUs."""
+        return True
+
+    def workload(self, gang: gangs.Gang) -> str:
+        """Return the name under which a gang's hours are booked."""
+        return gang.replica.service.key if gang.replica and gang.replica.service else gang.name
+
+    def owner(self, holder: str) -> tuple[str, str] | None:
+        """Return the tenant and workload of a foreign pod or claim, or None if the holder only blocks devices."""
+        return "", accounts.OTHER
+
+
+class _Work(NamedTuple):
+    """The grants on which a gang has work to lose. The machine forgets them at an eviction."""
+
+    workload: str
+    grants: list[tuple[nodes.NodeTopology, snapshots.Grant]]
+
+    def by_model(self) -> Counter[str]:
+        milli = Counter[str]()
+        for node, grant in self.grants:
+            milli.update({model: _milli(grant, mask) for model, mask in _models(node).items()})
+        return milli
+
+
+def cause_of(reason: effects.Eviction) -> State:
+    """Return the state of the work that an eviction throws away."""
+    planned = reason.rule.for_capacity or reason.rule.caps_grace
+    return State.LOST_TO_EVICTIONS if planned else State.LOST_TO_FAILURES
+
+
+@dataclass(slots=True, eq=False)
+class Meter:
+    """Feeds an account from one machine. Times are on the machine's clock, which reads 0 at the account's `epoch_s`."""
+
+    machine: state_views.StateView
+    account: accounts.Account
+    pods: Pods = field(default_factory=Pods)
+    epoch_s: float = 0.0
+    _snapshot: snapshots.Snapshot = field(init=False)
+    _version: int = -1
+    _stale: set[str] = field(default_factory=set)
+    _rates: dict[str, accounts.Rates] = field(default_factory=dict)
+    _gangs: dict[str, list[str]] = field(default_factory=dict)
+    _unsaved_since: dict[str, float] = field(default_factory=dict)
+    _work: dict[str, _Work] = field(default_factory=dict)
+    _withheld: list[tuple[Set[str], Use]] = field(default_factory=list)
+    _spare: dict[str, Use] = field(default_factory=dict)
+    _measured: set[str] = field(default_factory=set)
+    _kinds: dict[str, set[str]] = field(default_factory=dict)
+    _nodes_of_kind: Counter[str] = field(default_factory=Counter)
+
+    def __post_init__(self) -> None:
+        self._snapshot = self.machine.snapshot
+
+    def touch(self, node: str) -> None:
+        """Have a node read again, because the answers of `pods` have changed there."""
+        self._stale.add(node)
+
+    def decided(self, event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:
+        """Follow a live decision, and estimate the work that it loses. The simulator knows its losses exactly."""
+        if isinstance(event, events.CheckpointWritten) and event.name in self._unsaved_since:
+            self._unsaved_since[event.name] = max(self._unsaved_since[event.name], now - event.ago_s)
+        elif isinstance(event, events.ActivityChanged) and event.name in self.machine.held:
+            self._stale.update(self.machine.capacity.nodes_of(self.machine.held[event.name].placement.grants))
+        for effect in follows:
+            if isinstance(effect, effects.Evict) and effect.reason.rule.requeues:
+                self._lose(effect.gang, cause_of(effect.reason), now)
+            elif isinstance(effect, effects.Refill) and effect.shrunk:
+                if not (
+                    effect.gang.min_member or effect.gang.division.min_pods
+                ):  # The rest only stays to save retries.
+                    self._lose(effect.gang, cause_of(effect.shrunk), now)
+            elif isinstance(effect, effects.EvictPods):
+                self.lose_pod(effect.gang.name, cause_of(effect.reason), now)
+        if self.machine.snapshot is not self._snapshot:
+            self._find_stale()
+            for node in sorted(self._stale.difference(self._snapshot.topology.row)):
+                for name in self._gangs.get(node, ()):
+                    self.lose_pod(name, State.LOST_TO_FAILURES, now)
+
+    def lose_pod(self, name: str, cause: State, now: float) -> None:
+        """Record that a gang has lost a pod. It goes back to its last checkpoint, unless it can run without the pod."""
+        if name in self.machine.held:
+            holding = self.machine.held[name]
+            if len(holding.placement.grants) <= holding.gang.working_minimum:
+                self._lose(holding.gang, cause, now)
+
+    def update(self, now: float) -> bool:
+        """Read the nodes that have changed, and return whether any rate has."""
+        self._find_stale()
+        self._find_withheld(now)
+        change, rows = defaultdict[Key, int](int), self._snapshot.topology.row
+        shares: dict[str, dict[int, list[Share]]] = {}
+        for node in sorted(self._stale):
+            for key, milli in self._rates.pop(node, {}).items():
+                change[key] -= milli
+            for name in self._gangs.pop(node, ()):
+                if name not in self.machine.held:
+                    self._unsaved_since.pop(name, None)
+                    self._work.pop(name, None)
+                    self._measured.discard(name)
+            self._read_kinds(node)
+            if node not in rows or not self._snapshot.topology.gpus[rows[node]]:
+                continue
+            names = self._gangs[node] = [holding.gang.name for holding in self.machine.held.on_node(rows[node])]
+            shares |= {name: self._read_gang(self.machine.held[name]) for name in names if name not in shares}
+            self._rates[node] = self._divide(rows[node], [each for name in names for each in shares[name][rows[node]]])
+            for key, milli in self._rates[node].items():
+                change[key] += milli
+        self._stale.clear()
+        self.account.measure_idle(bool(self._measured), self.epoch_s + now)
+        self.account.omit(frozenset(+self._nodes_of_kind), self.epoch_s + now)
+        self.account.change(change, self.epoch_s + now)
+        return any(change.values())
+
+    def _lose(self, gang: gangs.Gang, cause: State, now: float) -> None:
+        if gang.name in self._unsaved_since and not gang.serves and self.pods.has_worked(gang.name):
+            first, self._unsaved_since[gang.name] = self._unsaved_since[gang.name], now
+            work, span = self._work[gang.name], (self.epoch_s + first, self.epoch_s + now)
+            self.account.lose(gang.tenant, work.workload, cause, *span, work.by_model())
+
+    def _find_stale(self) -> None:
+        before, after = self._snapshot, self.machine.snapshot
+        if before.version != self._version:
+            rows = np.flatnonzero(before.changed > self._version).tolist()
+            self._stale.update(before.topology.nodes[row].name for row in rows)
+            self._version = before.version
+        if after is not before:
+            self._stale |= topologies.changed_nodes(before.topology, after.topology)
+            self._snapshot, self._version = after, 0
+            self._find_stale()
+
+    def _find_withheld(self, now: float) -> None:
+        """Note the nodes whose unallocated GPUs are not free. Of two claims to a node, the later in the list counts."""
+        withheld: list[tuple[Set[str], Use]] = [
+            (each.nodes, (each.owner.tenant, self.pods.workload(each.owner), State.RESERVED))
+            for each in self.machine.reservations
+            if each.nodes and each.purpose is not Purpose.CALENDAR and not each.services_only
+        ]
+        for each in self.machine.reservations.of(Purpose.CALENDAR).values():
+            if each.needed_at <= now:
+                tenant = each.owner.tenant
+                withheld.append((each.nodes, (tenant, "", State.RESERVED) if tenant else UNAVAILABLE))
+        if withheld != self._withheld:
+            spare = {node: use for names, use in withheld for node in names}
+            self._stale.update(node for node, _ in spare.items() ^ self._spare.items())
+            self._withheld, self._spare = withheld, spare
+
+    def _read_kinds(self, node: str) -> None:
+        """Note a node's other accelerators, such as time slices. The machine does not know how much of a GPU they are."""
+        fleet = self._snapshot.topology
+        if node in self._kinds:
+            self._nodes_of_kind.subtract(self._kinds.pop(node))
+        if node in fleet.row and (others := fleet.nodes[fleet.row[node]].accelerators):
+            self._kinds[node] = {each.kind for each in others}
+            self._nodes_of_kind.update(self._kinds[node])
+
+    def _read_gang(self, holding: holdings.Holding) -> dict[int, list[Share]]:
+        """Return a gang's shares by node, and note its last checkpoint, which the machine forgets at an eviction."""
+        name, running, by_node = holding.gang.name, self.pods.running(holding), defaultdict[int, list[Share]](list)
+        self._unsaved_since[name] = max(self._unsaved_since.get(name, -math.inf), holding.started_at, holding.saved_at)
+        if holding.activity is Activity.UNKNOWN:
+            self._measured.discard(name)
+        else:
+            self._measured.add(name)
+        active = State.IDLE if holding.activity in (Activity.IDLE, Activity.HUNG) else State.USED
+        tenant, workload, idle = holding.gang.tenant, self.pods.workload(holding.gang), self.pods.idle_gpus(holding)
+        work = self._work[name] = _Work(workload, [])
+        for rank, grant in enumerate(holding.placement.grants):
+            shares = by_node[grant.node]
+            if rank not in running:
+                shares.append(
+                    ((tenant, workload, State.RESERVED) if self._snapshot.up[grant.node] else UNAVAILABLE, grant)
+                )
+                continue
+            busy = grant
+            if rank in idle:
+                unused, busy = _split(grant, idle[rank])
+                shares.append(((tenant, workload, State.IDLE), unused))
+            shares.append(((tenant, workload, active), busy))
+            if holding.activity is not Activity.IDLE:  # In a hung gang, the GPUs that rest have worked before.
+                work.grants.append((self._snapshot.topology.nodes[grant.node], busy if active is State.USED else grant))
+        return by_node
+
+    def _foreign(self, node: str) -> Iterator[Share]:
+        for holder, pod in self.machine.foreign.with_gpus(node):
+            owner = self.pods.owner(holder)
+            if owner is not None:
+                yield (*owner, State.USED if pod.waits is None else State.RESERVED), pod.wanted
+            elif pod.taken is not None:
+                yield UNAVAILABLE, pod.taken
+
+    def _divide(self, row: int, shares: list[Share]) -> accounts.Rates:
+        """Divide a node's GPUs among the shares of its gangs and everything else."""
+        snapshot, node = self._snapshot, self._snapshot.topology.nodes[row]
+        shares += self._foreign(node.name)
+        if failed := int(snapshot.failed_gpus[row]):
+            shares.append((UNAVAILABLE, snapshots.Grant(row, failed, snapshots.FULL)))
+        rates = defaultdict[Key, int](int)
+        for model, mask in _models(node).items():
+            left = mask.bit_count() * snapshots.FULL
+            for (tenant, workload, state), grant in sorted(shares, key=lambda share: PRECEDENCE[share[0][2]]):
+                milli = min(left, _milli(grant, mask))
+                rates[Key(tenant, workload, model, state)] += milli
+                left -= milli
+            tenant, workload, state = self._spare.get(node.name, FREE) if snapshot.up[row] else UNAVAILABLE
+            rates[Key(tenant, workload, model, state)] += left
+        return rates
+
+
+def _models(node: nodes.NodeTopology) -> dict[str, int]:
+    """Return the mask of a node's GPUs for each model."""
+    models = defaultdict[str, int](int)
+    for index, gpu in enumerate(node.gpus):
+        models[gpu.model.name] |= 1 << index
+    return models
+
+
+def _split(grant: snapshots.Grant, count: int) -> tuple[snapshots.Grant, snapshots.Grant]:
+    """Divide a grant into `count` of its GPUs or partitions, and the rest."""
+
+    def part(some: slice) -> snapshots.Grant:
+        gpus = {gpu for gpu, _ in grant.partitions[some]} if grant.partitions else set(grant.gpus[some])
+        return snapshots.Grant(
+            grant.node, sum(1 << gpu for gpu in gpus), grant.milli, partitions=grant.partitions[some]
+        )
+
+    return part(slice(count)), part(slice(count, None))
+
+
+def _milli(grant: snapshots.Grant, mask: int) -> int:
+    """Return the milli-GPUs that a grant has of the GPUs in `mask`."""
+    if not grant.mask & ~mask:
+        return grant.gpu_milli
+    partitions = tuple(each for each in grant.partitions if mask >> each[0] & 1)
+    return snapshots.Grant(0, grant.mask & mask, grant.milli, partitions=partitions).gpu_milli

@@ -1,0 +1,250 @@
+"""Counts how many more copies of a gang could start now, and estimates when the next one could.
+
+The copies are submitted to a copy of the machine, so quotas, the queue, reservations and anti-affinity all apply.
+"""
+
+import bisect
+import copy
+import itertools
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from scheduler.core.forecast import equal_gangs, expected_ends, futures, next_capacity
+from scheduler.core.gang import decision_machine, effects, events
+from scheduler.core.gang.constraints import followed_gangs
+from scheduler.core.gang.handlers import gang_events
+from scheduler.core.gang.parts import holdings, queues
+from scheduler.core.gang.queries import gang_times
+from scheduler.core.model import gangs, reasons
+from scheduler.core.placement import engine
+from scheduler.core.placement.feasibility import refusals
+
+COPY = "/copy-"
+"""The separator between a gang's name and its copy number. No API object can have such a name."""
+
+STARTS = 2000
+"""The maximum number of gang starts that are simulated before a start time is reported as unknown."""
+
+Start = tuple[float, Sequence[int]]
+"""When a gang starts, and on which nodes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Capacity:
+    """How many copies of a gang could start now, and the outlook for one more.
+
+    Attributes
+    ----------
+    now : int
+        The number of copies that would start at once.
+    refusal : Rejection or None
+        Why the next copy would not start, or None if all requested copies would.
+    after : tuple of str
+        The gangs that now run on the nodes where the next copy is expected to start.
+    wait_s : float
+        The expected wait of the next copy, or infinity if unknown.
+    evicted : tuple of str
+        The gangs that would be evicted, shrunk or moved for the copies that start.
+    without : tuple of str
+        The gangs whose removal would let the next copy start, if `QueueConfig.offers` is set.
+    """
+
+    now: int
+    refusal: reasons.Rejection | None = None
+    after: tuple[str, ...] = ()
+    wait_s: float = math.inf
+    evicted: tuple[str, ...] = ()
+    without: tuple[str, ...] = ()
+
+
+def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> Capacity:
+    """Count how many copies of a gang could start now, up to `most`, and forecast the next one. Changes nothing."""
+    first = _copied(gang, 0)
+    copies = equal_gangs.find(machine, first) if engine.permanent_rejection(first, machine.scoring) is None else None
+    known = None if copies is None else equal_gangs.allowed(machine, copies, most)
+    if known == most:
+        return Capacity(most)
+    if copies is not None and not (machine.ledger.quotas or machine.config.offers or gang.replica):
+        answer = _by_counts(machine, gang, copies)
+        if answer is not None:
+            return answer
+    counted, trial = (known and _together(machine, gang, known)) or _submitted(machine, gang, most)
+    name = _copied(gang, counted.now).name
+    if name not in trial.queue.waiting:
+        return counted
+    offer = trial.offer(name, machine.now) if machine.config.offers else None
+    without = tuple(holding.gang.name for holding in offer.gone) if offer else ()
+    start = _behind(trial, name)
+    if start is None:
+        return replace(counted, without=without)
+    time, nodes = start
+    users = (holding.gang.name for node in nodes for holding in machine.held.on_node(node))
+    return replace(counted, after=tuple(dict.fromkeys(users)), wait_s=time - machine.now, without=without)
+
+
+def most_at_once(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], most: int) -> int:
+    """Return an upper bound, at most `most`, on how many copies of all `wanted` gangs fit in an empty cluster and quota.
+
+    Constraints other than resource counts can make the real number lower.
+    """
+
+    def exceeds(number: int) -> bool:
+        return engine.permanent_rejection(_beside(wanted, number), machine.scoring) is not None
+
+    idle = machine.ledger.idle()
+    allowed = min((idle.allowed(machine.charged(gang), most) for gang in wanted), default=most)
+    return bisect.bisect_left(range(1, allowed + 1), True, key=exceeds)
+
+
+def _beside(wanted: Sequence[gangs.Gang], number: int) -> gangs.Gang:
+    """Merge `number` copies of each wanted gang into one relaxed gang, which fits whenever the copies do."""
+    [first, *others] = wanted
+    if not others and gangs.is_plain(first):
+        return equal_gangs.joined(first, number)
+    roles = tuple(
+        gangs.Role(f"{row}-{role.name}", number * role.count, replace(role.request, caps=()))
+        for row, gang in enumerate(wanted)
+        for role in gang.roles
+    )
+    return gangs.Gang(first.name, roles)
+
+
+def _by_counts(machine: decision_machine.Machine, gang: gangs.Gang, copies: equal_gangs.Copies) -> Capacity | None:
+    """Compute how many copies of a gang fit now and when one more will, by counting; None if that needs a simulation.
+
+    That is the case if other gangs may interfere, or for MIG, where the remaining capacity depends on the placement.
+    """
+    parted = copies.number and gang.roles[0].request.mig
+    if parted or machine.reservations.starving or machine.foreign.ending or machine.foreign.short:
+        return None
+    following, pod = _copied(gang, copies.number), machine.scoring.demand(copies.asked.roles[0].request)
+    block = refusals.role_block(copies.free, pod, copies.held.bounds, gang.size, before=copies.pods)
+    if block is None:
+        return None
+    refused = block.of(following)
+    alone = copy.copy(machine)
+    alone.held, alone.queue = holdings.Holdings(), queues.Queue()
+    alone.queue.add(following, 0, machine.now).shape.block(refused, machine.snapshot.version)
+    counted = Capacity(copies.number, replace(alone.why(following.name) or refused, gang=gang.name))
+    later = next_capacity.find(machine, copies)
+    if later is None:
+        return counted
+    if min(alone.next_tick(), machine.next_deadline()) <= later.time or next_capacity.is_contested(machine, later):
+        return None
+    return replace(counted, after=next_capacity.users(machine, later), wait_s=later.time - machine.now)
+
+
+def _together(
+    machine: decision_machine.Machine, gang: gangs.Gang, number: int
+) -> tuple[Capacity, decision_machine.Machine] | None:
+    """Simulate exactly `number` copies of a gang starting, by submitting them as one gang to a copy of the scheduler.
+
+    Returns the result and that scheduler state, or None if they do not all start or one more starts too.
+    """
+    trial, joined = machine.copy(), equal_gangs.joined(_copied(gang, 0), number)
+    trial.skip_notices()
+    trial.handle(events.GangSubmitted(joined), machine.now)
+    following = _copied(gang, number)
+    answer = trial.handle(events.GangSubmitted(following), machine.now)
+    if joined.name not in trial.held or following.name in trial.held:
+        return None
+    return Capacity(number, _refusal(answer, gang, following)), trial
+
+
+def _refusal(answer: Sequence[effects.Effect], gang: gangs.Gang, copied: gangs.Gang) -> reasons.Rejection:
+    """Extract the rejection of `copied` from a list of scheduling decisions, and rename it to `gang`."""
+    [refusal] = [
+        replace(effect.rejection, gang=gang.name)
+        for effect in answer
+        if isinstance(effect, effects.Wait | effects.Reject) and effect.gang.name == copied.name
+    ]
+    return refusal
+
+
+def _submitted(
+    machine: decision_machine.Machine, gang: gangs.Gang, most: int
+) -> tuple[Capacity, decision_machine.Machine]:
+    """Simulate submitting up to `most` copies of a gang until one waits; return the result and the simulated state."""
+    trial = machine.copy()
+    trial.skip_notices()
+    evicted: dict[str, None] = {}
+    for number in range(most):
+        copied = _copied(gang, number)
+        answer = trial.handle(events.GangSubmitted(copied), machine.now)
+        gone = (effect.gang.name for effect in answer if _loses_pods(effect))
+        # Omit the copies, which may be moved for each other.
+        evicted |= dict.fromkeys(name for name in gone if name in machine.held)
+        if copied.name not in trial.held:
+            return Capacity(number, _refusal(answer, gang, copied), evicted=tuple(evicted)), trial
+    return Capacity(most, evicted=tuple(evicted)), trial
+
+
+def _loses_pods(effect: effects.Effect) -> bool:
+    return isinstance(effect, effects.Evict) or (isinstance(effect, effects.Refill) and effect.shrunk is not None)
+
+
+def startable(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> int:
+    """Return how many copies of a gang would start now, up to `most`, without changing the scheduling state."""
+    counted = equal_gangs.count(machine, _copied(gang, 0), most)
+    return _submitted(machine, gang, most)[0].now if counted is None else counted
+
+
+def after_jobs(machine: decision_machine.Machine, gang: gangs.Gang, most: int, nodes_come: bool) -> int:
+    """Return how many more replicas of a service, up to `most`, would start by waiting in the queue.
+
+    They get what jobs and terminating pods use now, and if `nodes_come`, all that their quota allows.
+    """
+    trial = machine.copy()
+    running = [(each.gang, each.started_at) for each in trial.held]
+    running += [(each.gang, each.started_at) for each in trial.records.hidden.values()]
+    jobs = [
+        own.name for own, at in running if not own.serves and gang_times.left_s(trial, own, trial.now - at) < math.inf
+    ]
+    holders = [holder for name in jobs if name in trial.records.hidden for holder in trial.records.hidden[name].holders]
+    for name in (*trial.queue.names(), *trial.records.back_offs, *jobs):
+        gang_events.forget(trial, name)
+    trial.capacity.vacate([*holders, *sorted(trial.foreign.ending)])
+    trial.handle(events.QueueAged(), trial.now)
+    whole = followed_gangs.with_followers(gang, trial.scoring.topology)
+    whole = replace(whole, roles=tuple(replace(role, followers=None) for role in whole.roles))
+    return trial.ledger.allowed(trial.charged(whole), most) if nodes_come else startable(trial, whole, most)
+
+
+def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], number: int) -> bool:
+    """Return whether `number` copies of every wanted gang would all start now, without changing the scheduling state."""
+    leaders = [gang.name for gang in wanted if any(role.followers for role in gang.roles)]
+    trial, copies = machine.copy(), [_copied(gang, copied, leaders) for gang in wanted for copied in range(number)]
+    trial.skip_notices()
+    for copied in copies:
+        trial.handle(events.GangSubmitted(copied), machine.now)
+        if copied.name not in trial.held:
+            return False
+    # A higher-priority copy may have preempted an earlier one.
+    return all(copied.name in trial.held for copied in copies)
+
+
+def _copied(gang: gangs.Gang, number: int, leaders: Sequence[str] = ()) -> gangs.Gang:
+    """Return a uniquely named copy of a gang.
+
+    If its pods follow a leader gang named in `leaders`, the copy follows that gang's copy with the same number.
+    """
+    parents = tuple(f"{name}{COPY}{number}" if name in leaders else name for name in gang.parents)
+    return replace(gang, name=f"{gang.name}{COPY}{number}", parents=parents)
+
+
+def _behind(trial: decision_machine.Machine, name: str) -> Start | None:
+    """Run `trial` forward until the named waiting gang starts; return the time and its nodes, or None if it does not."""
+
+    def lasts(gang: gangs.Gang, ran_s: float) -> float | None:
+        return (
+            math.inf if COPY in gang.name or gang.serves else trial.runs.expected_s(gang, ran_s)
+        )  # The copies never finish.
+
+    held = list(trial.held)
+    ends = expected_ends.in_order(expected_ends.of(trial, held), held)
+    future = futures.Future(trial, lasts, running=(end for end in ends if COPY not in end[2]))
+    for time, started in itertools.islice(future.starts(), STARTS):
+        if started == name:
+            return time, trial.held[name].placement.nodes
+    return None

@@ -1,0 +1,147 @@
+"""A fast path that counts how many identical gangs would start now, without placing them or copying the machine.
+
+It is exact for simple gangs (see `gangs.is_plain`), provided that no other gang could start, be evicted or get nodes reserved
+first. All other cases need a simulation.
+"""
+
+import sys
+from dataclasses import dataclass, replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.gang import decision_machine
+from scheduler.core.gang.parts.reserved_capacity import Purpose
+from scheduler.core.gang.queries import exclusions, placing, queue_order
+from scheduler.core.gang.reservations import reserved_nodes, reserved_quotas
+from scheduler.core.model import gangs
+from scheduler.core.placement import device_choice, engine, scorings
+from scheduler.core.placement.feasibility import domain_capacity, node_capacity
+from scheduler.core.placement.packing import role_choice
+from scheduler.core.snapshot import snapshots
+
+
+def count(machine: decision_machine.MachineView, gang: gangs.Gang, most: int) -> int | None:
+    """Return how many copies of a gang would start now, up to `most`, or None if counting alone cannot decide.
+
+    The gang's name must differ from those of all waiting and running gangs.
+    """
+    if engine.permanent_rejection(gang, machine.scoring) is not None:
+        return 0
+    certain = find(machine, gang)
+    return None if certain is None else allowed(machine, certain, most)
+
+
+def allowed(machine: decision_machine.MachineView, certain: "Copies", most: int) -> int | None:
+    """Limit the number of fitting copies by `most` and by the tenant's quota.
+
+    Returns None if some copies would borrow while nodes are reserved, since the reservation may exclude only those.
+    """
+    number = min(most, certain.number)
+    if not machine.ledger.quotas:
+        return number
+    asked = machine.charged(certain.asked)
+    number = machine.ledger.allowed(asked, number)
+    differ = machine.reservations.starving and number > 1
+    return None if differ and not machine.ledger.entitled(joined(asked, number)) else number
+
+
+def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> "Copies | None":
+    """Count how many copies of a gang fit now and on which nodes, or return None if counting alone cannot decide.
+
+    The gang must be able to fit in an empty cluster.
+    """
+    config, expected_s = machine.config, machine.runs.expected_s(gang)
+    patient = config.least_bandwidth and gang.gpus > 1 and expected_s is not None
+    if patient or machine.ledger.tree.has_tenant_objects or not gangs.is_plain(gang) or not _rests(machine):
+        return None
+    if any(each.concerns(gang) for each in machine.reservations.of(Purpose.QUOTA).values()):
+        return None
+    if machine.queue.starves_above(machine.now, gang.priority):
+        return None  # Submitting the gang could trigger a reservation.
+    deadline, lasts_s = machine.deadline(gang, machine.now)
+    key = -gang.priority, deadline, sys.maxsize
+    ahead = any(queue_order.standing(machine, gang, key) < each.key for each in machine.reservations.starving)
+    if ahead or (config.rules.by_deadline and deadline <= machine.now):
+        return None
+    asked, refused = placing.restricted_request(machine, gang, key, lasts_s), machine.queue.alike(gang, lasts_s)
+    return _copies(machine, asked, none=refused is not None and refused.is_still_refused(machine.snapshot.free_gpus))
+
+
+def joined(gang: gangs.Gang, number: int) -> gangs.Gang:
+    """Merge `number` copies of a single-role gang into one, in which each copy's pods still share their required domain."""
+    [role] = gang.roles
+    level = gang.constraint.required or role.constraint.required
+    segment = gangs.Segment(level=level, size=role.count) if level and role.count > 1 else None
+    own = replace(role.constraint, required="")
+    whole = replace(role, count=number * role.count, constraint=own, segment=segment)
+    return replace(gang, roles=(whole,), constraint=replace(gang.constraint, required=""))
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Copies:
+    """The number of copies of a simple gang that fit now, assuming that they fill the first nodes of each domain.
+
+    Attributes
+    ----------
+    asked : Gang
+        One copy, as prepared for the engine.
+    free : Snapshot
+        The free capacity before the copies start.
+    held : Capacity
+        How many of their pods each node and domain of `free` can take.
+    pods : ndarray of int64, shape (N,)
+        How many of their pods each node gets.
+    """
+
+    number: int
+    asked: gangs.Gang
+    scoring: scorings.Scoring
+    free: snapshots.Snapshot
+    held: domain_capacity.Capacity
+    pods: NDArray[np.int64]
+
+    def left(self, later: snapshots.Snapshot) -> domain_capacity.Capacity:
+        """Return how many more such pods fit in each node and domain of the snapshot `later`, on top of these copies."""
+        counts = node_capacity.pods_that_fit(later, self.scoring.demand(self.asked.roles[0].request))
+        return domain_capacity.capacity(later.topology.tree, counts - self.pods, self.held.bounds)
+
+    def grants(self) -> tuple[snapshots.Grant, ...]:
+        """Choose concrete devices for the pods of all copies."""
+        nodes, pod = np.flatnonzero(self.pods), self.scoring.demand(self.asked.roles[0].request)
+        rule = self.scoring.for_gang(self.asked).policy.spec.gangs.devices
+        return device_choice.grants_of_role(self.free, pod, nodes.tolist(), self.pods[nodes].tolist(), rule)
+
+
+def _copies(machine: decision_machine.MachineView, asked: gangs.Gang, none: bool) -> Copies:
+    """Count the copies of a gang that fit in the capacity available to it. With `none`, report zero copies."""
+    [role], tree, free = asked.roles, machine.scoring.topology.tree, machine.capacity.open_to(asked)
+    held = capacity(free, asked, machine.scoring)
+    domain = tree.ancestor[held.bounds.required]
+    filled = held.whole // role.count * role.count + held.before[tree.first_node]
+    pods = np.zeros_like(held.pods) if none else np.clip(filled[domain] - held.before[:-1], 0, held.pods)
+    number = 0 if none else int((held.whole[tree.level == held.bounds.required] // role.count).sum())
+    return Copies(number, asked, machine.scoring, free, held, pods)
+
+
+def capacity(free: snapshots.Snapshot, asked: gangs.Gang, scoring: scorings.Scoring) -> domain_capacity.Capacity:
+    """Return how many pods of a single-role gang each node and domain can take."""
+    [role] = asked.roles
+    limit = domain_capacity.bounds(free.topology.tree, asked.constraint, role)
+    return role_choice.capacity(free, scoring.demand(role.request), limit)
+
+
+def _rests(machine: decision_machine.MachineView) -> bool:
+    """Return whether the scheduler is settled: another scheduling pass would start, evict and reserve nothing."""
+    config, queue, now = machine.config, machine.queue, machine.now
+    if config.rules.head_blocks or config.preempt or config.defragment or machine.held.resumable:
+        return False
+    if machine.held.past_soft_or_idle_limit or any(map(machine.reservations.of, (Purpose.CALENDAR, Purpose.NOMINAL))):
+        return False
+    if any(each.owner.name in machine.held for each in machine.reservations) or machine.next_tick() <= now:
+        return False
+    quota = machine.reservations.of(Purpose.QUOTA)
+    if not reserved_nodes.is_current(machine, now) or quota != reserved_quotas.needed(machine):
+        return False
+    open_ = (shape.head() for _, _, shape in queue.heads(machine.snapshot.free_gpus))
+    return not any(entry is not None and exclusions.quota_allows(machine, entry) for entry in open_)

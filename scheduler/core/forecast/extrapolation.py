@@ -1,0 +1,127 @@
+"""Continues a simulation that has run out of time, by counting GPUs instead of placing gangs.
+
+The gangs of a tenant that request the same hardware form a line. Each line keeps the number of GPUs that it has when
+the simulation stops, and passes them on as its gangs end. That number is the outcome of quotas, fair shares and
+fragmentation, so no rule of the decision machine is repeated here. A line without running gangs gets no start times.
+"""
+
+import heapq
+import itertools
+import math
+from collections.abc import Hashable, Iterable, Iterator
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from scheduler.core.forecast import futures, past_gangs
+from scheduler.core.gang import decision_machine
+from scheduler.core.gang.parts import deadlines, queues
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import gangs
+from scheduler.core.placement import engine
+from scheduler.core.snapshot import node_masks, snapshots
+
+EVENTS = 16
+"""The ends and arrivals that are followed for each gang of a line. A gang that is overtaken for longer gets no start."""
+
+
+class Queued(NamedTuple):
+    """A gang as a line sees it. One that is yet to arrive has no name."""
+
+    key: queues.Key
+    name: str
+    milli: int
+    run_s: float
+
+
+@dataclass(slots=True, eq=False)
+class Line:
+    """The ends of running gangs with their milli-GPUs, a heap of waiting gangs for each size, and one period's arrivals."""
+
+    ends: list[tuple[float, int]] = field(default_factory=list)
+    waiting: dict[int, list[Queued]] = field(default_factory=dict)
+    arrivals: list[tuple[float, Queued]] = field(default_factory=list)
+
+    def add(self, gang: Queued) -> None:
+        heapq.heappush(self.waiting.setdefault(gang.milli, []), gang)
+
+    def starts(self, period_s: float, overtaking: float) -> Iterator[tuple[str, float]]:
+        """Yield the waiting gangs with their start times. The share `overtaking` of freed GPUs goes to any gang that fits."""
+        heapq.heapify(self.ends)
+        sizes = [each.milli for heap in self.waiting.values() for each in heap]
+        # About half a gang's GPUs are idle in a line at any time. In the cluster, other lines would use them.
+        missing, free, reserved = len(sizes), sum(sizes) // max(1, 2 * len(sizes)), 0.0
+        arrivals = self._repeated(period_s)
+        coming = next(arrivals, None)
+        for _ in range(EVENTS * (missing + len(self.ends))):
+            if not (missing and self.ends) or self.ends[0][0] == math.inf:
+                return
+            if coming and coming[0] <= self.ends[0][0]:
+                self.add(coming[1])
+                coming = next(arrivals, None)
+                continue
+            now, milli = heapq.heappop(self.ends)
+            free, reserved = free + milli, reserved + milli * (1 - overtaking)
+            while heads := sorted(heap[0] for heap in self.waiting.values() if heap):
+                if heads[0].milli <= free:
+                    gang, reserved = heads[0], max(0.0, reserved - heads[0].milli)
+                elif overtaking and (fitting := [each for each in heads if each.milli <= free - reserved]):
+                    gang = fitting[0]
+                else:
+                    break
+                free -= heapq.heappop(self.waiting[gang.milli]).milli
+                heapq.heappush(self.ends, (now + gang.run_s, gang.milli))
+                if gang.name:
+                    missing -= 1
+                    yield gang.name, now
+
+    def _repeated(self, period_s: float) -> Iterator[tuple[float, Queued]]:
+        numbers = itertools.count(1 + max((each.key[-1] for heap in self.waiting.values() for each in heap), default=0))
+        for shift_s in itertools.count(0.0, period_s) if self.arrivals else ():
+            for time, gang in self.arrivals:
+                priority, deadline, _ = gang.key
+                yield time + shift_s, gang._replace(key=(priority, deadline and deadline + shift_s, next(numbers)))
+
+
+def starts(future: futures.Future, overtaking: float) -> Iterator[tuple[str, float]]:
+    """Yield the gangs that wait in a simulation with their start times, as far as these can be estimated."""
+    machine, lines, ends = future.machine, dict[Hashable, Line](), future.ends()
+
+    def queued(gang: gangs.Gang, key: queues.Key, name: str) -> Queued:
+        return Queued(key, name, quotas.gpu_milli(gang), deadlines.left_s(future.lasts(gang, 0.0), 0.0))
+
+    for name, time in ends.items():
+        gang = machine.held[name].counted()
+        lines.setdefault(_line_of(machine, gang), Line()).ends.append((time, quotas.gpu_milli(gang)))
+    for entry in _fitting_without(machine, ends):
+        if line := lines.get(_line_of(machine, entry.gang)):
+            line.add(queued(entry.gang, entry.key, entry.gang.name))
+    period_s = past_gangs.LEAST_S
+    for time, gang in itertools.islice(future.arrivals, past_gangs.LATEST):
+        period_s = max(period_s, time - future.now)
+        if line := lines.get(_line_of(machine, gang)):
+            line.arrivals.append((time, queued(gang, (-gang.priority, machine.deadline(gang, time)[0], 0), "")))
+    for line in lines.values():
+        yield from line.starts(period_s, 0.0 if machine.config.rules.is_strict else overtaking)
+
+
+def _line_of(machine: decision_machine.MachineView, gang: gangs.Gang) -> Hashable:
+    models = frozenset((role.request.gpu_models, role.request.mig) for role in gang.roles)
+    nodes = frozenset((each.selector, each.terms) for each in node_masks.asked_by(gang))
+    return gang.tenant if machine.ledger.quotas else "", models, nodes
+
+
+def _fitting_without(machine: decision_machine.MachineView, ending: Iterable[str]) -> Iterator[queues.Waiting]:
+    """Yield in queue order the gangs with GPUs that have nodes and quota once the `ending` gangs are gone."""
+    ledger, grants = machine.ledger.trial(), list[snapshots.Grant]()
+    for name in ending:
+        ledger.charge(machine.held[name].counted(), -1)
+        grants += machine.held[name].placement.grants
+    free, fits, able = dict[object, snapshots.Snapshot](), dict[object, bool](), set[queues.Shape]()
+    for entry in filter(None, (shape.head() for shape in machine.queue.shapes.values())):
+        if (request := entry.shape.request) not in fits:
+            if (access := machine.capacity.access(entry.gang)) not in free:
+                free[access] = machine.capacity.open_to(entry.gang, grants)
+            fits[request] = engine.fits(free[access], entry.gang, machine.scoring, machine.tiers)
+        if fits[request] and quotas.gpu_milli(entry.gang) and ledger.allows(entry.gang):
+            able.add(entry.shape)
+    return (entry for entry in machine.queue.in_order() if entry.shape in able)

@@ -1,0 +1,126 @@
+"""Simulates the future of the queue by running a copy of the machine, with every gang finishing when expected.
+
+The copy handles ordinary events, so quotas, queue order, reservations and topology all apply.
+"""
+
+import heapq
+import math
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from scheduler.core.gang import decision_machine, effects, events
+from scheduler.core.gang.parts import deadlines
+from scheduler.core.gang.queries import node_pools
+from scheduler.core.model import gangs
+
+Lasts = Callable[[gangs.Gang, float], float | None]
+"""Estimates a gang's total run time from the time it has already run. None means unknown, and infinity never ending."""
+
+Arrival = tuple[float, gangs.Gang]
+"""A submission time and the gang."""
+
+End = tuple[float, int, str]
+"""A gang's end time, the number of the decision that started it, and its name."""
+
+NO_GANG = -1
+"""The decision number in the `End` of a foreign holder, which no decision started."""
+
+
+@dataclass(slots=True, eq=False)
+class Future:
+    """A discrete-event simulation that runs the scheduler's decision logic forward in virtual time.
+
+    Parameters
+    ----------
+    machine : Machine
+        It is modified, so pass a copy.
+    lasts : callable
+        The run time estimator, usually `RunTimes.expected_s`.
+    arrivals : iterator of Arrival
+        The future submissions, in time order.
+    running : iterator of End, optional
+        The ends of the currently running gangs, in time order. By default they are estimated with `lasts`.
+    leaving : mapping of str to float
+        Foreign holders, each with the seconds until it is gone.
+    """
+
+    machine: decision_machine.Machine
+    lasts: Lasts
+    arrivals: Iterator[Arrival] = iter(())
+    running: Iterator[End] | None = None
+    now: float = field(init=False)
+    _ends: list[End] = field(default_factory=list)
+    leaving: Mapping[str, float] = field(default_factory=dict, kw_only=True)
+
+    def __post_init__(self) -> None:
+        self.now = self.machine.now
+        self.machine.notices.assume_idleness(self.now)
+        for holding in self.machine.held.expired(math.inf):
+            self.machine.held.confirm(holding.gang.name)  # Otherwise plans still being written would expire.
+        if self.running is None:
+            for holding in self.machine.held:
+                self._expect(holding.gang, holding.decision, holding.ran_s(self.now))
+        for holder, left_s in self.leaving.items():
+            heapq.heappush(self._ends, (self.now + left_s, NO_GANG, holder))
+        self._follow()
+
+    def starts(self) -> Iterator[tuple[float, str]]:
+        """Run the simulation, and yield the time and name of each gang that starts."""
+        for time, names in self.steps():
+            yield from ((time, name) for name in names)
+
+    def steps(self) -> Iterator[tuple[float, list[str]]]:
+        """Run the simulation until no gang is left to finish, yielding each event's time and the gangs that it starts."""
+        coming = next(self.arrivals, None)
+        while self._ends or self.machine.next_deadline() < math.inf:
+            tick, arrives = self.machine.next_tick(), math.inf if coming is None else coming[0]
+            ends = self._ends[0][0] if self._ends else math.inf
+            # The debt counts from the moment at which a reservation begins.
+            reserved = self.machine.reservations.starving
+            may_begin = not reserved or node_pools.shapes_outside(self.machine, reserved)
+            ages = self.machine.ages_at(self.now) if may_begin else math.inf
+            if ages < min(tick, arrives, ends):
+                yield self._handle(events.QueueAged(), ages)
+            elif tick < min(arrives, ends):
+                yield self._handle(events.Tick(), tick)
+            elif coming is not None and arrives < ends:
+                yield self._handle(events.GangSubmitted(coming[1]), arrives)
+                coming = next(self.arrivals, None)
+            else:
+                time, decision, name = heapq.heappop(self._ends)
+                self._follow()
+                if decision == NO_GANG:
+                    yield self._handle(events.Vacated(name), time)
+                # Skip gangs that were evicted meanwhile.
+                elif name in self.machine.held and self.machine.held[name].decision == decision:
+                    # Cancel it, because `GangFinished` would add the simulated run to the run time history.
+                    yield self._handle(events.GangCancelled(name), time)
+
+    def ends(self) -> dict[str, float]:
+        """Return the simulated end of each running gang that has one."""
+        held = self.machine.held
+        return {name: time for time, decision, name in self._ends if name in held and held[name].decision == decision}
+
+    def _handle(self, event: events.Event, time: float) -> tuple[float, list[str]]:
+        """Simulate one event, confirm the gang starts and schedule their ends; return the time and the started gangs."""
+        self.now = max(self.now, time)
+        names = []
+        for effect in self.machine.handle(event, self.now):
+            if isinstance(effect, effects.Start):
+                self.machine.handle(events.Bound(effect.gang.name), self.now)
+                self._expect(effect.gang, effect.decision, 0.0)
+                names.append(effect.gang.name)
+            elif isinstance(effect, effects.Evict) and not effect.reason.rule.requeues:
+                self.machine.handle(events.GangCancelled(effect.gang.name), self.now)
+        return self.now, names
+
+    def _follow(self) -> None:
+        """Move the next entry of `running` to the heap of ends, so that the heap always has the earliest pending one."""
+        following = next(self.running, None) if self.running else None
+        if following is not None:
+            heapq.heappush(self._ends, following)
+
+    def _expect(self, gang: gangs.Gang, decision: int, ran_s: float) -> None:
+        left_s = deadlines.left_s(self.lasts(gang, ran_s), ran_s)
+        if left_s < math.inf:
+            heapq.heappush(self._ends, (self.now + left_s, decision, gang.name))

@@ -1,0 +1,56 @@
+"""How a placement changes a gang's run time in a preview: by its links, the domains that it crosses, and its GPUs.
+
+As in the simulator, a declared or recorded run time holds for the gang's best placement in the empty cluster.
+"""
+
+import functools
+from dataclasses import replace
+
+from scheduler.core.gang import decision_machine
+from scheduler.core.model import gangs
+from scheduler.core.placement import (
+    bandwidths,
+    engine,
+    gpu_speeds,
+    paces,
+    placements,
+    scoring_policies,
+    scorings,
+    slowdowns,
+)
+from scheduler.core.snapshot import snapshots, topologies
+
+
+class PlacedRunTimes:
+    """Caches the best placements of one preview. Scorings must not be shared between threads."""
+
+    def __init__(self) -> None:
+        self._scoring = functools.lru_cache(16)(_scoring)
+        self._best = functools.lru_cache(1024)(_best)
+
+    def stretch(
+        self, machine: decision_machine.MachineView, stated: scoring_policies.RunTime, placement: placements.Placement
+    ) -> float:
+        """Return the run time on a placement, over that on the best one."""
+        score = self._scoring(machine.snapshot.topology, stated.model_dump_json(by_alias=True))
+        best = self._best(score, machine.tiers, replace(placement.gang, name="best"))
+        return _pace(placement, score, machine.tiers).by_all(best) if best else 1.0
+
+
+def _scoring(fleet: topologies.Topology, stated: str) -> scorings.Scoring:
+    """Return default weights with the stated costs, so that both sides of a preview have the same best placement."""
+    default = scoring_policies.ScoringPolicy(metadata=scoring_policies.Metadata(name="best"))
+    costs = scoring_policies.RunTime.model_validate_json(stated)
+    return scorings.compile_scoring(scoring_policies.stating(default, costs), fleet)
+
+
+def _best(score: scorings.Scoring, tiers: bandwidths.Tiers, gang: gangs.Gang) -> paces.Pace | None:
+    answer = engine.place(snapshots.empty(score.topology), gang, score, tiers)
+    return _pace(answer, score, tiers) if isinstance(answer, placements.Placement) else None
+
+
+def _pace(placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers) -> paces.Pace:
+    speeds = gpu_speeds.of_nodes(score.topology, score.policy.spec.run_time.speeds)
+    speed = min((int(speeds[grant.node]) for grant in placement.grants if grant.mask), default=0)
+    crossing = slowdowns.of_gang(score, placement.gang, placement.grants)
+    return paces.of(placement, score, tiers)._replace(crossing=crossing, speed=speed)

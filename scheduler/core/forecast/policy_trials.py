@@ -1,0 +1,342 @@
+"""Compares scoring policies by feeding the same gangs to two machines, with the current and the proposed policies.
+
+On both sides, placements change run times as the proposed policies state, or else as the current ones do.
+"""
+
+import heapq
+import math
+import statistics
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+
+from scheduler.core.forecast import placed_run_times
+from scheduler.core.gang import decision_machine, effects, events
+from scheduler.core.gang.parts import deadlines
+from scheduler.core.model import gangs, requests
+from scheduler.core.placement import placements, scoring_policies
+from scheduler.core.placement.pricing import targets
+from scheduler.core.placement.score import fragmentation
+from scheduler.core.snapshot import snapshots, topologies
+
+Change = Callable[[scoring_policies.Assignment], scoring_policies.Assignment]
+"""Returns the policies to try, given those in force."""
+
+NEWEST = 500
+"""The maximum number of running gangs, and of waiting gangs, that a live comparison replays. It bounds the latency."""
+
+KINDS_OF_PODS = 16
+"""How many of the most frequent requests define stranded GPUs, as in the metric `muster_fragmented_gpus`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """A gang's original start and end, and the event that ends it. A replay stretches the duration by its placement.
+
+    `order` positions the end among the steps with the same time.
+    """
+
+    start: float
+    end: float
+    ending: events.Event
+    order: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One timed input event of a replay. `run` accompanies the submission of a gang that will finish."""
+
+    now: float
+    order: int
+    event: events.Event
+    run: Run | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Start:
+    """The placement and wait of a gang's first start in a replay. Bandwidth is 0 for one GPU or unknown links.
+
+    `completion_s` is the time from its submission to its end, or None if it has no known end.
+    """
+
+    nodes: tuple[str, ...]
+    domain: str
+    bandwidth_mb_s: int
+    wait_s: float
+    policy: str
+    completion_s: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Difference:
+    """A gang's start under the current policies (`before`) and the proposed ones (`after`); None if it does not start."""
+
+    gang: str
+    gpus: int
+    before: Start | None
+    after: Start | None
+
+    @property
+    def elsewhere(self) -> bool:
+        return self.before is not None and self.after is not None and self.before.nodes != self.after.nodes
+
+
+@dataclass(frozen=True, slots=True)
+class Figures:
+    """Summary statistics for one set of policies. Bandwidth and times only cover gangs that have them under both sets."""
+
+    started: int
+    mean_bandwidth_mb_s: int
+    mean_wait_s: float
+    longest_wait_s: float
+    stranded_gpus: float
+    mean_completion_s: float
+    gpu_hours: float
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """The result of a policy comparison: statistics before and after, and the gangs that differ, largest first."""
+
+    gangs: int
+    elsewhere: int
+    before: Figures
+    after: Figures
+    differences: tuple[Difference, ...]
+
+
+@dataclass(slots=True, eq=False)
+class Side:
+    """One of the two simulations that compare scoring policies: a copy of the scheduler, and the gangs that it started.
+
+    `submitted` lists each gang with its submission time, and may repeat a name. `starts` and `gpu_s`, the GPU time of
+    a gang's last run, are keyed by index into it. `stated` returns the costs by which a gang really runs.
+    """
+
+    machine: decision_machine.Machine
+    change: Change = lambda same: same
+    submitted: list[tuple[gangs.Gang, float]] = field(default_factory=list)
+    starts: dict[int, Start] = field(default_factory=dict)
+    gpu_s: dict[int, float] = field(default_factory=dict)
+    stated: Callable[[gangs.Gang], scoring_policies.RunTime] = lambda _: scoring_policies.RunTime()
+    _run_times: placed_run_times.PlacedRunTimes = field(default_factory=placed_run_times.PlacedRunTimes)
+    _latest: dict[str, tuple[int, Run | None]] = field(default_factory=dict)
+    _ends: list[tuple[float, int, int, str]] = field(default_factory=list)
+
+    def __post_init__(self) -> None:
+        self.take(Step(self.machine.now, 0, events.PoliciesChanged(self.machine.scoring.assignment)))
+
+    def take(self, step: Step) -> None:
+        """Advance the simulation to a recorded event's time, then apply the event, adapted to the simulated state."""
+        self.advance(step.now, step.order)
+        event = step.event
+        match event:
+            case events.GangSubmitted(gang):
+                # An earlier gang of this name started late here, and would have been replaced by now.
+                if self.machine.knows(gang.name):
+                    self._decide(events.GangCancelled(gang.name), step.now)
+                self._latest[gang.name] = len(self.submitted), step.run
+                self.submitted.append((gang, step.now - event.waited_s))
+            case events.GangChanged(gang) if gang.name in self.machine.held:
+                event = _for_pods_held(event, len(self.machine.held[gang.name].placement.grants))
+            case events.PoliciesChanged(assignment):
+                event = events.PoliciesChanged(self.change(assignment))
+            case events.TopologyChanged(scoring, cordoned):
+                event = events.TopologyChanged(scoring.fresh(), cordoned)
+        self._decide(event, step.now)
+
+    def advance(self, now: float, order: int = 0) -> None:
+        """Process the gang completions and scheduler timers that come before `now`."""
+        ticked = -math.inf
+        while True:
+            tick, end = self.machine.next_tick(), self._ends[0][:2] if self._ends else (math.inf, 0)
+            if ticked < tick < min(now, end[0]):
+                ticked = tick
+                self._decide(events.Tick(), tick)
+            elif end < (now, order):
+                self._end_next()
+            else:
+                return
+
+    def drain(self) -> None:
+        """Run the simulation until the queue is empty or no running gang is left to finish."""
+        while self._ends and self.machine.queue.waiting:
+            self.advance(self._ends[0][0], self._ends[0][1] + 1)
+
+    def _end_next(self) -> None:
+        time, _, decision, name = heapq.heappop(self._ends)
+        run = self._latest[name][1]
+        # Skip gangs that were evicted meanwhile.
+        if run and name in self.machine.held and self.machine.held[name].decision == decision:
+            self._decide(run.ending, time)
+
+    def _decide(self, event: events.Event, now: float) -> None:
+        now = max(now, self.machine.now)
+        for effect in self.machine.handle(event, now):
+            if isinstance(effect, effects.Start):
+                self._started(effect, now)
+                self._decide(events.Bound(effect.gang.name), now)
+            elif isinstance(effect, effects.Evict):
+                self._completes(effect.gang.name, None)
+                if not effect.reason.rule.requeues:
+                    self._decide(events.GangCancelled(effect.gang.name), now)
+
+    def _started(self, start: effects.Start, now: float) -> None:
+        number, run = self._latest.get(start.gang.name, (-1, None))
+        if number >= 0 and number not in self.starts:
+            self.starts[number] = _start(start.placement, self.machine.snapshot, now - self.submitted[number][1])
+        if run is not None:
+            stretch = self._run_times.stretch(self.machine, self.stated(start.gang), start.placement)
+            end = run.end + (now - run.start) + (stretch - 1) * (run.end - run.start)
+            heapq.heappush(self._ends, (end, run.order, start.decision, start.gang.name))
+            self.gpu_s[number] = start.gang.gpus * (end - now)
+            self._completes(start.gang.name, end)
+
+    def _completes(self, name: str, end: float | None) -> None:
+        if (number := self._latest.get(name, (-1, None))[0]) in self.starts:
+            completion_s = None if end is None else round(end - self.submitted[number][1], 1)
+            self.starts[number] = replace(self.starts[number], completion_s=completion_s)
+
+
+def _start(placement: placements.Placement, snapshot: snapshots.Snapshot, wait_s: float) -> Start:
+    nodes = tuple(sorted(snapshot.topology.nodes[row].name for row in placement.nodes))
+    return Start(nodes, placement.domain, placement.bandwidth_mb_s, round(wait_s, 1), placement.policy)
+
+
+def _for_pods_held(event: events.GangChanged, pods: int) -> events.GangChanged:
+    """Adapt a recorded `GangChanged` to a replay in which the gang has `pods` pods, treating higher ranks as new."""
+    stays = event.stays or range(event.gang.size)
+    ending = tuple(rank for rank in event.ending if rank < pods)
+    return replace(event, stays=tuple(rank if rank < pods else -1 for rank in stays), ending=ending)
+
+
+@dataclass(slots=True, eq=False)
+class _Stranded:
+    """Measures the free GPUs that the average pod of a workload can't use."""
+
+    target: targets.TargetWorkload
+    _measure: tuple[topologies.Topology, fragmentation.Fragmentation] | None = None
+
+    def of(self, snapshot: snapshots.Snapshot) -> float:
+        if self._measure is None or self._measure[0] is not snapshot.topology:
+            self._measure = snapshot.topology, fragmentation.compile_fragmentation(snapshot.topology, self.target)
+        measure, nodes = self._measure[1], np.flatnonzero(snapshot.up)
+        if not measure.total or not len(nodes):
+            return 0.0
+        unusable = measure.of(snapshot.gpu_free[nodes].astype(np.int64), snapshot.cpu_free[nodes], nodes)
+        return float(unusable.sum()) / measure.total / snapshots.FULL
+
+
+@dataclass(slots=True, eq=False)
+class Trial:
+    """Runs the current and the proposed policies in lockstep, so that a long log never has to be held in memory."""
+
+    before: Side
+    after: Side
+    _stranded: _Stranded
+    _samples: list[tuple[float, float]] = field(default_factory=list)
+
+    @classmethod
+    def of(cls, machine: decision_machine.Machine, change: Change, pods: Counter[requests.PodRequest]) -> "Trial":
+        """Start a comparison of scoring policies on two copies of the scheduler, one of them with `change` applied.
+
+        `pods` is the request mix for measuring stranded GPUs, the free GPUs that such pods cannot use.
+        """
+        frequent = Counter({request: count for request, count in pods.items() if request.gpus})
+        target = targets.from_requests(frequent.most_common(KINDS_OF_PODS))
+        made = cls(Side(machine.copy()), Side(machine.copy(), change), _Stranded(target))
+        made.before.stated = made.after.stated = made._stated
+        return made
+
+    def _stated(self, gang: gangs.Gang) -> scoring_policies.RunTime:
+        tried, in_force = (
+            side.machine.scoring.for_gang(gang).policy.spec.run_time for side in (self.after, self.before)
+        )
+        return tried.over(in_force)
+
+    def take(self, step: Step) -> None:
+        self.before.take(step)
+        self.after.take(step)
+
+    def sample(self, now: float, order: int = 0) -> None:
+        """Advance both simulations to `now`, and sample the free GPUs that typical pods cannot use. The mean is reported."""
+        self.before.advance(now, order)
+        self.after.advance(now, order)
+        before, after = self.before.machine.snapshot, self.after.machine.snapshot
+        self._samples.append((self._stranded.of(before), self._stranded.of(after)))
+
+    def comparison(self) -> Comparison:
+        """Summarize the results so far: statistics for both sets of policies, and the gangs whose start differs."""
+        before, after = self.before.starts, self.after.starts
+        pairs = (
+            Difference(gang.name, gang.gpus, before.get(number), after.get(number))
+            for number, (gang, _) in enumerate(self.before.submitted)
+        )
+        differences = sorted(filter(_differs, pairs), key=lambda each: -each.gpus)
+        both = sorted(before.keys() & after.keys())
+        timed = [number for number in both if before[number].bandwidth_mb_s and after[number].bandwidth_mb_s]
+        ended = [number for number in both if None not in (before[number].completion_s, after[number].completion_s)]
+        gpu_s = self.before.gpu_s, self.after.gpu_s
+        first, second = (
+            Figures(
+                len(starts),
+                round(_mean([starts[number].bandwidth_mb_s for number in timed])),
+                round(_mean([starts[number].wait_s for number in both]), 1),
+                max((starts[number].wait_s for number in both), default=0.0),
+                round(_mean([sample[side] for sample in self._samples]), 2),
+                round(_mean([starts[number].completion_s or 0.0 for number in ended]), 1),
+                round(sum(gpu_s[side][number] for number in ended) / 3600, 2),
+            )
+            for side, starts in enumerate((before, after))
+        )
+        elsewhere = sum(each.elsewhere for each in differences)
+        return Comparison(len(self.before.submitted), elsewhere, first, second, tuple(differences))
+
+
+def _differs(pair: Difference) -> bool:
+    before, after = pair.before, pair.after
+    if before is None or after is None:
+        return before is not after
+    gaps = before.wait_s - after.wait_s, (before.completion_s or 0.0) - (after.completion_s or 0.0)
+    return pair.elsewhere or before.bandwidth_mb_s != after.bandwidth_mb_s or max(map(abs, gaps)) >= 1
+
+
+def _mean(values: Sequence[float]) -> float:
+    return statistics.fmean(values) if values else 0.0
+
+
+def pods_of(asking: Iterable[gangs.Gang]) -> Counter[requests.PodRequest]:
+    """Count the pods of some gangs by request."""
+    pods: Counter[requests.PodRequest] = Counter()
+    for role in (role for gang in asking for role in gang.roles):
+        pods[role.request] += role.count
+    return pods
+
+
+def of_present(machine: decision_machine.Machine, change: Change) -> Comparison:
+    """Compare policies on the current workload by placing the running gangs again in start order, then the waiting ones.
+
+    `machine` is modified, so pass a copy. Gangs finish when expected, so waits are forecasts from now. Stranded GPUs
+    are measured before the first gang finishes.
+    """
+    now, held = machine.now, sorted(machine.held, key=lambda holding: (-holding.ran_s(machine.now), holding.decision))
+    waiting = [entry.gang for entry in machine.queue.in_order()]
+    asking = [(holding.gang, holding.ran_s(now)) for holding in held[-NEWEST:]]
+    asking += [(gang, 0.0) for gang in waiting[:NEWEST]]
+    for gang in waiting:
+        machine.queue.remove(gang.name)
+    for holding in held:
+        machine.held.confirm(holding.gang.name)
+    for gang, _ in asking:
+        machine.handle(events.GangCancelled(gang.name), now)
+    trial = Trial.of(machine, change, pods_of(gang for gang, _ in asking))
+    for gang, ran_s in asking:
+        left_s = deadlines.left_s(machine.runs.expected_s(gang, ran_s), ran_s)
+        run = Run(now, now + left_s, events.GangCancelled(gang.name)) if left_s < math.inf else None
+        trial.take(Step(now, 0, events.GangSubmitted(gang), run))
+    trial.sample(now)
+    trial.before.drain()
+    trial.after.drain()
+    return trial.comparison()

@@ -1,0 +1,46 @@
+"""Carries allocations over to a changed cluster topology, redoing only the nodes that changed."""
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from scheduler.core.gang.capacity import cluster_capacity
+from scheduler.core.gang.parts import holdings
+from scheduler.core.snapshot import topologies
+
+
+@dataclass(frozen=True, slots=True)
+class Displaced:
+    """The gangs and nodes whose allocations must be applied again after a topology change.
+
+    `gangs` are in start order, still have the old node indexes, and are absent from the new snapshot. `nodes` were
+    added, removed, changed or overcommitted by pods outside Muster's gangs, and have nothing allocated in the new
+    snapshot.
+    """
+
+    gangs: list[holdings.Holding]
+    nodes: set[str]
+
+
+def carry_over(
+    capacity: cluster_capacity.ClusterCapacity, held: holdings.Holdings, fleet: topologies.Topology
+) -> Displaced:
+    """Rebuild the free-capacity snapshot for a new cluster topology, keeping the allocations on unchanged nodes.
+
+    Returns the gangs and nodes that the caller must allocate again.
+    """
+    before = capacity.snapshot.topology
+    source = topologies.unchanged_rows(before, fleet.nodes)
+    source[[fleet.row[node] for node in capacity.foreign.short if node in fleet.row]] = -1
+    target = np.full(len(before.nodes), -1)
+    target[source[source >= 0]] = np.flatnonzero(source >= 0)
+    left = np.flatnonzero(target < 0).tolist()
+    names = {holding.gang.name for row in left for holding in held.on_node(row)}
+    displaced = [holding for holding in held if holding.gang.name in names]
+    for holding in displaced:
+        capacity.release([grant for grant in holding.placement.grants if target[grant.node] >= 0])
+    held.renumber(target.tolist(), but=names)
+    came = (fleet.nodes[row].name for row in np.flatnonzero(source < 0).tolist())
+    nodes = {*came, *(before.nodes[row].name for row in left)}
+    capacity.begin_topology_change(fleet, source, nodes)
+    return Displaced(displaced, nodes)

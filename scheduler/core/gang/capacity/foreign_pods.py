@@ -1,0 +1,583 @@
+"""Accounts for resources used outside Muster's gangs, by "holders": ordinary pods, DaemonSets and tainted devices.
+
+Holders are observed, not scheduled. If two claim the same resource, the first is charged for it, and the other gets
+only the remainder until it is free.
+"""
+
+import functools
+import itertools
+import math
+import operator
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from scheduler.core.model import devices, gangs, node_constraints
+from scheduler.core.snapshot import bulk, plugin_gpus, snapshots
+
+DETACHING = "detaching"
+"""The name prefix of holders that represent attached volumes which no pod on the node uses any more."""
+
+COMING = "daemon"
+"""The name prefix of holders that represent pods which a DaemonSet is about to create."""
+
+STUCK = "stuck"
+"""The name prefix of holders that should have terminated long ago. No gang waits for their resources."""
+
+
+class Preemptible(NamedTuple):
+    """What decides a pod's turn among kube-scheduler's victims."""
+
+    priority: int
+    has_budget: bool
+
+
+@dataclass(frozen=True, slots=True)
+class ForeignPod:
+    """The resources that one pod, claim or device taint outside Muster's gangs uses on a node.
+
+    `taken` is the part of `wanted` that is charged to the snapshot, or None if the node is not in the topology. Its
+    node index may be stale, so use `ForeignPods.taken`. For the other fields, see `events.Occupied`.
+    """
+
+    node: str
+    wanted: snapshots.Grant
+    taken: snapshots.Grant | None = None
+    taints: tuple[node_constraints.Taint, ...] = ()
+    waits: int | None = None
+    yields: int | None = None
+
+    def having(self, taken: snapshots.Grant | None, yields: int | None) -> "ForeignPod":
+        """Return a copy with new charged resources (`taken`) and a new preemption priority (`yields`).
+
+        `dataclasses.replace` is too slow to call for every pod in the cluster.
+        """
+        return ForeignPod(self.node, self.wanted, taken, self.taints, self.waits, yields)
+
+
+@dataclass(slots=True, eq=False)
+class ForeignPods:
+    """Tracks the pods, claims and device taints outside Muster's gangs ("holders"), and charges them to the snapshot.
+
+    Attributes
+    ----------
+    short : set of str
+        Overcommitted nodes, on which a holder could not be charged in full.
+    ending : set of str
+        Terminating holders.
+    waiting : set of str
+        Pending pods that are nominated to a node.
+    profiles : dict of holder to str
+        The MIG profile of each tainted partition.
+    _tainted : set of str
+        Holders that represent device taints.
+    _rows : dict of node to int
+        Node indexes in the topology of the last `move`.
+    members : dict of holder to str
+        For pods without devices, the gang that they are evicted with.
+    on_plugins : dict of holder to Preemptible
+        The pods that kube-scheduler can preempt for the devices that they have from a device plugin.
+    """
+
+    short: set[str] = field(default_factory=set)
+    _by_holder: dict[str, ForeignPod] = field(default_factory=dict)
+    _by_node: dict[str, dict[str, None]] = field(default_factory=dict)
+    ending: set[str] = field(default_factory=set)
+    waiting: set[str] = field(default_factory=set)
+    _yields: Counter[int] = field(default_factory=Counter)
+    profiles: dict[str, str] = field(default_factory=dict)
+    _tainted: set[str] = field(default_factory=set)
+    _rows: dict[str, int] = field(default_factory=dict)
+    members: dict[str, str] = field(default_factory=dict)
+    _on_gpus: set[str] = field(default_factory=set)
+    on_plugins: dict[str, Preemptible] = field(default_factory=dict)
+    _plugin_priorities: Counter[int] = field(default_factory=Counter)
+
+    def __len__(self) -> int:
+        return len(self._by_holder)
+
+    def copy(self) -> "ForeignPods":
+        by_node = {node: dict(holders) for node, holders in self._by_node.items()}
+        marks = set(self.short), dict(self._by_holder), by_node, set(self.ending), set(self.waiting)
+        more = self._yields.copy(), dict(self.profiles), set(self._tainted), self._rows, dict(self.members)
+        return ForeignPods(*marks, *more, set(self._on_gpus), dict(self.on_plugins), self._plugin_priorities.copy())
+
+    @property
+    def least(self) -> float:
+        """The lowest priority among the pods without devices that kube-scheduler can preempt, or infinity."""
+        return min(self._yields, default=math.inf)
+
+    @property
+    def least_on_plugins(self) -> float:
+        return min(self._plugin_priorities, default=math.inf)
+
+    @property
+    def has_gpus(self) -> bool:
+        return bool(self._on_gpus)
+
+    def put(
+        self,
+        snapshot: snapshots.Snapshot,
+        holder: str,
+        node: str,
+        wanted: snapshots.Grant,
+        taints: tuple[node_constraints.Taint, ...] = (),
+        waits: int | None = None,
+    ) -> bool:
+        """Add or update a non-gang pod, claim or device taint, and subtract its resources from the free capacity.
+
+        Returns whether capacity may have been freed.
+        """
+        before = self._by_holder.get(holder)
+        pod = ForeignPod(node, replace(wanted, node=0) if wanted.node else wanted, None, taints, waits)
+        if before is not None and replace(before, taken=None, yields=None) == pod:
+            return False
+        ending = holder in self.ending
+        free = before is not None and self.drop(snapshot, holder)
+        self._by_node.setdefault(node, {})[holder] = None
+        self._by_holder[holder] = pod
+        if taints:
+            self._tainted.add(holder)
+        elif wanted.mask:
+            self._on_gpus.add(holder)
+        if waits is not None:
+            self.waiting.add(holder)
+        if self.waiting and not self.waiting.isdisjoint(self._by_node[node]):
+            self.leave(snapshot, node)  # Running pods are charged before nominated ones.
+            self.enter(snapshot, node)
+        else:
+            self._take(snapshot, holder)
+        if ending:
+            self.ending.add(holder)
+        return free
+
+    def put_running(
+        self, snapshot: snapshots.Snapshot, places: Sequence[tuple[str, str]], use: snapshots.Grant, yields: int | None
+    ) -> list[tuple[str, str]]:
+        """Account for many new non-gang pods with equal requests at once; return the (pod, node) pairs left to add singly.
+
+        Only nodes where order does not matter are handled: all the pods fit, and no pod is nominated there.
+        """
+        if len(places) < bulk.FEW or not _is_plain(use) or use.node or min(use.cpu_milli, use.memory_mib, use.pods) < 0:
+            return list(places)
+        holders = {holder for holder, _ in places}
+        if len(holders) < len(places) or not self._by_holder.keys().isdisjoint(holders):
+            return list(places)
+        rows, busy = snapshot.topology.row, {self._by_holder[holder].node for holder in self.waiting}
+        self._rows = self._rows or rows
+        counts = Counter(node for _, node in places)
+        nodes = [node for node in counts if node not in busy and self._rows.get(node, -1) == rows.get(node)]
+        fits = bulk.hold_copies(snapshot, use, [rows[node] for node in nodes], [counts[node] for node in nodes])
+        served = {node: ForeignPod(node, use, use, (), None, yields) for node in itertools.compress(nodes, fits)}
+        left = []
+        for holder, node in places:
+            if (pod := served.get(node)) is None:
+                left.append((holder, node))
+            else:
+                self._by_holder[holder] = pod
+                self._by_node.setdefault(node, {})[holder] = None
+        self._count(yields, len(places) - len(left))
+        return left
+
+    def rank(self, holder: str, yields: int | None) -> None:
+        """Record the priority at which kube-scheduler can preempt a non-gang pod, or None if it cannot."""
+        pod = self._by_holder[holder]
+        if pod.yields != yields:
+            self._count(pod.yields, -1)
+            self._count(yields, +1)
+            self._by_holder[holder] = pod.having(pod.taken, yields)
+
+    def rank_on_plugin(self, holder: str, pod: Preemptible | None) -> bool:
+        """Update a holder in `on_plugins`; return whether it was there with other values."""
+        if before := self.on_plugins.pop(holder, None):
+            self._plugin_priorities -= Counter((before.priority,))
+        if pod and not holder.startswith(f"{STUCK}/"):
+            self.on_plugins[holder] = pod
+            self._plugin_priorities[pod.priority] += 1
+        return before not in (None, pod)
+
+    def narrow(self, holder: str, profile: str) -> None:
+        """Record that a tainted partition blocks only partitions of the given MIG profile. With "", it blocks all."""
+        if profile:
+            self.profiles[holder] = profile
+
+    def join(self, holder: str, gang: str) -> None:
+        """Record the gang together with which a pod without devices is evicted. An empty name clears it."""
+        if gang:
+            self.members[holder] = gang
+        else:
+            self.members.pop(holder, None)
+
+    def of_other_profiles(self, gang: gangs.Gang) -> set[str]:
+        """Return the tainted MIG partitions that a gang can ignore because it requests only other profiles."""
+        if not self.profiles:
+            return set()
+        asked = [pod for role in gang.roles for pod in (role.request, *role.request.alternatives) if pod.mig]
+        own = {profile for pod in asked for profile in pod.mig.split(devices.BESIDE)}
+        return {holder for holder, profile in self.profiles.items() if own and profile not in own}
+
+    def _count(self, yields: int | None, change: int) -> None:
+        """Add `change` to the number of preemptible non-gang pods with priority `yields`."""
+        if yields is not None:
+            self._yields[yields] += change
+            if not self._yields[yields]:
+                del self._yields[yields]
+
+    def end(self, holder: str) -> None:
+        """Mark a pod or other resource user outside Muster's gangs as terminating."""
+        if holder in self._by_holder:
+            self.ending.add(holder)
+
+    def yielding(self, tolerations: Sequence[node_constraints.Toleration], priority: int) -> set[str]:
+        """Return the names of the tolerated device taints and lower-priority nominated pods, whose resources a gang may use.
+
+        kube-scheduler likewise only counts nominated pods of equal or higher priority. It also nominates the pods that
+        it is already binding, so a gang that it does not check again must pass the lowest `priority`.
+        """
+        wanted = node_constraints.NodeConstraints(tolerations=tuple(tolerations))
+        tainted = self._tainted if tolerations else ()
+        tolerated = (holder for holder in tainted if wanted.tolerates(self._by_holder[holder].taints))
+        return {*tolerated, *(holder for holder in self.waiting if (self._by_holder[holder].waits or 0) < priority)}
+
+    def closed_gpus(self, tolerations: Sequence[node_constraints.Toleration]) -> Iterator[tuple[str, int]]:
+        """Yield (node, GPU index) for each whole GPU with a device taint that `tolerations` do not tolerate."""
+        wanted = node_constraints.NodeConstraints(tolerations=tuple(tolerations))
+        for pod in (self._by_holder[holder] for holder in sorted(self._tainted)):
+            if not (pod.wanted.partitions or wanted.tolerates(pod.taints)):
+                mask = pod.wanted.mask
+                yield from ((pod.node, gpu) for gpu in range(mask.bit_length()) if mask >> gpu & 1)
+
+    def preemptible(self, nodes: Iterable[str], priority: int) -> set[str]:
+        """Return the non-gang pods on `nodes` that kube-scheduler can preempt for a pod of the given priority."""
+        there = (holder for node in nodes for holder in self._by_node.get(node, ()))
+        yields = ((holder, self._by_holder[holder].yields) for holder in there)
+        return {holder for holder, own in yields if own is not None and own < priority}
+
+    def node_of(self, holder: str) -> str:
+        return self._by_holder[holder].node
+
+    def running_on(self, node: str) -> Iterator[tuple[str, ForeignPod]]:
+        """Yield the pods of a node that are neither terminating nor merely nominated, with their names."""
+        there = ((holder, self._by_holder[holder]) for holder in self._by_node.get(node, ()))
+        return (
+            (holder, pod)
+            for holder, pod in there
+            if pod.wanted.pods and pod.waits is None and holder not in self.ending
+        )
+
+    def lacks_devices(self, node: str) -> bool:
+        """Return whether a node's devices are overcommitted, even without the terminating and nominated pods."""
+        return node in self.short and self._lacks(node, _devices, self.ending | self.waiting)
+
+    def ends_on(self, node: str) -> bool:
+        """Return whether a pod or other resource user outside Muster's gangs is terminating on the node."""
+        return not self.ending.isdisjoint(self._by_node.get(node, ()))
+
+    def is_overfull(self, node: str) -> bool:
+        """Return whether non-gang pods overcommit the node's non-device resources, even without the terminating pods."""
+        return self._lacks(node, _amounts, self.ending)
+
+    def _lacks(self, node: str, amounts: Callable[[snapshots.Grant], Counter[str]], gone: Collection[str]) -> bool:
+        lacking = Counter[str]()
+        for holder in self._by_node.get(node, ()) if node in self.short else ():
+            pod = self._by_holder[holder]
+            lacking.update(() if holder in gone else amounts(pod.wanted))
+            lacking.subtract(amounts(pod.taken) if pod.taken else ())
+        return bool(+lacking)
+
+    def crowding(
+        self, snapshot: snapshots.Snapshot, gang: gangs.Gang, grant: snapshots.Grant, counts: Callable[[str], bool]
+    ) -> frozenset[str]:
+        """Return the non-gang pods that have taken the CPU, memory or other capacity allocated to a gang's pod on its node.
+
+        Pods that are terminating, that kube-scheduler would preempt for the gang, or that `counts` rejects are ignored.
+        The result is empty if the grant fits.
+        """
+        node = snapshot.topology.nodes[grant.node].name
+        if node not in self.short:
+            return frozenset()
+        there = {holder: self._by_holder[holder] for holder in self._by_node.get(node, ())}
+        gone = self.ending | self.yielding((), gang.kube_preempts_below)
+        gone |= self.preemptible((node,), gang.kube_preempts_below) if gang.preempts else set()
+        staying = {holder: pod for holder, pod in there.items() if holder not in gone and counts(holder)}
+        free = {name: snapshot.resource_free(name) for name, _ in grant.resources}
+        free |= {"cpu": snapshot.cpu_free, "memory": snapshot.memory_free, "pods": snapshot.pods_free}
+        left = Counter({name: max(0, int(amounts[grant.node])) for name, amounts in free.items()})
+        for holder, pod in there.items():
+            if pod.taken and (holder in gone or holder in staying):
+                left.update(_amounts(pod.taken))
+        for pod in staying.values():
+            left.subtract(_amounts(pod.wanted))
+        return frozenset(staying if any(left[name] < 0 for name in +_amounts(grant)) else ())
+
+    def without(
+        self, snapshot: snapshots.Snapshot, gone: Collection[str], given_back: Sequence[snapshots.Grant] = ()
+    ) -> snapshots.Snapshot:
+        """Return the snapshot as it would be with the holders in `gone` and the grants in `given_back` freed.
+
+        A holder is a pod, claim or device taint that uses node resources outside Muster's gangs. The input is not
+        modified. On overcommitted nodes, the remaining holders get the freed resources first.
+        """
+        grants = [*given_back, *self._all_taken(sorted(gone))]
+        if not grants:
+            return snapshot
+        free = snapshot.copy()
+        bulk.release_all(free, grants)
+        nodes = {snapshot.topology.nodes[grant.node].name for grant in grants} if self.short else set()
+        for node in sorted(self.short & nodes):
+            staying = [holder for holder in self._in_turn(node) if holder not in gone]
+            bulk.release_all(free, list(self._all_taken(staying)))
+            for holder in staying:
+                wanted = replace(self._by_holder[holder].wanted, node=free.topology.row[node])
+                _take(free, plugin_gpus.on_free(free, wanted))
+        return free
+
+    def drop(self, snapshot: snapshots.Snapshot, holder: str) -> bool:
+        """Remove a non-gang pod, claim or device taint and free its resources in the snapshot; return whether it had any."""
+        taken, pod = self.taken(holder), self._by_holder.pop(holder, None)
+        self._on_gpus.discard(holder)
+        self.rank_on_plugin(holder, None)
+        self.ending.discard(holder)
+        self.waiting.discard(holder)
+        self.profiles.pop(holder, None)
+        self.members.pop(holder, None)
+        self._tainted.discard(holder)
+        if pod is None:
+            return False
+        self._count(pod.yields, -1)
+        if taken is not None:
+            snapshot.release(taken)
+        del self._by_node[pod.node][holder]
+        if not self._by_node[pod.node]:
+            del self._by_node[pod.node]
+        self.settle(snapshot, pod.node)
+        return taken is not None
+
+    def taken_by(self, holders: Iterable[str]) -> tuple[snapshots.Grant, ...]:
+        return tuple(filter(None, map(self.taken, holders)))
+
+    def taken(self, holder: str) -> snapshots.Grant | None:
+        """Return the resources that currently count as used by a non-gang pod, claim or device taint, or None."""
+        pod = self._by_holder.get(holder)
+        if pod is None or pod.taken is None:
+            return None
+        if (row := self._rows.get(pod.node, pod.taken.node)) != pod.taken.node:
+            pod = self._by_holder[holder] = pod.having(pod.taken.on(row), pod.yields)
+        return pod.taken
+
+    def gpus_on(self, node: str, in_use: bool = False) -> int:
+        """Return the bitmask of a node's GPUs that are used outside Muster's gangs or, unless `in_use`, are tainted."""
+        holders = (each for each in self._by_node.get(node, ()) if not (in_use and each in self._tainted))
+        return functools.reduce(operator.or_, (grant.mask for grant in self._all_taken(holders)), 0)
+
+    def running_on_gpus(self) -> set[str]:
+        """Return the pods and claims that use GPUs, and are neither terminating nor merely nominated."""
+        return {each for each in self._on_gpus - self.ending - self.waiting if not each.startswith(f"{STUCK}/")}
+
+    def with_gpus(self, node: str) -> list[tuple[str, ForeignPod]]:
+        """Return the holders that use or block GPUs of a node, with their names."""
+        return [(name, pod) for name in self._by_node.get(node, ()) if (pod := self._by_holder[name]).wanted.mask]
+
+    def _all_taken(self, holders: Iterable[str]) -> Iterator[snapshots.Grant]:
+        return filter(None, map(self.taken, holders))
+
+    def settle(self, snapshot: snapshots.Snapshot, node: str) -> None:
+        """Recount the usage of non-gang pods, claims and device taints on an overcommitted node, after resources were freed."""
+        if node in self.short:
+            self.leave(snapshot, node)
+            self.enter(snapshot, node)
+
+    def leave(self, snapshot: snapshots.Snapshot, node: str) -> None:
+        """Temporarily free the resources of a node's non-gang pods, claims and device taints; `enter` takes them again."""
+        for holder in self._by_node.get(node, ()):
+            if (taken := self.taken(holder)) is not None:
+                snapshot.release(taken)
+                self._by_holder[holder] = replace(self._by_holder[holder], taken=None)
+
+    def enter(self, snapshot: snapshots.Snapshot, node: str) -> None:
+        """Subtract the resources of a node's non-gang pods, claims and device taints from its free capacity, down to zero."""
+        self.short.discard(node)
+        for holder in self._in_turn(node):
+            self._take(snapshot, holder)
+
+    def move(self, snapshot: snapshots.Snapshot, nodes: Collection[str] | None = None) -> None:
+        """After a topology change, count the usage of non-gang pods, claims and device taints in the new snapshot.
+
+        `nodes` (by default all) must have no such usage counted yet, and must include all overcommitted nodes.
+        """
+        short, self.short, self._rows = self.short, set(), snapshot.topology.row
+        for node in self._by_node if nodes is None else sorted(self._by_node.keys() & nodes):
+            holders = self._in_turn(node)
+            for holder in holders if node in short else self._take_together(snapshot, node, holders):
+                self._by_holder[holder] = replace(self._by_holder[holder], taken=None)
+                self._take(snapshot, holder)
+
+    def _take_together(self, snapshot: snapshots.Snapshot, node: str, holders: list[str]) -> list[str]:
+        """Charge a node's non-gang pods without devices as one sum, if order does not matter; return the uncharged names.
+
+        Most pods have no devices. Charging them one by one would take many seconds whenever a node is added or removed.
+        """
+        plain, others = [], []
+        for holder in holders:
+            had = self._by_holder[holder].taken
+            if had is None or node not in self._rows:
+                return holders
+            if not (had.mask or had.nic_mask or had.accelerators):
+                plain.append(had)
+            elif +_amounts(had):
+                return holders
+            else:
+                others.append(holder)
+        whole = _sum(self._rows[node], plain)
+        if not plain or _possible(snapshot, whole) != whole:
+            return holders
+        snapshot.hold(whole)
+        return others
+
+    def grants(self) -> Iterator[snapshots.Grant]:
+        """Yield the resources that count as used by each pod, claim or device taint outside Muster's gangs."""
+        return self._all_taken(self._by_holder)
+
+    def awaited_by(self, gang: gangs.Gang, but: Collection[str] = ()) -> list[snapshots.Grant]:
+        """Return the resources that a starving gang waits for, although nobody knows when they become free.
+
+        These are the resources of terminating pods. A gang that keeps its order also waits for running pods with GPUs.
+        """
+        holders = self.ending | self.running_on_gpus() if gang.keeps_order else self.ending
+        return list(self._all_taken(sorted(holders.difference(but))))
+
+    def _in_turn(self, node: str) -> list[str]:
+        """Return a node's holders in charging order: running ones by arrival, then nominated ones by descending priority.
+
+        A holder is a pod, claim or device taint that uses node resources outside Muster's gangs.
+        """
+        holders = list(self._by_node.get(node, ()))
+        if not self.waiting.isdisjoint(holders):
+            waits = {holder: self._by_holder[holder].waits for holder in holders}
+            holders.sort(key=lambda holder: -math.inf if waits[holder] is None else -(waits[holder] or 0))
+        return holders
+
+    def _take(self, snapshot: snapshots.Snapshot, holder: str) -> None:
+        pod = self._by_holder[holder]
+        row = snapshot.topology.row.get(pod.node)
+        if row is None:
+            return
+        wanted = plugin_gpus.on_free(snapshot, _on_row(pod.wanted, row))
+        taken = _take(snapshot, wanted)
+        self._by_holder[holder] = pod.having(taken, pod.yields)
+        if taken is not wanted and taken != wanted:
+            self.short.add(pod.node)
+
+
+def _on_row(grant: snapshots.Grant, row: int) -> snapshots.Grant:
+    """Return a copy of `grant` with node index `row`. `replace` is too slow to call for every pod in the cluster."""
+    if _is_plain(grant):
+        return snapshots.Grant(row, 0, 0, grant.cpu_milli, grant.memory_mib, pods=grant.pods)
+    return replace(grant, node=row)
+
+
+def _amounts(grant: snapshots.Grant) -> Counter[str]:
+    """Return a grant's non-device resources by name: CPU, memory, pod slots and others."""
+    return Counter({"cpu": grant.cpu_milli, "memory": grant.memory_mib, "pods": grant.pods, **dict(grant.resources)})
+
+
+def _devices(grant: snapshots.Grant) -> Counter[str]:
+    return Counter({"gpus": grant.mask.bit_count(), **dict(grant.accelerators)})
+
+
+def _sum(row: int, grants: Sequence[snapshots.Grant]) -> snapshots.Grant:
+    """Sum grants without devices into one grant on node `row`."""
+    resources = Counter[str]()
+    for name, amount in (each for grant in grants for each in grant.resources):
+        resources[name] += amount
+    return snapshots.Grant(
+        row,
+        cpu_milli=sum(grant.cpu_milli for grant in grants),
+        memory_mib=sum(grant.memory_mib for grant in grants),
+        pods=sum(grant.pods for grant in grants),
+        resources=tuple(resources.items()),
+    )
+
+
+def _take(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
+    """Allocate the part of `wanted` that is free, even on an unschedulable node, and return that part."""
+    row = wanted.node
+    up = bool(snapshot.up[row])
+    if not up:
+        snapshot.set_up(row, True)
+    possible = _possible(snapshot, wanted)
+    snapshot.hold(possible)  # Running gangs may already overcommit the node's CPU.
+    if not up:
+        snapshot.set_up(row, False)
+    return possible
+
+
+def _possible(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
+    """Return the part of a grant that is free on its node."""
+    row = wanted.node
+    if _is_plain(wanted) and (
+        0 <= wanted.cpu_milli <= snapshot.cpu_free.item(row)
+        and 0 <= wanted.memory_mib <= snapshot.memory_free.item(row)
+        and 0 <= wanted.pods <= snapshot.pods_free.item(row)
+    ):
+        return wanted
+    milli = _share(snapshot, wanted)
+    gpus = tuple(gpu for gpu in wanted.gpus if _free(snapshot, row, gpu, milli)) if milli else ()
+    partitions = _partitions(snapshot, wanted)
+    held = {*gpus, *(gpu for gpu, _ in partitions)}
+    accelerators = (
+        (kind, min(count, int(snapshot.accelerators_free[kind][row])))
+        for kind, count in wanted.accelerators
+        if kind in snapshot.accelerators_free
+    )
+    return snapshots.Grant(
+        row,
+        mask=sum(1 << gpu for gpu in held),
+        milli=milli if gpus else 0,
+        sharing=wanted.sharing if gpus else "",
+        order=gpus if wanted.order and gpus else (),
+        partitions=partitions,
+        cpu_milli=max(0, min(wanted.cpu_milli, int(snapshot.cpu_free[row]))),
+        memory_mib=max(0, min(wanted.memory_mib, int(snapshot.memory_free[row]))),
+        nic_mask=wanted.nic_mask & int(snapshot.nic_mask[row]),
+        accelerators=tuple((kind, count) for kind, count in accelerators if count),
+        pods=max(0, min(wanted.pods, int(snapshot.pods_free[row]))),
+        resources=tuple(
+            (name, most)
+            for name, amount in wanted.resources
+            if (most := min(amount, int(snapshot.resource_free(name)[row]))) > 0
+        ),
+    )
+
+
+def _is_plain(grant: snapshots.Grant) -> bool:
+    """Return whether a grant is only CPU, memory and a pod slot, as those of most pods are."""
+    of_gpus = grant.mask or grant.milli or grant.order or grant.partitions
+    return not (of_gpus or grant.nic_mask or grant.accelerators or grant.resources)
+
+
+def _share(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> int:
+    """Return the thousandths of each GPU to charge for a grant. For a single GPU, this is capped at the free amount."""
+    if len(wanted.gpus) != 1 or wanted.partitions or wanted.gpus[0] >= int(snapshot.topology.gpus[wanted.node]):
+        return wanted.milli
+    return min(wanted.milli, int(snapshot.gpu_free[wanted.node, wanted.gpus[0]]))
+
+
+def _free(snapshot: snapshots.Snapshot, row: int, gpu: int, milli: int) -> bool:
+    return gpu < int(snapshot.topology.gpus[row]) and int(snapshot.gpu_free[row, gpu]) >= milli
+
+
+def _partitions(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> tuple[tuple[int, int], ...]:
+    """Return the free MIG slices of the grant's partitions, as (GPU, slice mask) pairs that do not overlap."""
+    used: dict[int, int] = {}
+    free = []
+    for gpu, slices in wanted.partitions:
+        if gpu >= int(snapshot.topology.gpus[wanted.node]):
+            continue
+        before = used.get(gpu, int(snapshot.slices_used[wanted.node, gpu]))
+        left = slices & ~before
+        if left and (before or int(snapshot.gpu_free[wanted.node, gpu]) == snapshots.FULL):
+            used[gpu] = before | left
+            free.append((gpu, left))
+    return tuple(free)

@@ -1,0 +1,105 @@
+"""Preempts gangs whose pods exclude a waiting gang from nodes by anti-affinity or topology spread.
+
+kube-scheduler runs its filters on a node as if the lower-priority pods were gone. In the same way, victims here stop
+counting for anti-affinity, in either direction, and for topology spread.
+"""
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from scheduler.core.gang.constraints import separate_roles, spread_placement
+from scheduler.core.gang.constraints.label_values import Answer
+from scheduler.core.gang.parts import holdings
+from scheduler.core.model import gangs, node_constraints, reasons
+from scheduler.core.placement import placements, searches
+from scheduler.core.placement.evictions import preemption, victim_search
+from scheduler.core.snapshot import snapshots
+
+Asked = Callable[[Collection[str]], gangs.Gang]
+"""A callback that returns the waiting gang with the node constraints it would have if the named gangs were gone."""
+
+Victims = Sequence[victim_search.Running]
+
+
+def opened(gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
+    """Return `gang` without the node exclusions that are caused only by the gangs named in `gone`."""
+
+    def open_in(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
+        selector = tuple(_without(requirement, gone) for requirement in nodes.selector)
+        if selector == nodes.selector:
+            return nodes
+        return replace(nodes, selector=tuple(each for each in selector if each is not None))
+
+    after = gangs.with_nodes(gang, open_in)
+    return gang if after.roles == gang.roles else after
+
+
+def _without(requirement: node_constraints.Requirement, gone: Collection[str]) -> node_constraints.Requirement | None:
+    """Drop the values that a node requirement excludes only because of the gangs in `gone`; None if no value remains."""
+    if not requirement.kept_by:
+        return requirement
+    left = [
+        (value, keepers)
+        for value, keepers in zip(requirement.values, requirement.kept_by, strict=True)
+        if not keepers or any(keeper not in gone for keeper in keepers)
+    ]
+    if len(left) == len(requirement.values):
+        return requirement
+    values, kept_by = zip(*left, strict=True) if left else ((), ())
+    return replace(requirement, values=values, kept_by=kept_by) if left else None
+
+
+@dataclass(slots=True, eq=False)
+class LeavingGangs:
+    """A search for victims whose eviction both frees capacity and lifts anti-affinity or spread exclusions.
+
+    `priority` maps each candidate's name to its priority. `quota` is the quota that the victims must free, as in
+    `preemption.with_quota`. For a running gang, `fit` places a request in a snapshot without the named gangs.
+    """
+
+    search: searches.Search
+    asked: Asked
+    held: holdings.Holdings
+    priority: Mapping[str, float]
+    quota: int = 0
+    fit: Callable[[gangs.Gang, snapshots.Snapshot, Collection[str]], Answer] | None = None
+
+    def find(self, weaker: Victims) -> preemption.Preemption | None:
+        """Choose a minimal set of victims among `weaker`, of the lowest priorities that let the gang fit.
+
+        Returns None if the candidates exclude the gang from no node, or if evicting all of them is not enough.
+        """
+        able = [victim for victim in weaker if victim.gang.preemptible]
+        names = {victim.gang.name for victim in able}
+        # Any victim at all trims an elastic gang to its nominal quota, so the comparison is with one that has no pods.
+        if not able or self.asked(names) == self.asked({""}):
+            return None
+        return self.fewest(able)
+
+    def fewest(self, weaker: Victims) -> preemption.Preemption | None:
+        """Do the same whatever keeps the gang out. This knows every hard constraint, but does not find the least cost."""
+        able = sorted(weaker, key=lambda victim: (self.priority[victim.gang.name], victim.burden, victim.gang.name))
+        answer = self._place(able)
+        if answer is None:
+            return None
+        low, high = 0, len(able)
+        while low + 1 < high:
+            middle = (low + high) // 2
+            trial = self._place(able[:middle])
+            low, high, answer = (middle, high, answer) if trial is None else (low, middle, trial)
+        # Of those that the placement does not need, the most costly are spared first.
+        leaving, placement = victim_search.spare_by_halves(able[:high], [able[:high]], answer, self._place)
+        return preemption.Preemption(tuple(leaving), placement, sum(victim.price for victim in leaving))
+
+    def _place(self, gone: Victims, there: placements.Placement | None = None) -> placements.Placement | None:
+        """Place the gang as if the victims in `gone` were evicted. With `there`, use exactly the nodes of that placement."""
+        if victim_search.quota(gone) < self.quota:
+            return None
+        names = {victim.gang.name for victim in gone if not victim.keeps}
+        search = self.search.on(victim_search.without(self.search.snapshot, gone))
+        gang = self.asked(names)
+        if there is not None:
+            gang = spread_placement.bound_to(search.snapshot.topology, gang, there)
+        staying = (each for each in self.held if each.gang.name not in names)
+        answer = self.fit(gang, search.snapshot, names) if self.fit else separate_roles.place(search, gang, staying)
+        return None if isinstance(answer, reasons.Rejection) else answer

@@ -1,0 +1,216 @@
+"""Finds nodes for a gang's pods without devices (companions), under the rules that tie them to its other pods.
+
+kube-scheduler evaluates one pod at a time, so a set of nodes is valid only together with an order of binding. The order
+here is: the early companions, the pods with devices, the late companions. A companion is late if only pods with devices
+can satisfy its affinity or its spread. Every result is valid, but the search is bounded and may miss one.
+"""
+
+import itertools
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.gang.constraints import domain_counts
+from scheduler.core.model import gangs, requests, topology_spread
+from scheduler.core.snapshot import node_masks, snapshots
+
+STEPS = 256
+"""The number of pods that one search may try on a node."""
+
+PER_DOMAIN = 3
+"""How many nodes are tried among those that no rule distinguishes."""
+
+Pods = tuple[tuple[str, int], ...]
+"""Role and node of each pod."""
+
+
+class Assignment(NamedTuple):
+    """The companions that are bound before the pods with devices, in their order, and those bound afterwards."""
+
+    early: Pods = ()
+    late: Pods = ()
+
+
+def beside(free: snapshots.Snapshot, companions: gangs.Companions, workers: Pods) -> Assignment | None:
+    """Return nodes for all companions, or None. The pods with devices (`workers`) are already subtracted from `free`."""
+    searches = (_Search(free, companions, late, workers) for late in _late_roles(companions))
+    return next((found for search in searches for found in search.complete(())), None)
+
+
+def alone(free: snapshots.Snapshot, companions: gangs.Companions) -> Iterator[Assignment]:
+    """Yield different nodes for the companions of a gang that is not placed yet, the most promising first."""
+    starts = []
+    for late in _late_roles(companions):
+        search = _Search(free, companions, late, ())
+        starts += [search.complete((first,)) for first in search.next_pods(())]
+    while starts:  # Take turns, or the last pod would use up the caller's attempts.
+        start = starts.pop(0)
+        if (found := next(start, None)) is not None:
+            starts.append(start)
+            yield found
+
+
+def _late_roles(companions: gangs.Companions) -> list[frozenset[str]]:
+    """Return the sets of late roles to try: those that have to be late, and then also those with a spread."""
+    affine = [tie for tie in companions.ties if tie.kind == "near" and tie.role not in tie.others]
+    every = {role.name for role in companions.roles}
+
+    def with_dependants(delayed: set[str]) -> frozenset[str]:
+        early: set[str] = set()
+        for _ in every:
+            early = every - delayed - {tie.role for tie in affine if early.isdisjoint(tie.others)}
+        return frozenset(every - early)
+
+    spread = {tie.role for tie in companions.ties if tie.kind == "even"}
+    return list(dict.fromkeys((with_dependants(set()), with_dependants(spread))))
+
+
+def amounts(request: requests.PodRequest) -> Counter[str]:
+    """Return what a pod without devices takes of its node."""
+    return +Counter({"cpu": request.cpu_milli, "memory": request.memory_mib, "pods": 1, **dict(request.resources)})
+
+
+def available(free: snapshots.Snapshot, resource: str) -> NDArray[np.int64]:
+    """Return a copy of each node's free amount of a resource that `amounts` names."""
+    usual = {"cpu": free.cpu_free, "memory": free.memory_free, "pods": free.pods_free}
+    return np.array(usual[resource] if resource in usual else free.resource_free(resource), dtype=np.int64)
+
+
+def values(
+    free: snapshots.Snapshot, label: str, pods: Iterable[tuple[str, int]], roles: Collection[str]
+) -> Counter[str]:
+    """Count the pods of `roles` by their node's value of `label`."""
+    column = node_masks.compared(free.topology, label)
+    found = (column.values[column.code[node]] for role, node in pods if role in roles)
+    return Counter(value for value in found if value is not None)
+
+
+def having(free: snapshots.Snapshot, label: str, some: Collection[str]) -> node_masks.Mask:
+    """Return a mask of the nodes with one of these values of `label`."""
+    column = node_masks.compared(free.topology, label)
+    return np.array([value in some for value in column.values], dtype=np.bool_)[column.code]
+
+
+def counter(free: snapshots.Snapshot, tie: gangs.Tie, pods: Pods) -> topology_spread.SpreadCounter[str]:
+    """Return the counts of a spread constraint once `pods` are bound."""
+    rule = tie.spread
+    assert rule is not None
+    eligible = domain_counts.eligible_nodes(free.topology, rule, rule.counted[0])
+    counted = values(free, tie.label, (pod for pod in pods if eligible[pod[1]]), tie.others)
+    return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).plus(counted)
+
+
+def allowed(free: snapshots.Snapshot, tie: gangs.Tie, bound: Pods, may_begin: bool = False) -> node_masks.Mask:
+    """Return the nodes that a rule allows for the next pod of its role. With `may_begin`, it needs no pod to join."""
+    if tie.kind == "even":
+        return ~having(free, tie.label, set(counter(free, tie, bound).full(tie.role in tie.others)))
+    there = having(free, tie.label, values(free, tie.label, bound, tie.others))
+    is_first = (may_begin or tie.role in tie.others) and not any(role in tie.others for role, _ in bound)
+    return ~there if tie.kind == "apart" else there | is_first
+
+
+@dataclass(slots=True, eq=False)
+class _Search:
+    """A depth-first search that adds one companion at a time. Without `workers`, their nodes are still open."""
+
+    free: snapshots.Snapshot
+    companions: gangs.Companions
+    late: frozenset[str]
+    workers: Pods
+    steps: int = STEPS
+    _needs: dict[str, Counter[str]] = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._needs = {role.name: amounts(role.request) for role in self.companions.roles}
+
+    def complete(self, placed: Pods) -> Iterator[Assignment]:
+        early = sum(role.count for role in self.companions.roles if role.name not in self.late)
+        if len(placed) == early and not self._admit_workers(placed):
+            return
+        if len(placed) == self.companions.size:
+            yield Assignment(placed[:early], placed[early:])
+            return
+        for pod in self.next_pods(placed):
+            if self.steps <= 0:
+                return
+            self.steps -= 1
+            yield from self.complete((*placed, pod))
+
+    def next_pods(self, placed: Pods) -> Iterator[tuple[str, int]]:
+        """Yield the nodes to try for the role that can be bound next, and has the fewest."""
+        done = Counter(role for role, _ in placed)
+        left = [role for role in self.companions.roles if done[role.name] < role.count]
+        left = [role for role in left if role.name not in self.late] or left
+        usable = [(role.name, mask) for role in left if (mask := self._usable(role, placed)).any()]
+        if usable:
+            role, mask = min(usable, key=lambda each: int(each[1].sum()))
+            yield from ((role, node) for node in self._in_order(role, mask, placed))
+
+    def _usable(self, role: gangs.Role, placed: Pods) -> node_masks.Mask:
+        mask = node_masks.admitted(self.free.topology, role.request.nodes).both & self.free.up
+        for resource, amount in self._needs[role.name].items():
+            left = available(self.free, resource)
+            for other, node in placed:
+                left[node] -= self._needs[other][resource]
+            mask &= left >= amount
+        for tie in (tie for tie in self.companions.ties if tie.role == role.name):
+            if tie.kind == "apart" or (role.name in self.late and self.workers):
+                mask &= allowed(self.free, tie, (*placed, *self.workers))
+            elif role.name not in self.late:
+                mask &= allowed(self.free, tie, placed)
+        return mask
+
+    def _admit_workers(self, early: Pods) -> bool:
+        """Return whether the pods with devices can be bound after the early companions."""
+        for tie in self.companions.ties:
+            if not (nodes := [node for role, node in self.workers if role == tie.role]):
+                continue
+            if tie.kind == "even":
+                own = values(self.free, tie.label, self.workers, (tie.role,))
+                if counter(self.free, tie, (*early, *self.workers)).over_limit(own):
+                    return False
+            elif not allowed(self.free, tie, early, may_begin=not self._needs.keys() >= {*tie.others})[nodes].all():
+                return False
+        return True
+
+    def _in_order(self, role: str, mask: node_masks.Mask, placed: Pods) -> list[int]:
+        """Return a few nodes of each domain: first the best one of every domain, then the second best, and so on."""
+        free, gpus = self.free, self.free.gpu_free.sum(axis=1)
+        ties = [tie for tie in self.companions.ties if role == tie.role or role in tie.others]
+        costs = (self._cost(tie, placed, gpus) for tie in ties)
+        rows = np.lexsort((-free.cpu_free, gpus, free.topology.gpus > 0, *costs))
+        codes = [node_masks.compared(free.topology, label).code for label in sorted({tie.label for tie in ties})]
+        by_domain: dict[tuple[int, ...], list[int]] = {}
+        for row in rows[mask[rows]][: None if ties else PER_DOMAIN].tolist():
+            by_domain.setdefault(tuple(code[row] for code in codes), []).append(row)
+            if len(by_domain) >= STEPS:
+                break
+        turns = itertools.zip_longest(*(some[:PER_DOMAIN] for some in by_domain.values()))
+        return [row for turn in turns for row in turn if row is not None]
+
+    def _cost(self, tie: gangs.Tie, placed: Pods, gpus: NDArray[np.int64]) -> NDArray[np.float64]:
+        """Rank the nodes by how likely the pods with devices satisfy a rule if a companion goes there. Lower is better."""
+        column = node_masks.compared(self.free.topology, tie.label)
+        if not self.workers:
+            in_domain = np.bincount(column.code, gpus).astype(np.float64)[column.code]
+            return -in_domain if tie.kind == "near" else in_domain
+        if tie.kind == "even":
+            counts = counter(self.free, tie, (*placed, *self.workers)).pods
+            return np.array([counts.get(value or "", 0) for value in column.values], dtype=np.float64)[column.code]
+        wanted = values(self.free, tie.label, self.workers, (tie.role, *tie.others)).keys()
+        wanted_still = wanted - values(self.free, tie.label, placed, tie.others).keys()
+        return -having(self.free, tie.label, wanted_still).astype(np.float64)
+
+
+def grants(companions: gangs.Companions, pods: Sequence[tuple[str, int]]) -> list[snapshots.Grant]:
+    """Return the capacity that companions take on their nodes."""
+    by_name = {role.name: role.request for role in companions.roles}
+    asked = ((by_name[role], node) for role, node in pods)
+    return [
+        snapshots.Grant(node, cpu_milli=each.cpu_milli, memory_mib=each.memory_mib, resources=each.resources)
+        for each, node in asked
+    ]

@@ -1,0 +1,74 @@
+"""Counts the pods that a gang's spread and anti-affinity constraints match, in each domain of their levels."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from scheduler.core.gang.parts import holdings
+from scheduler.core.model import gangs, node_constraints, topology_spread
+from scheduler.core.placement import placements
+from scheduler.core.snapshot import node_masks, topologies, trees
+
+LevelCounter = topology_spread.SpreadCounter[int]
+"""A spread counter whose domains are vertex indexes of the topology tree, in ascending order."""
+
+
+def counter(
+    gang: gangs.Gang, rule: gangs.Balance, held: Iterable[holdings.Holding], fleet: topologies.Topology
+) -> LevelCounter:
+    """Count the existing pods that match `rule` in each eligible domain, except for the gang's own pods."""
+    above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
+    first = next((role for role in gang.roles if rule.is_for(role.name)), gang.roles[0])
+    [wanted] = rule.counted or (replace(first.request.nodes, closed=()),)
+    eligible, pods = eligible_nodes(fleet, rule, wanted), Counter[int]()
+    for name, count in rule.there:
+        pods[trees.vertices(fleet.tree).get(name, -1)] += count
+    for holding in held:
+        if holding.gang.name != gang.name and (its := _shared(holding.gang, rule)):
+            # Topology spread ignores pods on ineligible nodes of a domain, but anti-affinity counts them.
+            nodes = matching_nodes(its, holding.gang, holding.placement)
+            pods.update(int(above[node]) for node in nodes if eligible[node] or not rule.skew)
+    return empty(fleet.tree, rule, eligible).plus(pods)
+
+
+def empty(tree: trees.CompiledTree, rule: gangs.Balance, eligible: node_masks.Mask) -> LevelCounter:
+    """Return a spread counter with zero pods in each domain that has an eligible node."""
+    vertices = np.unique(tree.ancestor[tree.levels.index(rule.level)][eligible])
+    pods = dict.fromkeys(vertices[vertices >= 0].tolist(), 0)
+    return topology_spread.SpreadCounter(pods, rule.skew, rule.wanted, rule.most)
+
+
+def hard_rules(gang: gangs.Gang) -> list[gangs.Balance]:
+    """Return the gang's required topology spread and anti-affinity constraints."""
+    return [rule for rule in gang.balances if (rule.skew or rule.most) and not rule.soft]
+
+
+def counters(
+    gang: gangs.Gang, held: Sequence[holdings.Holding], fleet: topologies.Topology
+) -> Iterator[tuple[gangs.Balance, int, LevelCounter]]:
+    """Yield each hard constraint with its level index and its pod counts by domain, skipping levels the cluster lacks."""
+    for rule in hard_rules(gang):
+        if (level := fleet.tree.level_index(rule.level)) is not None:
+            yield rule, level, counter(gang, rule, held, fleet)
+
+
+def matching_nodes(rule: gangs.Balance, gang: gangs.Gang, answer: placements.Placement) -> list[int]:
+    """Return the node index of each pod in the placement whose role `rule` applies to."""
+    if not rule.for_roles:
+        return [grant.node for grant in answer.grants]
+    placed = zip(gang.ranks(), answer.grants, strict=False)
+    return [grant.node for (_, role, _), grant in placed if rule.is_for(role.name)]
+
+
+def eligible_nodes(
+    fleet: topologies.Topology, rule: gangs.Balance, wanted: node_constraints.NodeConstraints
+) -> node_masks.Mask:
+    """Return a mask of the nodes that count for a spread constraint, by node selector and ``nodeTaintsPolicy``."""
+    nodes = node_masks.admitted(fleet, wanted)
+    return nodes.selected if rule.tainted else nodes.both
+
+
+def _shared(gang: gangs.Gang, rule: gangs.Balance) -> gangs.Balance | None:
+    return next((other for other in gang.balances if (other.level, other.group) == (rule.level, rule.group)), None)

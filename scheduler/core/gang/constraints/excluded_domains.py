@@ -1,0 +1,52 @@
+"""Domains from which a gang is excluded by other gangs: by anti-affinity or by topology spread."""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from scheduler.core.gang.constraints import domain_counts
+from scheduler.core.gang.parts import holdings
+from scheduler.core.model import gangs
+from scheduler.core.snapshot import node_masks, topologies
+
+
+def occupied(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> Iterator[str]:
+    """Yield the names of the domains occupied by other gangs of the same anti-affinity group (`Gang.apart`)."""
+    if gang.apart is None:
+        return
+    for holding in held:
+        other = holding.gang
+        if other.apart is None or other.apart.group != gang.apart.group or other.name == gang.name:
+            continue
+        for level in {gang.apart.level, other.apart.level}:
+            yield from node_masks.around(fleet, level, holding.placement.nodes)
+
+
+def overfull(
+    gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology, soft: bool = False
+) -> Iterator[str]:
+    """Yield the names of the domains that are full under the gang's hard spread constraints, or its soft ones if `soft`.
+
+    A domain is full if it could not take even the gang's last pod, after the others have filled the emptiest domains.
+    """
+    return (fleet.tree.names[vertex] for vertex, _ in excess(gang, held, fleet, soft))
+
+
+def exclude_by_role(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> gangs.Gang:
+    """Apply the spread constraints that cover only some roles: return `gang` with those roles excluded from full domains."""
+    for rule in (rule for rule in gang.balances if rule.for_roles and not rule.soft):
+        if roles := tuple(gangs.Role(r.name, r.count, r.request) for r in gang.roles if rule.is_for(r.name)):
+            full = set(overfull(gangs.Gang(gang.name, roles, balances=(replace(rule, for_roles=()),)), held, fleet))
+            for role in roles:
+                gang = gangs.closed_to(gang, full, role.name)
+    return gang
+
+
+def excess(
+    gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology, soft: bool
+) -> Iterator[tuple[int, int]]:
+    """Yield each domain that is full under a spread constraint, and by how much one more pod would exceed the limit."""
+    for rule in gang.balances:
+        if rule.soft is soft and not rule.for_roles and fleet.tree.level_index(rule.level) is not None:
+            counter = domain_counts.counter(gang, rule, held, fleet)
+            limit = counter.filled(gang.size - 1).limit
+            yield from ((vertex, pods + 1 - limit) for vertex, pods in counter.pods.items() if pods >= limit)

@@ -1,0 +1,154 @@
+"""Looks for nodes and GPUs for a running gang's missing pods that give the whole gang more bandwidth.
+
+The normal search packs the missing pods and ignores the running ones. It can turn a 3 + 3 split into 4 + 2, or choose
+GPUs with slow links to the rest. The previous placement cannot be reused: an elastic gang has freed it, and a new
+leader never saw it.
+"""
+
+import heapq
+import itertools
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from scheduler.core.gang.constraints import replacements
+from scheduler.core.model import gangs
+from scheduler.core.placement import bandwidths, placements, searches
+from scheduler.core.placement.feasibility import node_capacity
+from scheduler.core.placement.packing import role_choice
+from scheduler.core.snapshot import shapes, snapshots, subsets
+
+Nodes = Mapping[int, int]
+"""The node of each missing pod, by its rank."""
+
+DEALS = 4
+"""How many alternative distributions of the missing pods are evaluated. Each takes a pass over the whole gang."""
+
+MISSING = 32
+"""The maximum number of missing pods for which faster placements are tried.
+
+More pods fill whole nodes, which the normal search does well. Pinning 500 pods would take a second.
+"""
+
+
+def trials(
+    search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement
+) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
+    """Yield ways to place a running gang's missing pods with more predicted bandwidth than `answer`, fastest first.
+
+    Each is a snapshot with fewer free GPUs and a gang whose pods are assigned to nodes, which together force one
+    placement. A role only uses nodes that it has in `answer`, and pods with spread constraints do not change nodes.
+    Nothing is yielded if a role already has assigned domains, or has followers (pods that are created later).
+    """
+    decided = any(role.places or role.followers for role in gang.roles)
+    if decided or not answer.bandwidth_mb_s or len(answer.grants) - len(kept) > MISSING:
+        return
+    free, present, faster = search.snapshot, _link_bandwidth(search, answer), []
+    packed = {rank: grant.node for rank, grant in enumerate(answer.grants) if rank not in kept}
+    turns = range(0 if gang.balances else DEALS)
+    dealt = itertools.takewhile(bool, (_even(search, gang, kept, answer, turn) for turn in turns))
+    for nodes in (packed, *(other for other in dealt if other != packed)):
+        masks = _masks(search, gang, kept, answer, nodes)
+        grants = [snapshots.Grant(node, mask, snapshots.FULL) for node, mask in masks.items()]
+        speed = role_choice.link_bandwidth(free.topology, grants, search.score, search.tiers) if grants else 0
+        if speed > present:
+            faster.append((speed, nodes, masks))
+    for _, nodes, masks in sorted(faster, key=lambda each: -each[0]):
+        yield _only(free, {node: masks[node] for node in nodes.values()}), _bound(free, gang, answer, nodes)
+
+
+def is_faster(search: searches.Search, placement: placements.Placement, other: placements.Placement) -> bool:
+    """Return whether a placement has faster links than another, which is how a gang's first placement is ranked too."""
+    return _link_bandwidth(search, placement) > _link_bandwidth(search, other)
+
+
+def _link_bandwidth(search: searches.Search, placement: placements.Placement) -> int:
+    fleet, grants = search.snapshot.topology, placement.grants
+    return role_choice.link_bandwidth(fleet, grants, search.score, search.tiers) if grants else 0
+
+
+def _even(
+    search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement, skip: int
+) -> Nodes:
+    """Assign each missing pod to the node where the gang has the fewest GPUs; return {} if a pod does not fit.
+
+    The first pod skips the best `skip` nodes, because on some machines four GPUs are faster than two or six.
+    """
+    available, rows = search.snapshot, defaultdict[str, set[int]](set)
+    for (_, role, _), grant in zip(gang.ranks(), answer.grants, strict=True):
+        rows[role.name].add(grant.node)
+    gpus: Counter[int] = Counter()
+    for grant in kept.values():
+        gpus[grant.node] += grant.mask.bit_count()
+    free = {row: int(available.free_mask[row]).bit_count() for own in rows.values() for row in own}
+    nodes, fitting = {}, {}
+    for rank, role, _ in gang.ranks():
+        if rank in kept:
+            continue
+        nodes[rank], size = answer.grants[rank].node, answer.grants[rank].mask.bit_count()
+        if not size:
+            continue
+        if role.name not in fitting:
+            fitting[role.name] = node_capacity.pods_at_most(available, role.request, search.score.demand).copy()
+        able = [row for row in sorted(rows[role.name]) if fitting[role.name][row] > 0 and free[row] >= size]
+        if len(able) <= skip:
+            return {}
+        row = nodes[rank] = heapq.nsmallest(skip + 1, able, key=gpus.__getitem__)[-1]
+        skip = 0
+        fitting[role.name][row] -= 1
+        free[row] -= size
+        gpus[row] += size
+    return nodes
+
+
+def _masks(
+    search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement, nodes: Nodes
+) -> dict[int, int]:
+    """Return the gang's GPU bitmask on each node, after choosing the best-connected free GPUs for the missing pods."""
+    masks: Counter[int] = Counter()
+    more: Counter[int] = Counter()
+    for grant in kept.values():
+        masks[grant.node] |= grant.mask
+    available = search.snapshot
+    free = {node: int(available.free_mask[node]) for node in nodes.values()}
+    for rank, role, _ in gang.ranks():
+        if rank in nodes and (size := answer.grants[rank].mask.bit_count()):
+            more[nodes[rank]] += size
+            free[nodes[rank]] &= int(search.score.demand(role.request).eligible[nodes[rank]])
+    several = len(+masks + more) > 1
+    for node, count in more.items():
+        shape = available.topology.shapes[available.topology.shape[node]]
+        masks[node] = _best(shape, masks[node], free[node], count, several)
+    return masks
+
+
+def _best(shape: shapes.NodeShape, own: int, free: int, count: int, several: bool) -> int:
+    """Return the GPU bitmask `own` extended by the `count` GPUs of `free` that give the most bandwidth.
+
+    On a node too large for lookup tables, the first free GPUs are taken.
+    """
+
+    def speed(mask: int) -> tuple[int, int]:
+        ring = shape.bandwidth(mask) if mask.bit_count() > 1 else bandwidths.NO_LIMIT
+        return min(ring, bandwidths.outward(shape, mask)) if several else ring, ring
+
+    bits = [1 << gpu for gpu in range(shape.gpus) if free >> gpu & 1]
+    choices = (own | sum(some) for some in itertools.combinations(bits, count))
+    return max(choices, key=speed, default=own) if shape.gpus <= subsets.DENSE_GPUS else next(choices, own)
+
+
+def _only(free: snapshots.Snapshot, masks: Mapping[int, int]) -> snapshots.Snapshot:
+    """Return a copy of the snapshot in which each node in `masks` offers only the GPUs of its mask."""
+    free = free.copy()
+    for node, mask in masks.items():
+        others = int(free.free_mask[node]) & ~mask
+        for gpu in (gpu for gpu in range(others.bit_length()) if others >> gpu & 1):
+            free.set_gpu_failed(node, gpu, True)
+    return free
+
+
+def _bound(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement, nodes: Nodes) -> gangs.Gang:
+    """Return `gang` with each pod restricted to one node: its entry in `nodes`, or else its node in `answer`."""
+    names = (free.topology.nodes[nodes.get(rank, grant.node)].name for rank, grant in enumerate(answer.grants))
+    roles = tuple(replace(role, places=gangs.in_runs(itertools.islice(names, role.count))) for role in gang.roles)
+    return replace(gang, roles=roles)

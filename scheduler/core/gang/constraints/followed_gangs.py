@@ -1,0 +1,295 @@
+"""Places leader pods whose follower pods are created only after the leaders have nodes.
+
+A leader's domain needs capacity for its followers, so the gang is placed as if they existed. Only the leaders get
+devices. The followers arrive later as a separate gang that is pinned to their leader's domain.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+
+from scheduler.core.gang.constraints import label_values
+from scheduler.core.model import gangs, reasons
+from scheduler.core.model.causes import Cause
+from scheduler.core.placement import bandwidths, placements, scorings, searches, slowdowns
+from scheduler.core.placement.feasibility import domain_capacity, refusals, role_pools
+from scheduler.core.placement.packing import role_choice
+from scheduler.core.snapshot import node_masks, snapshots, topologies
+
+
+def with_followers(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
+    """Return `gang` extended by all its future follower pods. An elastic gang is returned unchanged.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
+    return gang if gang.minimum < gang.size else _with_later(beside_leaders(gang, fleet), fleet)
+
+
+def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
+    """Return `gang` extended by only the future follower pods that must share a domain with their leader.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
+    if gang.minimum < gang.size or not any(_follows(role, fleet) for role in gang.roles):
+        return gang
+    if any(role.followers and role.followers.asks for role in gang.roles):
+        return _with_unlike(gang, fleet) if gang.size == 1 else gang
+    for role in (role for role in gang.roles if _follows(role, fleet)):
+        gang = _enlarged(gang, role, fleet)
+    return gang
+
+
+def with_survivors(gang: gangs.Gang, running: Iterable[gangs.Gang]) -> gangs.Gang:
+    """Record in a gang of leaders whether its followers are among the `running` gangs, and so are charged already.
+
+    The workers of a service go with their leader, but those of a Job may outlive it.
+    """
+    for role in () if gang.serves else gang.roles:
+        if role.followers and role.followers.level:
+            are_running = any(other.follows(gang.name) for other in running)
+            return gang if are_running == role.followers.are_running else _with_running(gang, are_running)
+    return gang
+
+
+def _with_running(gang: gangs.Gang, are_running: bool) -> gangs.Gang:
+    every = ((role, role.followers and replace(role.followers, are_running=are_running)) for role in gang.roles)
+    return replace(gang, roles=tuple(replace(role, followers=followers) for role, followers in every))
+
+
+def permanent_rejection(gang: gangs.Gang, fleet: topologies.Topology) -> reasons.Rejection | None:
+    """Return a permanent rejection if a gang and its followers can never fit on their nodes, else None.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
+    if gang.later_roles and gang.constraint.required:
+        refused = refusals.permanent_rejection(fleet, with_followers(gang, fleet))
+        return refused and refused.preceded_by(Cause("LaterStages"))
+    whole = beside_leaders(gang, fleet) if len(gang.roles) > 1 else gang
+    refused = None if whole is gang else role_pools.permanent_rejection(fleet, whole)
+    return refused and refused.preceded_by(Cause("Followers"))
+
+
+def bound(
+    free: snapshots.Snapshot,
+    gang: gangs.Gang,
+    kept: Mapping[int, snapshots.Grant],
+    before: Sequence[snapshots.Grant],
+    score: scorings.Scoring,
+    tiers: bandwidths.Tiers,
+) -> gangs.Gang | reasons.Rejection:
+    """Assign each leader pod to a domain with capacity for its followers, or return a rejection if there is none.
+
+    Followers are pods that a controller creates only after their leader pod is placed. `free` must count the devices of
+    existing followers as free. `kept` has the grants of the running leaders. `before` has the previous grants of all
+    leaders, whose domains the replacements reuse if possible. A gang without followers is returned unchanged.
+    """
+    fleet = score.topology
+    new = [rank for rank in range(gang.size) if rank not in kept]
+    if not new or beside_leaders(gang, fleet) is gang:
+        return gang
+    part, search = _part(gang, new, kept, fleet), searches.Search(free, score, tiers)
+    grants = [before[rank] for rank in new] if len(before) == gang.size else []
+    again = label_values.place(search, beside_leaders(_bound_to(part, grants, fleet), fleet)) if grants else None
+    if not isinstance(again, placements.Placement):
+        answer = label_values.place(search, beside_leaders(part, fleet))
+        if isinstance(answer, reasons.Rejection):
+            return answer
+        grants = [*leaders(part, answer, score, tiers).grants]
+    every = {**kept, **dict(zip(new, grants, strict=True))}
+    return _bound_to(gang, [every[rank] for rank in range(gang.size)], fleet)
+
+
+def _part(
+    gang: gangs.Gang, ranks: Sequence[int], others: Mapping[int, snapshots.Grant], fleet: topologies.Topology
+) -> gangs.Gang:
+    """Return a gang of only the leaders in `ranks`, excluded from the domains of the leaders in `others`."""
+    counts = Counter(role.name for rank, role, _ in gang.ranks() if rank in ranks)
+    roles = tuple(replace(role, count=counts[role.name], places=()) for role in gang.roles if counts[role.name])
+    part = replace(gang, roles=roles, min_member=0) if others else gang
+    apart: list[tuple[str, Sequence[str]]] = [(rule.level, rule.roles) for rule in gang.roles_apart]
+    apart += ((rule.label, rule.roles) for rule in gang.label_rules if rule.kind == "apart")
+    for role in gang.roles:
+        nodes = [others[rank].node for rank, own, _ in gang.ranks() if own is role and rank in others]
+        avoiding = {(level, name) for level, pair in apart if role.name in pair for name in pair if name != role.name}
+        for level, name in avoiding | ({(role.followers.level, role.name)} if role.followers else set()):
+            part = gangs.closed_to(part, node_masks.around(fleet, level, nodes), name)
+    return part
+
+
+def _bound_to(gang: gangs.Gang, grants: Sequence[snapshots.Grant], fleet: topologies.Topology) -> gangs.Gang:
+    """Return `gang` with each leader pod confined to the domain of its allocated node, in which its followers must run.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
+    roles, rules, first = [], set(gang.label_rules), 0
+    for role in gang.roles:
+        own = grants[first : first + role.count]
+        first += role.count
+        domains = tuple(domain for grant in own if (domain := _domain(role, grant, fleet)) is not None)
+        if role.followers and _follows(role, fleet) and len(domains) == role.count and not role.places:
+            if node_masks.is_label(fleet, role.followers.level):
+                rules.add(gangs.LabelRule(role.followers.level, "segments", (role.name,), values=domains))
+            else:
+                role = replace(role, places=gangs.in_runs(domains))
+        roles.append(role)
+    return replace(gang, roles=tuple(roles), label_rules=tuple(sorted(rules)))
+
+
+def _domain(role: gangs.Role, grant: snapshots.Grant, fleet: topologies.Topology) -> str | None:
+    """Return a grant's domain at the level that a role's leaders share with their followers, or None if there is none."""
+    return node_masks.domain_of(fleet, role.followers.level, grant.node) if role.followers else None
+
+
+def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
+    """Extend a single-leader gang by a role for followers whose request differs from the leader's, in the same domain.
+
+    Followers are pods that a controller creates only after their leader pod is placed. They are left out if the cluster
+    could never hold them, because their request is only a prediction.
+    """
+    [leader] = gang.roles
+    followers = leader.followers
+    assert followers is not None and followers.asks is not None
+    asks = replace(followers.asks, nodes=leader.request.nodes)
+    later = gangs.Role(f"after {leader.name}", followers.count, asks)
+    leader = replace(leader, followers=replace(followers, count=0))
+    if leader.places:
+        places = (replace(leader.places[0], count=followers.count),)
+        return replace(gang, roles=(leader, replace(later, places=places)), min_member=0)
+    whole = replace(gang, roles=(leader, later), min_member=0)
+    if node_masks.is_label(fleet, followers.level):
+        rule = gangs.LabelRule(followers.level, "together", (leader.name, later.name))
+        whole = replace(whole, label_rules=(*gang.label_rules, rule))
+    else:
+        shared = gangs.TopologyConstraint(followers.level, together=leader.name)
+        whole = replace(whole, roles=tuple(replace(role, constraint=shared) for role in whole.roles))
+    return gang if refusals.permanent_rejection(fleet, whole) else whole
+
+
+def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
+    """Extend a gang by the roles of its later stages. See `gangs.Followers` for a cluster that is too small for both."""
+    later = gang.later_roles or tuple(
+        gangs.Role(f"after {role.name}", role.followers.count, role.request)
+        for role in gang.roles
+        if role.followers is not None and not role.followers.level
+    )
+    if not later or gang.within:  # The domain was assigned to this stage only.
+        return gang
+    whole = extended(gangs.with_later_roles(gang, ()), later)
+    if gang.constraint.required:
+        return whole
+    return gang if refusals.permanent_rejection(fleet, whole) or role_pools.permanent_rejection(fleet, whole) else whole
+
+
+def extended(gang: gangs.Gang, later: tuple[gangs.Role, ...]) -> gangs.Gang:
+    """Return a gang with further roles, to which its spread rules do not apply."""
+    own = tuple(role.name for role in gang.roles)
+    balances = tuple(replace(rule, for_roles=rule.for_roles or own) for rule in gang.balances)
+    return replace(gang, roles=gang.roles + later, min_member=0, balances=balances)
+
+
+def leaders(
+    gang: gangs.Gang, answer: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers
+) -> placements.Placement:
+    """Remove the follower pods from a placement, leaving the placement of `gang` itself.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
+    if len(answer.grants) <= gang.size:
+        return replace(answer, gang=gang)
+    ranks = [rank for rank, own in enumerate(stays(gang, answer.gang)) if own >= 0]
+    grants = [answer.grants[rank] for rank in ranks]
+    fleet, nodes = score.topology, [grant.node for grant in grants]
+    domain = domain_capacity.common(fleet.tree, min(nodes), max(nodes))
+    return replace(
+        answer,
+        gang=gang,
+        grants=tuple(grants),
+        domain=fleet.tree.names[domain],
+        level=fleet.tree.levels[int(fleet.tree.level[domain])],
+        bandwidth_mb_s=role_choice.predict(fleet, grants, score.for_gang(gang), tiers),
+        choices=tuple(answer.choices[rank] for rank in ranks) if answer.choices else (),
+        links_assumed=bandwidths.are_assumed(fleet, grants),
+        crossing=slowdowns.of_gang(score, gang, grants),
+    )
+
+
+def stays(gang: gangs.Gang, whole: gangs.Gang) -> tuple[int, ...]:
+    """For each pod of `whole`, the gang including followers, return its rank in `gang`, or -1 for a follower.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
+    ranks: list[int] = []
+    for role, larger in zip(gang.roles, whole.roles, strict=False):
+        first, size = sum(rank >= 0 for rank in ranks), larger.count // role.count
+        ranks += [first + index // size if index % size == 0 else -1 for index in range(larger.count)]
+    return (*ranks, *[-1] * (whole.size - len(ranks)))
+
+
+def existing_grants(
+    gang: gangs.Gang,
+    whole: gangs.Gang,
+    grants: Sequence[snapshots.Grant],
+    held: Sequence[snapshots.Grant],
+    fleet: topologies.Topology,
+) -> dict[int, snapshots.Grant]:
+    """Map the ranks of `whole`, the gang including followers, to the grants that already exist.
+
+    Followers are pods that a controller creates only after their leader pod is placed. Leaders get their `grants`.
+    Followers get grants from `held` that lie in their leader's domain.
+    """
+    by_rank, left, role, domain = {}, list(held), gang.roles[0], None
+    roles = [role for _, role, _ in gang.ranks()]
+    for rank, leader in enumerate(stays(gang, whole)):
+        if leader >= 0:
+            by_rank[rank], role = grants[leader], roles[leader]
+            domain = _domain(role, grants[leader], fleet)
+            continue
+        beside = (grant for grant in left if _domain(role, grant, fleet) == domain)
+        own = None if domain is None else next(beside, None)
+        if own is not None:
+            by_rank[rank] = own
+            left.remove(own)
+    return by_rank
+
+
+def _follows(role: gangs.Role, fleet: topologies.Topology) -> bool:
+    if role.followers is None or role.request.alternatives:
+        return False
+    return fleet.tree.level_index(role.followers.level) is not None or node_masks.is_label(fleet, role.followers.level)
+
+
+def _enlarged(gang: gangs.Gang, role: gangs.Role, fleet: topologies.Topology) -> gangs.Gang:
+    """Return `gang` with `_whole` in the place of a role. Over a plain label, rules take over its segments and spread."""
+    assert role.followers is not None
+    whole, rules = _whole(role), gang.label_rules
+    label, size, own = role.followers.level, role.followers.count + 1, (role.name,)
+    if node_masks.is_label(fleet, label):
+        former = [rule for rule in rules if (rule.label, rule.roles) == (label, own)]
+        values = next((rule.values for rule in former if rule.values), ())
+        whole = replace(whole, segment=None, spread=None)
+        rules = (
+            *(rule for rule in rules if rule not in former or rule.kind == "together"),
+            gangs.LabelRule(label, "segments", own, size=size, values=values),
+            gangs.LabelRule(label, "apart", own, size=size),
+        )
+    return replace(gang, roles=tuple(whole if each is role else each for each in gang.roles), label_rules=rules)
+
+
+def _whole(role: gangs.Role) -> gangs.Role:
+    """Return a role of leader pods enlarged by their followers, with each leader's group in a domain of its own.
+
+    Followers are pods that a controller creates only after their leader pod is placed.
+    """
+    assert role.followers is not None
+    level, size = role.followers.level, role.followers.count + 1
+    caps = tuple(cap for cap in role.request.caps if cap[0] != level)
+    places = tuple(replace(place, count=place.count * size) for place in role.places)
+    return replace(
+        role,
+        count=role.count * size,
+        request=replace(role.request, caps=caps),
+        segment=gangs.Segment(size, level),
+        spread=gangs.Spread(level, size),
+        places=places,
+        followers=replace(role.followers, count=0),  # none is left to add to the quota that the gang needs
+    )

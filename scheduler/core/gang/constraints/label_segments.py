@@ -1,0 +1,82 @@
+"""Gives each segment of a role one value of a node label that is not a topology level.
+
+The pods of a role are equal, so it is enough to choose how many go to each node, and to order them by value afterwards.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import gangs
+from scheduler.core.placement import placements
+from scheduler.core.snapshot import node_masks, topologies
+
+
+def misplaced(fleet: topologies.Topology, rule: gangs.LabelRule, nodes: Sequence[int]) -> list[str]:
+    """Return the label values of the pods, given by node in rank order, that are not with their segment."""
+    values = _values(fleet, rule, nodes)
+    wanted = rule.values or values[:: rule.size]
+    return [value for index, value in enumerate(values) if value != wanted[index // rule.size]]
+
+
+def ordered(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> placements.Placement:
+    """Reorder the pods of each role with such segments, so that those with the same value are consecutive."""
+    for rule in (rule for rule in gang.label_rules if rule.kind == "segments"):
+        order = list(range(len(answer.grants)))
+        ranks = [rank for rank, role, _ in gang.ranks() if role.name in rule.roles and not role.places]
+        ranks = [rank for rank in ranks if rank < len(order)]
+        values = _values(fleet, rule, [answer.grants[rank].node for rank in ranks])
+        position = {value: index for index, value in enumerate(dict.fromkeys((*rule.values, *values)))}
+        by_value = sorted(zip(map(position.__getitem__, values), ranks, strict=True))
+        for rank, (_, former) in zip(ranks, by_value, strict=True):
+            order[rank] = former
+        choices = tuple(answer.choices[rank] for rank in order) if answer.choices else ()
+        answer = replace(answer, grants=tuple(answer.grants[rank] for rank in order), choices=choices)
+    return answer
+
+
+def distributions(
+    fleet: topologies.Topology,
+    rule: gangs.LabelRule,
+    chosen: Sequence[int],
+    fit: NDArray[np.integer],
+    limits: Mapping[str, int],
+) -> Iterator[Counter[int]]:
+    """Yield pod counts by node that make whole segments: first in the tightest values, then in those of `chosen`.
+
+    `chosen` has the nodes that the engine gave the role's pods, `fit` how many of them each node can take, and `limits`
+    how many a value may take.
+    """
+    column = node_masks.compared(fleet, rule.label)
+    rows = {value: np.flatnonzero((column.code == code) & (fit > 0)) for code, value in enumerate(column.values)}
+    free = {value: int(fit[own].sum()) for value, own in rows.items() if value is not None}
+    slots = Counter({value: min(pods, limits.get(value, pods)) // rule.size for value, pods in free.items()})
+    slots = slots & Counter(rule.values) if rule.values else +slots
+    needed, liked, on_node = len(chosen) // rule.size, Counter(_values(fleet, rule, chosen)), Counter(chosen)
+    if slots.total() < needed:
+        return
+    tightest = sorted(slots.elements(), key=lambda value: (free[value], -liked[value], value))
+    for values in (tightest, sorted(tightest, key=lambda value: -liked[value])):
+        pods = Counter[int]()
+        for value, segments in Counter(values[:needed]).items():
+            own, count = rows[value].tolist(), segments * rule.size
+            places = [row for row in own for _ in range(on_node[row])]
+            places += [row for row in own for _ in range(min(count, int(fit[row]) - on_node[row]))]
+            pods.update(places[:count])
+        yield pods
+
+
+def of_missing(
+    fleet: topologies.Topology, rule: gangs.LabelRule, segment: int, missing: int, mates: Sequence[int]
+) -> gangs.LabelRule:
+    """Return the rule for `missing` pods of one segment, whose other pods run on the nodes `mates`."""
+    values = tuple(_values(fleet, rule, mates[:1])) or rule.values[segment : segment + 1]
+    return replace(rule, size=missing, values=values)
+
+
+def _values(fleet: topologies.Topology, rule: gangs.LabelRule, nodes: Sequence[int]) -> list[str]:
+    column = node_masks.compared(fleet, rule.label)
+    return [column.values[column.code[node]] or "" for node in nodes]

@@ -1,0 +1,135 @@
+"""Places a gang so that its pods without devices (companions) have nodes too.
+
+The pods with devices choose first, so a companion never costs bandwidth needlessly. If that leaves the companions no
+nodes, the companions choose first, and the engine runs again on what their rules leave.
+"""
+
+import itertools
+from collections.abc import Iterator
+from dataclasses import replace
+
+import numpy as np
+
+from scheduler.core.gang.constraints import companion_nodes, label_values
+from scheduler.core.gang.constraints.companion_nodes import Assignment
+from scheduler.core.model import gangs, reasons
+from scheduler.core.model.causes import Cause
+from scheduler.core.placement import placements, searches
+from scheduler.core.snapshot import node_masks, snapshots
+
+TRIES = 24
+"""The maximum number of engine searches after the first."""
+
+
+def place(search: searches.Search, gang: gangs.Gang, ask: label_values.Ask) -> label_values.Answer:
+    """Place the pods with devices where the companions fit beside them. `ask` applies all other constraints."""
+    free, companions, bare = search.snapshot, gang.companions, replace(gang, companions=None)
+    assert companions is not None
+    first = ask(search, bare)
+    if isinstance(first, reasons.Rejection) or leaves_nodes(free, gang, first):
+        return first
+    best: placements.Placement | None = None
+    ways = (way for found in companion_nodes.alone(free, companions) for way in _around(free, bare, companions, found))
+    for left, way in itertools.islice(ways, TRIES):
+        answer = ask(search.on(left), way)
+        if isinstance(answer, reasons.Rejection) or (best and len(answer.grants) <= len(best.grants)):
+            continue
+        if leaves_nodes(free, gang, answer):
+            best = replace(answer, gang=gang)
+            if len(best.grants) >= len(first.grants):
+                break
+    return best or _refusal(gang, companions)
+
+
+def leaves_nodes(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement) -> bool:
+    """Return whether a placement, which is not yet subtracted from `free`, is acceptable to the gang's companions."""
+    companions = gang.companions
+    return companions is None or assign(free, gang, answer) is not None or bool(left_out(free, companions))
+
+
+def left_out(free: snapshots.Snapshot, companions: gangs.Companions) -> set[str]:
+    """Return the roles that are left to their scheduler, because not even one of their pods fits on any node."""
+    single = (gangs.Companions((replace(role, count=1),)) for role in companions.roles if companions.separable)
+    return {each.roles[0].name for each in single if not any(companion_nodes.alone(free, each))}
+
+
+def assign(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement) -> Assignment | None:
+    """Return the nodes of the companions beside a placement that is not yet subtracted from `free`, or None."""
+    assert gang.companions is not None
+    return companion_nodes.beside(without(free, answer), gang.companions, pods_of(gang, answer))
+
+
+def pods_of(gang: gangs.Gang, answer: placements.Placement) -> companion_nodes.Pods:
+    return tuple((role.name, grant.node) for (_, role, _), grant in zip(gang.ranks(), answer.grants, strict=False))
+
+
+def without(free: snapshots.Snapshot, answer: placements.Placement) -> snapshots.Snapshot:
+    """Return a copy of `free` without what a placement takes besides devices."""
+    left = free.copy()
+    for each in answer.grants:
+        left.hold(
+            snapshots.Grant(each.node, cpu_milli=each.cpu_milli, memory_mib=each.memory_mib, resources=each.resources)
+        )
+    return left
+
+
+def with_roles(
+    free: snapshots.Snapshot, emptied: snapshots.Snapshot, bound: gangs.Gang, answer: placements.Placement
+) -> gangs.Gang:
+    """Add the companions as roles, each on its node, to a gang that is confined to the nodes of `answer`.
+
+    A search for victims then frees their capacity too. `emptied` is the capacity without all possible victims. The
+    gang's level is dropped, because it does not apply to companions.
+    """
+    if bound.companions is None or (found := assign(free, bound, answer) or assign(emptied, bound, answer)) is None:
+        return bound
+    names = [(role, free.topology.nodes[node].name) for role, node in sorted((*found.early, *found.late))]
+    roles = (
+        replace(role, places=gangs.in_runs(node for name, node in names if name == role.name))
+        for role in bound.companions.roles
+    )
+    return replace(bound, roles=(*bound.roles, *roles), constraint=gangs.TopologyConstraint(), within="")
+
+
+def _around(
+    free: snapshots.Snapshot, gang: gangs.Gang, companions: gangs.Companions, found: Assignment
+) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
+    """Yield the capacity that the companions leave, with the gang restricted to the nodes that their rules leave."""
+    left, every, own = free.copy(), (*found.early, *found.late), [role.name for role in gang.roles]
+    for grant in companion_nodes.grants(companions, every):
+        left.hold(grant)
+    for tie in (tie for tie in companions.ties if tie.role in own):
+        if tie.spread is not None and tie.role in tie.others:
+            there = tuple(sorted(companion_nodes.counter(free, tie, found.early).pods.items()))
+            roles = tuple(role for role in own if role in tie.others)
+            rule = gangs.LabelRule(tie.label, "even", roles, tie.spread.skew, there, tie.spread.wanted)
+            gang = replace(gang, label_rules=tuple(sorted({*gang.label_rules, rule})))
+        else:
+            bound = every if tie.kind == "apart" else found.early
+            gang = _confined(free, gang, tie.role, companion_nodes.allowed(free, tie, bound, may_begin=True))
+    near = gang
+    for tie in companions.ties:  # One worker beside a late companion would do, but only all can be requested.
+        if tie.kind == "near" and (wanted := companion_nodes.values(free, tie.label, found.late, (tie.role,))):
+            for role in [role for role in own if role in tie.others][:1]:
+                near = _confined(free, near, role, companion_nodes.having(free, tie.label, wanted))
+    yield left, near
+    if near is not gang:
+        yield left, gang
+
+
+def _confined(free: snapshots.Snapshot, gang: gangs.Gang, role: str, nodes: node_masks.Mask) -> gangs.Gang:
+    return gangs.closed_to(gang, (free.topology.nodes[row].name for row in np.flatnonzero(~nodes)), role)
+
+
+def _refusal(gang: gangs.Gang, companions: gangs.Companions) -> reasons.Rejection:
+    first = companions.roles[0].request
+    cause = Cause.of(
+        "Companions",
+        count=companions.size,
+        cpu_milli=sum(role.count * role.request.cpu_milli for role in companions.roles),
+        memory_mib=sum(role.count * role.request.memory_mib for role in companions.roles),
+        selector=str(first.nodes) if len(companions.roles) == 1 else "",
+        rules=tuple(sorted({(tie.kind, tie.label) for tie in companions.ties})),
+    )
+    reason = reasons.Reason.SPREAD if companions.ties else reasons.Reason.RESOURCE
+    return reasons.Rejection(gang.name, reason, missing=companions.size, causes=(cause,))

@@ -1,0 +1,185 @@
+"""Keeps the pods of a role on one GPU model, since a gang that works in step runs at the pace of its slowest GPU.
+
+Roles that can use the same models count as one, like a master and its workers. Every search first runs unrestricted,
+and is repeated for each of the `ways` only if its result mixes models. That is rare, so the rule costs little.
+"""
+
+import itertools
+import math
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
+from typing import Protocol
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.gang import queue_config
+from scheduler.core.gang.constraints.label_values import Answer
+from scheduler.core.gang.constraints.replacements import Kept
+from scheduler.core.gang.parts import deadlines, queues, run_times
+from scheduler.core.gang.tenants import cluster_models, quotas
+from scheduler.core.model import gangs, reasons, requests
+from scheduler.core.model.causes import Cause
+from scheduler.core.placement import gpu_speeds, placements, scorings
+from scheduler.core.placement.feasibility import node_capacity, refusals
+from scheduler.core.placement.packing import model_prices
+from scheduler.core.placement.pricing import speed_prices
+from scheduler.core.snapshot import fleet_caches, topologies
+
+WAYS = 16
+"""The maximum number of combinations of models to try."""
+
+
+class View(Protocol):
+    """The part of the machine's state that the rule reads."""
+
+    @property
+    def config(self) -> queue_config.QueueConfig: ...
+    @property
+    def scoring(self) -> scorings.Scoring: ...
+    @property
+    def runs(self) -> run_times.RunTimes: ...
+    @property
+    def ledger(self) -> quotas.Ledger: ...
+
+
+def place(state: View, gang: gangs.Gang, attempt: Callable[[gangs.Gang], Answer]) -> Answer:
+    """Place a gang with `attempt`, and again if that mixes GPU models although one model has capacity."""
+    answer = attempt(gang)
+    if isinstance(answer, reasons.Rejection) or not unwanted(state, answer):
+        return answer
+    return next(
+        (each for each in map(attempt, ways(state.scoring, gang)) if isinstance(each, placements.Placement)), answer
+    )
+
+
+def place_beside(state: View, gang: gangs.Gang, kept: Kept, attempt: Callable[[gangs.Gang], Answer]) -> Answer:
+    """Place the missing pods of a running gang with `attempt`, on the model of its `kept` pods if that has capacity."""
+    first, wants_one = attempt(gang), is_wanted(state.config, state.scoring.topology, gang)
+    if wants_one and isinstance(first, placements.Placement) and mixed(state.scoring, first):
+        other = attempt(_beside(state.scoring, gang, kept))
+        if isinstance(other, placements.Placement) and len(other.grants) == len(first.grants):
+            return replace(other, gang=first.gang)
+    return first
+
+
+def unwanted(state: View, placement: placements.Placement) -> tuple[str, ...]:
+    """Return the GPU models that a placement mixes, if its gang should have one."""
+    return mixed(state.scoring, placement) if is_required(state.config, state.scoring.topology, placement.gang) else ()
+
+
+def waits_until(state: View, entry: queues.Waiting) -> float:
+    """Return until when a gang may wait for one GPU model: for a few times its run time, so that no notebook strands it.
+
+    Learned runs may be smoke tests, so without a declaration its size sets a minimum. That is lower for an owner, which
+    other tenants' jobs must not keep from its quota. The gang's deadline ends the wait.
+    """
+    gang = entry.gang
+    if not is_required(state.config, state.scoring.topology, gang):
+        return math.inf
+    if gang.admitted_by is not None:  # Its Kueue quota would be idle for a gain that nobody knows.
+        return entry.since
+    own_s, for_owner_s = state.runs.own_s(gang), deadlines.PRIORITY_STRETCH * deadlines.UNKNOWN_S
+    least_s = 0.0 if gang.expected_s else for_owner_s if state.ledger.entitled(gang) else deadlines.equivalent_s(gang)
+    wait_s = max(deadlines.PRIORITY_STRETCH * own_s, least_s)
+    return min(deadlines.deadline(entry.since, gang, own_s, state.config), entry.since + wait_s)
+
+
+def refusal(state: View, entry: queues.Waiting, placement: placements.Placement) -> reasons.Rejection:
+    """Return the rejection of a gang that waits for one model instead of taking a mixed placement."""
+    models = tuple(map(cluster_models.product, unwanted(state, placement)))
+    cause = Cause.of("OneModel", wait_s=waits_until(state, entry) - entry.since, models=models)
+    return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
+
+
+def is_wanted(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
+    """Return whether a gang prefers one model. A replica's start matters more than its speed."""
+    is_exempt = gang.mixes_models or gang.serves or not gang.communicates
+    return config.waits_for_better and not is_exempt and len(model_prices.names(fleet)) > 1
+
+
+def is_required(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
+    """Return whether a gang waits for one model. An elastic gang, or one whose turn is fixed, takes what is free."""
+    return gang.minimum == gang.size > 1 and not gang.keeps_order and is_wanted(config, fleet, gang)
+
+
+def mixed(score: scorings.Scoring, placement: placements.Placement) -> tuple[str, ...]:
+    """Return the models of the first role that has several, or () if none has."""
+    fleet, model = score.topology, _numbers(score.topology)
+    if len({model[grant.node] for grant in placement.grants if grant.mask}) < 2:
+        return ()
+    for roles in _groups(score, placement.gang).values():
+        own = (fleet.nodes[grant.node] for _, role, grant in placement.members() if role.name in roles)
+        if len(used := {node.gpus[0].model.name for node in own}) > 1:
+            return tuple(sorted(used))
+    return ()
+
+
+def instead_of(
+    config: queue_config.QueueConfig, score: scorings.Scoring, gang: gangs.Gang, nodes: Iterable[int]
+) -> list[gangs.Gang]:
+    """Return the `ways` to try instead of reserving these nodes, or none if the gang would accept them."""
+    fleet = score.topology
+    declines = is_required(config, fleet, gang) and len({*_numbers(fleet)[list(nodes)].tolist()} - {-1}) > 1
+    return list(ways(score, gang)) if declines else []
+
+
+def ways(score: scorings.Scoring, gang: gangs.Gang) -> Iterator[gangs.Gang]:
+    """Yield the gang with each role restricted to one model, the fastest models first."""
+    groups, order = _groups(score, gang), fastest_first(score.for_gang(gang))
+    choices = ([model for model in order if model in usable] for usable in groups)
+    for models in itertools.islice(itertools.product(*choices), WAYS):
+        way = gang
+        for model, roles in zip(models, groups.values(), strict=True):
+            for role in roles:
+                way = gangs.closed_to(way, _others(score.topology, model), role)
+        yield way
+
+
+def _beside(score: scorings.Scoring, gang: gangs.Gang, kept: Kept) -> gangs.Gang:
+    """Restrict each role of a running gang to the model of its `kept` pods, if those have only one."""
+    model, way = _numbers(score.topology), gang
+    for roles in _groups(score, gang).values():
+        used = {int(model[kept[rank].node]) for rank, role, _ in gang.ranks() if rank in kept and role.name in roles}
+        for role in roles if len(used) == 1 else ():
+            way = gangs.closed_to(way, _others(score.topology, *used), role)
+    return way
+
+
+def fastest_first(score: scorings.Scoring) -> list[int]:
+    """Return the numbers of the cluster's models, by falling speed."""
+    speed = gpu_speeds.of_nodes(score.topology, score.policy.spec.run_time.speeds)
+    models, nodes = np.unique(_numbers(score.topology), return_index=True)
+    return [model for model in models[np.argsort(-speed[nodes], kind="stable")].tolist() if model >= 0]
+
+
+def _groups(score: scorings.Scoring, gang: gangs.Gang) -> dict[frozenset[int], list[str]]:
+    """Group the roles by the models that they can use. Those with alternative requests have asked for a mix.
+
+    A single pod, such as a smaller master, joins the roles that can use only some of its models.
+    """
+    empty, model = node_capacity.empty_fleet(score.topology), _numbers(score.topology)
+    usable = {
+        role: frozenset(model[node_capacity.pods_at_most(empty, role.request, score.demand) > 0].tolist())
+        for role in refusals.lasting(gang).roles
+        if role.request.kind is requests.RequestKind.WHOLE and not role.request.alternatives
+    }
+    groups = defaultdict[frozenset[int], list[str]](list)
+    for role, own in usable.items():
+        narrowest = min((other for other in usable.values() if other <= own), key=len)
+        groups[narrowest if role.count == 1 else own].append(role.name)
+    return groups
+
+
+@fleet_caches.per_fleet(WAYS)
+def _others(fleet: topologies.Topology, model: int) -> frozenset[str]:
+    """Return the nodes with other GPU models."""
+    numbers = _numbers(fleet)
+    return frozenset(fleet.nodes[row].name for row in np.flatnonzero((numbers != model) & (numbers >= 0)).tolist())
+
+
+@fleet_caches.per_fleet(1)
+def _numbers(fleet: topologies.Topology) -> NDArray[np.int64]:
+    """Return the number of each node's GPU model, or -1 if it has no GPUs."""
+    return np.where(fleet.gpus > 0, speed_prices.models(fleet)[0], -1)

@@ -1,0 +1,415 @@
+"""Placement preferences for the replicas of a service or an inference pool.
+
+A stage is one part of a pool's work, such as prefill or decode. Partners are replicas of another stage that work with
+this replica. The preferences, strongest first:
+
+1. No zone, rack or node has all replicas of the service.
+2. A small domain that has more partners than replicas of the same stage.
+3. A zone with a partner, unless this replica begins a new pair.
+4. No zone, rack or node has more than a third of the stage's replicas, or half if there are only two domains. Below
+   the zone, that is no reason to break up an idle node.
+5. GPUs or nodes where the same model runs or ran, or nodes that have its image, unless that breaks up an idle node.
+
+A replica never waits for these preferences, and never accepts less GPU bandwidth for them.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.gang.parts import holdings
+from scheduler.core.model import gangs, node_constraints, reasons, requests
+from scheduler.core.placement import placements, searches
+from scheduler.core.placement.feasibility import node_capacity
+from scheduler.core.snapshot import snapshots, topologies, trees
+
+Ints = NDArray[np.int64]
+Placer = Callable[[gangs.Gang], placements.Placement | reasons.Rejection]
+
+PARTS = 3
+"""A domain should get at most 1/`PARTS` of a stage's replicas."""
+
+ZONE = "zone"
+"""The level whose domains are too far apart for cooperating replicas to be split across them."""
+
+TRIES = 8
+"""The maximum number of node sets that are tried for one replica, best first."""
+
+KEPT_S = 86_400.0
+"""How long the location of a finished replica is remembered."""
+
+RESTART_S = 60.0
+"""A replica that comes within this time after another has ended is its replacement."""
+
+STARTUP_S = 900.0
+"""For this long, a replica that is not ready counts as starting. It may be a replacement after a fault or a move."""
+
+PLACES = 64
+"""The maximum number of past locations that are remembered for each stage."""
+
+STAGES = 1000
+"""The maximum number of stages, across all pools, whose past locations are remembered."""
+
+LOADED, CACHED = 2, 1
+"""Scores for a model that ran before on the same GPUs (`LOADED`), or only on the same node (`CACHED`)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """The node and GPUs on which a replica ran, and the time when it stopped."""
+
+    node: str
+    gpus: frozenset[str]
+    until: float
+
+
+@dataclass(slots=True, eq=False)
+class PastReplicas:
+    """A bounded history of where finished inference replicas ran, by pool and stage (such as prefill), newest first."""
+
+    _places: dict[tuple[str, str], tuple[Place, ...]] = field(default_factory=dict)
+
+    def copy(self) -> "PastReplicas":
+        return PastReplicas(dict(self._places))
+
+    def add(self, holding: holdings.Holding, fleet: topologies.Topology, now: float) -> None:
+        """Record the nodes and GPUs of a replica that is freeing its devices. Other gangs are ignored."""
+        replica = holding.gang.replica
+        if replica is None:
+            return
+        new = places(holding, fleet, now)
+        same = {(place.node, place.gpus) for place in new}
+        before = self._places.pop((replica.family, replica.stage), ())
+        others = (place for place in before if (place.node, place.gpus) not in same)
+        self._places[replica.family, replica.stage] = (*new, *others)[:PLACES]
+        if len(self._places) > STAGES:
+            del self._places[next(iter(self._places))]
+
+    def of(self, replica: gangs.Replica, now: float) -> tuple[Place, ...]:
+        """Return where inference replicas of the same pool and stage (such as prefill) ran in the last `KEPT_S` seconds."""
+        every = self._places.get((replica.family, replica.stage), ())
+        return tuple(place for place in every if now - place.until <= KEPT_S)
+
+
+def warm(held: Iterable[holdings.Holding]) -> frozenset[str]:
+    """Return the names of the inference replicas that are exempt from priority preemption.
+
+    Each stage of a pool, such as prefill or decode, protects its oldest replicas, up to the number in `Replica.warm`.
+    """
+    stages: dict[tuple[str, str], list[holdings.Holding]] = {}
+    every = {holding.gang.name: holding for holding in held if holding.gang.replica and holding.gang.replica.warm}
+    for holding in every.values():
+        if (replica := holding.gang.replica) and every.keys().isdisjoint(holding.gang.parents):
+            stages.setdefault((replica.pool, replica.stage), []).append(holding)
+    names = []
+    for several in stages.values():
+        several.sort(key=lambda holding: (holding.since - holding.earlier_s, holding.number))
+        most = max(holding.gang.replica.warm for holding in several if holding.gang.replica)
+        names += [holding.gang.name for holding in several[:most]]
+    leaders = frozenset(names)
+    return leaders.union(name for name, holding in every.items() if not leaders.isdisjoint(holding.gang.parents))
+
+
+def is_warm(holding: holdings.Holding, held: Iterable[holdings.Holding]) -> bool:
+    """Return whether a gang is one of the replicas that its inference pool protects from preemption; see `warm`."""
+    replica = holding.gang.replica
+    return replica is not None and replica.warm > 0 and holding.gang.name in warm(held)
+
+
+def places(holding: holdings.Holding, fleet: topologies.Topology, now: float) -> tuple[Place, ...]:
+    """Return the nodes and GPUs of a replica that stops now."""
+    return tuple(dict.fromkeys(_place(fleet, grant, now) for grant in holding.placement.grants))
+
+
+def _place(fleet: topologies.Topology, grant: snapshots.Grant, now: float) -> Place:
+    machine = fleet.nodes[grant.node]
+    return Place(machine.name, frozenset(gpu.name for gpu in machine.gpus if grant.mask >> gpu.index & 1), now)
+
+
+class Peer(NamedTuple):
+    """Another running replica of the same pool or service, and the nodes of its pods."""
+
+    replica: gangs.Replica
+    nodes: Sequence[int]
+
+
+class Known(NamedTuple):
+    """Where a replica's model runs at the time `now`, and where it ran recently."""
+
+    peers: Sequence[Peer]
+    past: Sequence[Place]
+    now: float
+
+
+def improve(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, known: Known, place: Placer
+) -> placements.Placement:
+    """Return a placement from `place` that meets more of a replica's preferences than `answer`, or else `answer`."""
+    if gang.replica is None or not (known.peers or known.past or gang.replica.image_nodes):
+        return answer
+    fleet, past, others = search.snapshot.topology, known.past, _others(known.peers, gang.replica)
+    free = node_capacity.pods_that_fit(search.snapshot, search.score.demand(gang.roles[0].request)) > 0
+    spread = _spread(search, gang, others, free)
+    whole = spread * (LOADED + 1) + _loaded(search.snapshot, gang, known, _spared(search.snapshot, free, spread))
+    reached = min(int(whole[grant.node]) for grant in answer.grants)
+    if reached % (LOADED + 1) == LOADED and not _are_loaded(fleet, answer, past):
+        reached -= 1
+    for grade in np.unique(whole[free & (whole > reached)])[::-1][:TRIES]:
+        closed = [*_closed(fleet.tree, whole >= grade)]
+        if grade % (LOADED + 1) == LOADED:
+            closed += _other_gpus(fleet, past)
+        better = place(gangs.closed_to(gang, closed))
+        if (
+            isinstance(better, placements.Placement)
+            and len(better.grants) == len(answer.grants)
+            and better.is_as_well_linked(answer)
+        ):
+            answer = better
+            break
+    return replace(answer, wish=", ".join(_reasons(fleet, gang.replica, answer, others, past)))
+
+
+def on_used_node(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, place: Placer
+) -> placements.Placement:
+    """If `answer` breaks up an idle node for one pod, return a placement on an equal machine that is in use, if any."""
+    snapshot, fleet, row = search.snapshot, search.snapshot.topology, answer.grants[0].node
+    if gang.size > 1 or not 0 < gang.gpus < fleet.gpus[row] or snapshot.free_mask[row] != fleet.all_gpus[row]:
+        return answer
+    fits = node_capacity.pods_that_fit(snapshot, search.score.demand(gang.roles[0].request)) > 0
+    used = fits & ~_idle(snapshot) & (fleet.shape == fleet.shape[row])
+    other = place(gangs.closed_to(gang, [*_closed(fleet.tree, used)])) if used.any() else None
+    return (
+        other if isinstance(other, placements.Placement) and other.bandwidth_mb_s >= answer.bandwidth_mb_s else answer
+    )
+
+
+def less_redundant(tree: trees.CompiledTree, nodes: Sequence[int], siblings: Sequence[Peer]) -> list[str]:
+    """Return the domains to which a replica on `nodes` cannot move without its service surviving fewer failures."""
+    levels = _redundant(tree, _stage(siblings))
+    return [*_closed(tree, levels >= levels[list(nodes)].min())]
+
+
+def redundancy(tree: trees.CompiledTree, placement: placements.Placement, peers: Sequence[Peer]) -> list[int]:
+    """Score which failures a service survives with one more replica at `placement`, after its rollout and now."""
+    replica = placement.gang.replica
+    if replica is None or not replica.spread:
+        return []
+    stages = (
+        _others(peers, replica).siblings,
+        _stage([each for each in peers if each.replica.service == replica.service]),
+    )
+    return [int(_redundant(tree, each)[list(placement.nodes)].min()) for each in stages]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Stage:
+    """A group of replicas as arrays, for speed. Each pod has one entry, with its replica index and its node."""
+
+    peers: Sequence[Peer]
+    replicas: Ints
+    nodes: Ints
+
+    def __len__(self) -> int:
+        return len(self.peers)
+
+    def above(self, tree: trees.CompiledTree, level: int) -> Ints:
+        """Return each pod's domain at `level`, or -1 if it is in none."""
+        return np.asarray(tree.ancestor[level][self.nodes], dtype=np.int64)
+
+    def counts(self, tree: trees.CompiledTree, level: int) -> Ints:
+        """Return, for each node, how many of the replicas have a pod in that node's domain at `level`."""
+        domains, size = self.above(tree, level) + 1, len(tree.names) + 1
+        if len(self.nodes) > len(self.peers):
+            domains = np.unique(self.replicas * size + domains) % size
+        counts = np.bincount(domains, minlength=size)
+        counts[0] = 0
+        return np.asarray(counts[tree.ancestor[level] + 1])
+
+
+def _stage(several: Sequence[Peer]) -> _Stage:
+    pods = [(number, node) for number, peer in enumerate(several) for node in peer.nodes]
+    replicas, nodes = np.array(pods, dtype=np.int64).reshape(-1, 2).T
+    return _Stage(several, replicas, nodes)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Others:
+    """The other replicas of an inference pool, relative to a new replica.
+
+    A stage is a part of the work, such as prefill or decode, and a unit is a set of replicas that work together. `own`
+    have the same stage, `rivals` the same stage and unit, and `siblings` the same service too. `partners` have the same
+    unit but another stage.
+    """
+
+    own: _Stage
+    rivals: _Stage
+    siblings: _Stage
+    partners: _Stage
+
+
+def _others(peers: Iterable[Peer], replica: gangs.Replica) -> _Others:
+    """Group running replicas by their relation to `replica`, without those that its rollout is about to remove."""
+    staying = [
+        each for each in peers if each.replica.service != replica.service or each.replica.revision == replica.revision
+    ]
+    own = [each for each in staying if each.replica.stage == replica.stage]
+    rivals = [each for each in own if each.replica.unit == replica.unit]
+    siblings = [each for each in rivals if each.replica.service == replica.service]
+    partners = [each for each in staying if each.replica.stage != replica.stage and each.replica.unit == replica.unit]
+    return _Others(*map(_stage, (own, rivals, siblings, partners)))
+
+
+def _spread(search: searches.Search, gang: gangs.Gang, others: _Others, free: NDArray[np.bool_]) -> Ints:
+    """Score each node by the service's redundancy, then by closeness to partners, then by the shares of its domains."""
+    tree, none = search.tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
+    near = _near(tree, others.rivals, others.partners) if others.partners else none
+    if not (others.own and gang.replica and gang.replica.spread):
+        return near
+    levels = len(tree.levels)
+    first = _redundant(tree, others.siblings) * (int(near.max()) + 1) + near
+    score = (first << levels) + _apart(search, gang, others.own)
+    zone = next((level for level in range(levels) if _is_zone(tree, level)), 0)
+    spared = _spared(search.snapshot, free, score >> (levels - 1 - zone))
+    on_used = score[free & ~_idle(search.snapshot)].max(initial=0)
+    return np.where(spared, np.minimum(score, on_used), score)
+
+
+def _redundant(tree: trees.CompiledTree, siblings: _Stage) -> Ints:
+    """Count for each node the levels at which a replica of the service runs outside the node's domain."""
+    levels = range(1, len(tree.levels))
+    return np.asarray(np.sum([siblings.counts(tree, level) < len(siblings) for level in levels], axis=0))
+
+
+def _near(tree: trees.CompiledTree, rivals: _Stage, partners: _Stage) -> Ints:
+    """Score each node for a new inference replica by its closeness to the replicas that it works with.
+
+    For a decode replica, `partners` are the prefill replicas, and `rivals` the other decode replicas that use them. The
+    score is 1 plus the finest level at which the node's domain has more `partners` than `rivals`. Otherwise it is 1 if
+    the node's zone has a partner, and 0 if not. A replica that begins a new pair may go to any zone.
+    """
+    near = np.zeros(tree.ancestor.shape[1], dtype=np.int64)
+    for level in range(1, len(tree.levels)):
+        theirs, ours = partners.counts(tree, level), rivals.counts(tree, level)
+        if _is_zone(tree, level) and len(rivals) != len(partners):
+            near[theirs > 0] = np.maximum(near[theirs > 0], 1)
+        near[theirs > ours] = level + 1
+    return near
+
+
+def _is_zone(tree: trees.CompiledTree, level: int) -> bool:
+    return tree.levels[level].rpartition("/")[2] == ZONE
+
+
+def _apart(search: searches.Search, gang: gangs.Gang, own: _Stage) -> Ints:
+    """Score each node for spreading replicas, with one bit for each level at which its domain is below its share.
+
+    The coarsest level has the highest bit.
+    """
+    tree, able = search.tree, search.score.demand(gang.roles[0].request).eligible > 0
+    apart = np.zeros(len(able), dtype=np.int64)
+    for level in range(1, len(tree.levels)):
+        domains = int((np.bincount(tree.ancestor[level][able] + 1)[1:] > 0).sum())
+        parts = min(PARTS, max(1, domains))
+        most = -(-(len(own) + 1) // parts)
+        apart = apart * 2 + (own.counts(tree, level) < most)
+    return apart
+
+
+def _idle(snapshot: snapshots.Snapshot) -> NDArray[np.bool_]:
+    return np.asarray(snapshot.free_mask == snapshot.topology.all_gpus)
+
+
+def _spared(snapshot: snapshots.Snapshot, free: NDArray[np.bool_], spread: Ints) -> NDArray[np.bool_]:
+    """Return the idle nodes that a replica does not need, because it fits on a used node that is as good for `spread`."""
+    idle = _idle(snapshot)
+    return np.asarray(idle & (spread <= spread[free & ~idle].max(initial=-1)))
+
+
+def _loaded(snapshot: snapshots.Snapshot, gang: gangs.Gang, known: Known, spared: NDArray[np.bool_]) -> Ints:
+    """Score each node by model caching.
+
+    The score is `LOADED` if the GPUs that last ran the model are free and match the request, `CACHED` if the node runs
+    or ran the model or has its image, and otherwise 0. A `spared` node scores only for a replacement, or in a pool,
+    whose servers may sleep on their GPUs.
+    """
+    fleet, asked, replica = snapshot.topology, gang.roles[0].request, gang.replica
+    assert replica is not None
+    loaded = np.zeros(len(fleet.nodes), dtype=np.int64)
+    loaded[[fleet.row[node] for node in replica.image_nodes if node in fleet.row]] = CACHED
+    loaded[spared] = 0
+    if replica.spread:  # Otherwise the pods have their own spread constraints.
+        loaded[[node for each in known.peers if each.replica.stage == replica.stage for node in each.nodes]] = CACHED
+    for place in known.past:
+        row, returns = fleet.row.get(place.node), bool(replica.pool) or known.now - place.until < RESTART_S
+        if row is not None and (returns or not spared[row]):
+            gpus = [gpu.index for gpu in fleet.nodes[row].gpus if gpu.name in place.gpus]
+            same = asked.kind is requests.RequestKind.WHOLE and len(gpus) == asked.gpus
+            free = returns and same and all(snapshot.is_free(row, gpu) for gpu in gpus)
+            loaded[row] = max(int(loaded[row]), LOADED if free else CACHED)
+    return loaded
+
+
+def _other_gpus(fleet: topologies.Topology, past: Iterable[Place]) -> Iterator[str]:
+    """Yield exclusions for the GPUs that did not serve an inference replica's model, on each node that did."""
+    gpus: dict[str, frozenset[str]] = {}
+    for place in past:
+        gpus[place.node] = gpus.get(place.node, frozenset()) | place.gpus
+    for node, names in gpus.items():
+        row = fleet.row.get(node)
+        others = [gpu.name for gpu in fleet.nodes[row].gpus if gpu.name not in names] if row is not None else []
+        if others:
+            yield node_constraints.gpus_of(node, others)
+
+
+def _are_loaded(fleet: topologies.Topology, answer: placements.Placement, past: Sequence[Place]) -> bool:
+    """Return whether every GPU of the placement ran the replica's model before."""
+    had = {(place.node, gpu) for place in past for gpu in place.gpus}
+    own = [_place(fleet, grant, 0.0) for grant in answer.grants]
+    return all((place.node, gpu) in had for place in own for gpu in place.gpus)
+
+
+def _closed(tree: trees.CompiledTree, open_nodes: NDArray[np.bool_]) -> Iterator[str]:
+    """Yield the names of the largest domains that contain none of `open_nodes`."""
+    before = np.concatenate(([0], np.cumsum(open_nodes)))
+    empty = before[tree.last_node] == before[tree.first_node]
+    largest = empty & ~empty[np.maximum(tree.parent, 0)]
+    yield from (tree.names[vertex] for vertex in np.flatnonzero(largest))
+
+
+def _reasons(
+    fleet: topologies.Topology,
+    replica: gangs.Replica,
+    answer: placements.Placement,
+    replicas: _Others,
+    past: Sequence[Place],
+) -> Iterator[str]:
+    """Yield phrases for users that describe which of a replica's preferences its placement meets."""
+    tree, node = fleet.tree, answer.grants[0].node
+    own, partners = replicas.own, replicas.partners
+    for level in range(len(tree.levels) - 1, 0, -1) if partners else ():
+        domain = int(tree.ancestor[level][node])
+        near = partners.replicas[partners.above(tree, level) == domain] if domain >= 0 else ()
+        if len(near):
+            others = {partners.peers[number].replica for number in set(near)}
+            names = sorted({other.stage or "others" for other in others})
+            yield f"near {' and '.join(names)} in {_domain(tree, level, node)}"
+            break
+    if own and replica.spread:
+        level = next((at for at in range(1, len(tree.levels)) if len(tree.domains_at(at)) > 1), 0)
+        beside = int(own.counts(tree, level)[node])
+        yield f"{_domain(tree, level, node)} has {beside or 'none'} of the service's other replicas"
+    if any(answer.grants[0].mask and place.node == fleet.nodes[node].name for place in past):
+        yield f"its model ran on {'these GPUs' if _are_loaded(fleet, answer, past) else 'this node'} before"
+    elif replica.spread and node in own.nodes:
+        yield "its model already runs on this node"
+    elif fleet.nodes[node].name in replica.image_nodes:
+        yield "this node has its image"
+
+
+def _domain(tree: trees.CompiledTree, level: int, node: int) -> str:
+    vertex = int(tree.ancestor[level][node])
+    return f"{tree.levels[level]} {tree.names[vertex]}" if vertex >= 0 else "its domain"

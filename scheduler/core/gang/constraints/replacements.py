@@ -1,0 +1,318 @@
+"""Places replacement pods and added pods next to the running pods of a gang.
+
+Running pods do not move. The search starts in the smallest domain that contains them, and widens up to the level that
+the gang, the role and the segment require.
+"""
+
+import itertools
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from types import MappingProxyType
+
+from scheduler.core.gang.constraints import label_segments, label_values
+from scheduler.core.model import gangs, reasons
+from scheduler.core.placement import alike_devices, bandwidths, placements, scorings, searches, slowdowns, transactions
+from scheduler.core.placement.feasibility import domain_capacity
+from scheduler.core.placement.packing import assigned_domains, role_choice
+from scheduler.core.snapshot import snapshots, topologies, trees
+
+Kept = Mapping[int, snapshots.Grant]
+"""The grants of a gang's pods that keep running, by rank."""
+
+NO_CHOICES: Mapping[int, int] = MappingProxyType({})
+
+
+@dataclass(frozen=True, slots=True)
+class _Group:
+    """Missing pods of one role or segment that are placed in a single search.
+
+    A segment is a group of consecutive pods of a role that must share one domain.
+
+    Attributes
+    ----------
+    mates : tuple of int
+        The running ranks of the smallest enclosing segment that has any, or of the role if it has no segments.
+    beside : tuple of str
+        The levels at which the missing pods must share a domain with `mates`.
+    together : str
+        If a whole segment is missing, the level at which its pods must share a domain. Otherwise "".
+    segment : Segment or None
+        The segments nested in that missing segment.
+    whole : tuple of Role
+        Co-located roles that are missing entirely. `ranks` then covers all their pods.
+    """
+
+    role: gangs.Role
+    ranks: tuple[int, ...]
+    mates: tuple[int, ...] = ()
+    beside: tuple[str, ...] = ()
+    together: str = ""
+    segment: gangs.Segment | None = None
+    places: tuple[gangs.Place, ...] = ()
+    whole: tuple[gangs.Role, ...] = ()
+
+
+def fill(
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    kept: Kept,
+    score: scorings.Scoring,
+    tiers: bandwidths.Tiers = bandwidths.DEFAULT,
+    chosen: Mapping[int, int] = NO_CHOICES,
+) -> placements.Placement | reasons.Rejection:
+    """Place a gang's missing pods near its running ones, and return the whole gang's placement or a rejection.
+
+    `kept` has the running pods' grants, which must already be allocated in `snapshot`. If it is empty, the gang is
+    placed from scratch. `chosen` has those pods' request alternatives; see `choices`. The snapshot is left unchanged.
+    """
+    score = score.for_gang(gang)  # The partial gangs that are placed below do not name a policy.
+    search, policy = searches.Search(snapshot, score, tiers), score.policy.metadata.name
+    if not kept:
+        anew = label_values.place(search, gang)
+        return replace(anew, policy=policy) if isinstance(anew, placements.Placement) else anew
+    trial, grants, picks = transactions.Plan(snapshot), dict(kept), dict(chosen)
+    try:
+        for group in _groups(alike_devices.bound(snapshot.topology, gang, kept.values()), kept):
+            answer = _place(search, gang, group, grants)
+            if isinstance(answer, reasons.Rejection):
+                return replace(answer, gang=gang.name)
+            for turn, (rank, grant) in enumerate(zip(group.ranks, answer.grants, strict=True)):
+                trial.take(grant)
+                grants[rank] = grant
+                picks[rank] = answer.choices[turn] if answer.choices else 0
+    finally:
+        trial.rollback()
+    crowded = _crowded(snapshot.topology, gang, grants)
+    if crowded:
+        return crowded
+    placement = located(snapshot.topology, gang, tuple(grants[rank] for rank in sorted(grants)), score, tiers)
+    picked = tuple(picks.get(rank, 0) for rank in sorted(grants)) if any(picks.values()) else ()
+    return replace(placement, choices=picked, policy=policy)
+
+
+def missing(fleet: topologies.Topology, gang: gangs.Gang, kept: Kept) -> gangs.Gang:
+    """Return the missing pods as a gang of their own, in the domains to which required levels tie them.
+
+    Their other ties to the kept pods are dropped. So it fits wherever `fill` succeeds, and maybe elsewhere too.
+    """
+    tree, new = fleet.tree, gangs.subset(gang, set(range(gang.size)) - kept.keys())
+    roles = tuple(replace(role, segment=None) for role in new.roles)
+    new = replace(new, roles=roles, min_member=0, balances=(), roles_apart=(), label_rules=(), companions=None)
+    tied = [(role.name, role.constraint.required, _nodes(gang, role, kept)) for role in gang.roles]
+    for role, required, nodes in ("", gang.constraint.required, [grant.node for grant in kept.values()]), *tied:
+        if nodes and (level := tree.level_index(required)):
+            others = (vertex for vertex in tree.domains_at(level) if vertex != tree.ancestor[level][nodes[0]])
+            new = gangs.closed_to(new, (tree.names[vertex] for vertex in others), role)
+    return new
+
+
+def choices(before: placements.Placement, kept: Kept) -> dict[int, int]:
+    """Return the index of the request alternative that each pod in `kept` got in `before`, by its new rank."""
+    if not before.choices:
+        return {}
+    picks = {id(grant): pick for grant, pick in zip(before.grants, before.choices, strict=True)}
+    return {rank: picks[id(grant)] for rank, grant in kept.items() if id(grant) in picks}
+
+
+def located(
+    fleet: topologies.Topology,
+    gang: gangs.Gang,
+    grants: tuple[snapshots.Grant, ...],
+    score: scorings.Scoring,
+    tiers: bandwidths.Tiers,
+) -> placements.Placement:
+    """Build a `Placement` from existing grants, with their smallest common domain and predicted bandwidth but no score."""
+    nodes = [grant.node for grant in grants]
+    domain = domain_capacity.common(fleet.tree, min(nodes), max(nodes))
+    level = fleet.tree.levels[int(fleet.tree.level[domain])]
+    mb_s = role_choice.predict(fleet, grants, score.for_gang(gang), tiers)
+    assumed = bandwidths.are_assumed(fleet, grants)
+    name, crossing = fleet.tree.names[domain], slowdowns.of_gang(score, gang, grants)
+    return placements.Placement(gang, grants, name, level, mb_s, links_assumed=assumed, crossing=crossing)
+
+
+def hold_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> str:
+    """Allocate all grants or none, even on unschedulable nodes; return "" on success, otherwise the conflict."""
+    taken: list[snapshots.Grant] = []
+    for grant in grants:
+        try:
+            snapshot.hold(grant)
+        except snapshots.InvariantError as error:
+            for held in reversed(taken):
+                snapshot.release(held)
+            return str(error)
+        taken.append(grant)
+    return ""
+
+
+def _groups(gang: gangs.Gang, kept: Kept) -> Iterator[_Group]:
+    """Split a gang's missing pods into search groups: entirely missing co-located roles first, then the rest by rank."""
+    first, lost = 0, set[str]()
+    for roles in gang.groups:
+        own = {role.name for role in roles}
+        missing, mates = _parted([rank for rank, role, _ in gang.ranks() if role.name in own], kept)
+        if not mates and not any(role.places for role in roles):
+            lost |= own
+            yield _Group(roles[0], missing, whole=roles)
+    for role in gang.roles:
+        ranks = range(first, first + (0 if role.name in lost else role.count))
+        sizes = [rule.size for rule in gang.label_rules if rule.kind == "segments" and role.name in rule.roles]
+        segment_of = {rank: [(rank - first) // size for size in sizes] for rank in ranks}
+        for group in _of_role(role, ranks, kept):
+            for _, same in itertools.groupby(group.ranks, segment_of.__getitem__):
+                part = tuple(same)
+                yield replace(group, ranks=part, places=role.places_of(rank - first for rank in part))
+        first += role.count
+
+
+def _of_role(role: gangs.Role, ranks: Sequence[int], kept: Kept) -> Iterator[_Group]:
+    """Split a role's missing pods into groups that are each placed in one search."""
+    if role.segment:
+        yield from _of_segments(_Group(role, tuple(ranks)), role.segment, kept)
+        return
+    missing, mates = _parted(ranks, kept)
+    if role.request.caps or (role.spread and mates):
+        # These limits count running pods too, so the missing pods are placed one at a time.
+        for rank in missing:
+            yield _Group(role, (rank,), mates)
+    elif missing:
+        yield _Group(role, missing, mates)
+
+
+def _of_segments(around: _Group, segment: gangs.Segment, kept: Kept) -> Iterator[_Group]:
+    """Yield the missing pods of each segment within `around` as a group to place together, including nested segments.
+
+    A segment is a group of consecutive pods of a role that must share one domain.
+    """
+    for start in range(0, len(around.ranks), segment.size):
+        ranks = around.ranks[start : start + segment.size]
+        missing, mates = _parted(ranks, kept)
+        beside = replace(around, ranks=ranks, mates=mates, beside=(*around.beside, segment.level))
+        if missing and not mates:
+            yield replace(around, ranks=ranks, together=segment.level, segment=segment.inner)
+        elif missing and segment.inner:
+            yield from _of_segments(beside, segment.inner, kept)
+        elif missing:
+            yield replace(beside, ranks=missing)
+
+
+def _parted(ranks: Sequence[int], kept: Kept) -> tuple[tuple[int, ...], tuple[int, ...]]:
+    """Return the ranks that are missing and those that run."""
+    return tuple(rank for rank in ranks if rank not in kept), tuple(rank for rank in ranks if rank in kept)
+
+
+def _place(
+    search: searches.Search, gang: gangs.Gang, group: _Group, grants: Kept
+) -> placements.Placement | reasons.Rejection:
+    """Place a group of missing pods, trying ever larger domains around the running pods.
+
+    On failure, return the rejection for the largest allowed domain. A role's or segment's required level ties new pods
+    to its running pods. If it has none, the new pods may go to another domain together.
+    """
+    alone = gangs.TopologyConstraint(_finest(search.tree, _unbound(gang, group, grants)))
+    role = gangs.Role(
+        group.role.name, len(group.ranks), group.role.request, alone, group.segment, group.role.spread, group.places
+    )
+    part = gangs.Gang(gang.name, (role,), gang.tenant, within=gang.within, label_rules=gang.label_rules)
+    if group.whole:
+        part = replace(part, roles=group.whole, constraint=gang.constraint)
+    else:
+        part = replace(part, label_rules=tuple(_label_rules(search.snapshot.topology, gang, group, grants)))
+    for each in group.whole or (group.role,):
+        part = gangs.closed_to(part, _full(search.tree, gang, each, grants), each.name)
+    running = (
+        [(each.name, grants[rank].node) for rank, each, _ in gang.ranks() if rank in grants] if gang.label_rules else []
+    )
+    answer: placements.Placement | reasons.Rejection | None = None
+    for within in _climb(search.snapshot.topology, gang, group, grants):
+        answer = label_values.place(search.inside(within), part, running=running)
+        if isinstance(answer, placements.Placement):
+            return answer
+    return answer or label_values.place(search, part, running=running)
+
+
+def _label_rules(
+    fleet: topologies.Topology, gang: gangs.Gang, group: _Group, grants: Kept
+) -> Iterator[gangs.LabelRule]:
+    """Yield the gang's label rules, with one on segments narrowed to the segment that the group is part of."""
+    for rule in gang.label_rules:
+        if rule.kind == "segments" and group.role.name in rule.roles:
+            of_rank = {rank: index // rule.size for rank, role, index in gang.ranks() if role.name in rule.roles}
+            own = of_rank[group.ranks[0]]
+            mates = [grant.node for rank, grant in grants.items() if of_rank.get(rank) == own]
+            rule = label_segments.of_missing(fleet, rule, own, len(group.ranks), mates)
+        yield rule
+
+
+def _full(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: Kept) -> Iterator[str]:
+    """Yield the domains where a role may not add pods, because its cap is reached or an anti-affine role runs there."""
+    own = _nodes(gang, role, grants)
+    for spread in assigned_domains.spreads(role):
+        level = tree.level_index(spread.level)
+        above = Counter(int(tree.ancestor[level][node]) for node in own) if level is not None else {}
+        yield from (tree.names[vertex] for vertex, pods in above.items() if vertex >= 0 and pods >= spread.max_pods)
+    for rule in gang.roles_apart:
+        level = tree.level_index(rule.level)
+        for other in gang.roles if role.name in rule.roles and level is not None else ():
+            if other is not role and other.name in rule.roles:
+                vertices = {int(tree.ancestor[level][node]) for node in _nodes(gang, other, grants)}
+                yield from (tree.names[vertex] for vertex in vertices if vertex >= 0)
+
+
+def _climb(fleet: topologies.Topology, gang: gangs.Gang, group: _Group, grants: Kept) -> Iterator[int]:
+    """Yield the domains that contain the running pods, from the smallest to the largest that the required levels allow."""
+    tree = fleet.tree
+    mates = [grants[rank].node for rank in group.mates]
+    beside, shared = _beside(tree, gang, group.role, grants)
+    near = mates or _nodes(gang, group.role, grants) or beside or [grant.node for grant in grants.values()]
+    free = _unbound(gang, group, grants)
+    bound = group.role.constraint.required, *group.beside
+    required = {gang.constraint.required, shared, *(level for level in bound if level not in free)}
+    top = tree.level_index(_finest(tree, required)) or 0
+    vertex = domain_capacity.common(tree, min(near), max(near))
+    while vertex >= 0 and int(tree.level[vertex]) >= top:
+        yield vertex
+        vertex = int(tree.parent[vertex])
+
+
+def _unbound(gang: gangs.Gang, group: _Group, grants: Kept) -> tuple[str, ...]:
+    """Return the levels at which a group's pods must share a domain, but are not tied to one by running pods."""
+    return group.together, *(() if _nodes(gang, group.role, grants) else (group.role.constraint.required,))
+
+
+def _nodes(gang: gangs.Gang, role: gangs.Role, grants: Kept) -> list[int]:
+    """Return the node index of each pod of `role` that has a grant."""
+    return [grants[rank].node for rank, other, _ in gang.ranks_of(grants) if other is role]
+
+
+def _beside(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: Kept) -> tuple[list[int], str]:
+    """Return the nodes of the placed pods in a role's co-location group, and the level that the group requires or ""."""
+    group = next((roles for roles in gang.groups if role.name in [other.name for other in roles]), ())
+    own = {other.name for other in group}
+    nodes = [grants[rank].node for rank, other, _ in gang.ranks_of(grants) if other.name in own]
+    return nodes, domain_capacity.shared(tree, group).required if nodes else ""
+
+
+def _finest(tree: trees.CompiledTree, levels: Iterable[str]) -> str:
+    """Return the finest of some levels, "" for none."""
+    return max((level for level in levels if level), key=lambda level: tree.level_index(level) or 0, default="")
+
+
+def _crowded(fleet: topologies.Topology, gang: gangs.Gang, grants: Kept) -> reasons.Rejection | None:
+    """Return a rejection if the grants put more pods of a role in one domain than its spread limit allows, else None."""
+    rank = 0
+    for role in gang.roles:
+        nodes = [grants[r].node for r in range(rank, rank + role.count) if r in grants]
+        rank += role.count
+        for spread in assigned_domains.spreads(role) if nodes else ():
+            level = fleet.tree.level_index(spread.level)
+            if level is None:
+                continue
+            domain = [int(fleet.tree.ancestor[level][node]) for node in nodes]
+            worst = max(domain, key=domain.count)
+            over = domain.count(worst) - spread.max_pods
+            if over > 0:
+                name = fleet.tree.names[worst] if worst >= 0 else ""
+                return reasons.Rejection(gang.name, reasons.Reason.SPREAD, spread.level, name, over)
+    return None

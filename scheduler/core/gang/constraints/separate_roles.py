@@ -1,0 +1,212 @@
+"""Enforces anti-affinity between the roles of a gang, on top of the constraints of `spread_placement`.
+
+Examples are the leaders of exclusive Jobs, and servers that avoid the workers that would slow them down.
+"""
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+import numpy as np
+
+from scheduler.core.gang.constraints import followed_gangs, label_values, mixed_gangs, spread_placement
+from scheduler.core.gang.parts import holdings
+from scheduler.core.model import gangs, reasons
+from scheduler.core.model.causes import Cause
+from scheduler.core.placement import bandwidths, engine, placements, scorings, searches
+from scheduler.core.placement.feasibility import node_capacity, refusals
+from scheduler.core.snapshot import fleet_caches, topologies
+
+TRIES = 64
+"""The maximum number of placement attempts in one search."""
+
+
+def place(
+    search: searches.Search, gang: gangs.Gang, held: Iterable[holdings.Holding], quick: bool = False
+) -> placements.Placement | reasons.Rejection:
+    """Place a gang under all its required spread, affinity and anti-affinity rules, so that kube-scheduler can bind it.
+
+    If two anti-affine roles share a domain, the search branches by excluding the domain for one role or the other. That
+    misses no valid placement, but can use up `TRIES` when both roles keep moving to the next domain together. A second
+    search therefore fixes the first role in place. `quick` runs the second search first: it needs few attempts when
+    much is free, but may find a worse placement.
+    """
+    others = list(held)
+    if gang.companions:
+        return mixed_gangs.place(search, gang, lambda free, way: place(free, way, others, quick))
+    if gang.label_rules:
+        return label_values.place(
+            search, gang, lambda free, way: place(free, replace(way, label_rules=()), others, quick)
+        )
+    answer, exhausted = _search(search, gang, others, stays=quick)
+    if exhausted:
+        second, _ = _search(search, gang, others, stays=not quick)
+        return second if isinstance(second, placements.Placement) else answer
+    return answer
+
+
+def place_later(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
+    """Place a gang for a future start, applying only the rules among its own pods, since other pods will have changed."""
+    if not (gang.roles_apart or gang.companions):
+        return label_values.place(search, gang)
+    return place(search, replace(gang, balances=()), (), quick=True)
+
+
+def parted(search: searches.Search, gang: gangs.Gang, answer: placements.Placement) -> label_values.Answer:
+    """Return `answer` if it satisfies the anti-affinity between the gang's roles, or else place the gang again.
+
+    The second attempt applies only the rules among the gang's own pods.
+    """
+    return answer if _shared(search.snapshot.topology, gang, answer) is None else place_later(search, gang)
+
+
+def permanent_rejection(search: searches.Search, gang: gangs.Gang) -> reasons.Rejection | None:
+    """Return a permanent rejection if anti-affinity between the gang's roles provably fails even in an empty cluster.
+
+    Otherwise return None. Rules that count other gangs' pods are ignored, because those pods come and go.
+    """
+    if not gang.roles_apart or gang.minimum < gang.size:
+        return None
+    fleet = search.snapshot.topology
+    whole = refusals.lasting(followed_gangs.beside_leaders(gang, fleet))
+    anonymous = gangs.Gang("", whole.roles, constraint=gang.constraint, within=gang.within, alike=gang.alike)
+    rules = _unkept_rules(fleet, replace(anonymous, roles_apart=gang.roles_apart), search.score, search.tiers)
+    return _refusal(rules).of(gang, permanent=True) if rules else None
+
+
+@fleet_caches.per_fleet(1024)
+def _unkept_rules(
+    fleet: topologies.Topology, gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers
+) -> tuple[gangs.RolesApart, ...]:
+    """Return the role anti-affinity rules that together rule out every placement in an empty cluster; () if unproven."""
+    empty, broken = searches.Search(node_capacity.empty_fleet(fleet), score, tiers), set[gangs.RolesApart]()
+    if counted := [rule for rule in gang.roles_apart if _lacks_domains(empty, gang, rule)]:
+        return (counted[0],)
+    # In a large cluster the proof would use up its attempts, as both roles move from domain to domain together.
+    if isinstance(_search(empty, gang, [], stays=True)[0], placements.Placement):
+        return ()
+    ways = [gang]
+    for _ in range(TRIES):
+        way = ways.pop()
+        answer = engine.place(empty.snapshot, way, score, tiers)
+        if isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.SEARCH_LIMIT:
+            answer = _one_by_one(empty, way)
+        if isinstance(answer, placements.Placement):
+            shared = _shared(fleet, way, answer)
+            if shared is None:
+                return ()
+            rule, domain = shared
+            broken.add(rule)
+            ways += [gangs.closed_to(way, (domain,), role) for role in rule.roles]
+        elif answer.reason is reasons.Reason.SEARCH_LIMIT or not broken:
+            return ()
+        if not ways:
+            return tuple(sorted(broken))
+    return ()
+
+
+def _lacks_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesApart) -> bool:
+    """Return whether two anti-affine roles each fit alone, but together need more domains than are usable."""
+    level = search.tree.level_index(rule.level)
+    roles = [role for role in gang.roles if role.name in rule.roles]
+    if level is None or len(roles) < 2:
+        return False
+    above, usable, needed = search.tree.ancestor[level], set[int](), 0
+    for role in roles:
+        fit = node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
+        if fit[above < 0].any():  # Nodes outside all domains may hold both roles.
+            return False
+        free = np.bincount(above[above >= 0], fit[above >= 0])
+        free = np.minimum(free, role.spread.max_pods) if role.spread and role.spread.level == rule.level else free
+        if free.sum() < role.count:
+            return False
+        usable.update(np.flatnonzero(free).tolist())
+        needed += 1 + int(np.searchsorted(np.sort(free)[::-1].cumsum(), role.count))
+    return needed > len(usable)
+
+
+def _one_by_one(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
+    """Place each role independently, allowing overlap. The engine proves a misfit more easily for a single role."""
+    placed = []
+    for role in gang.roles:
+        alone = gangs.Gang(gang.name, (role,), constraint=gang.constraint, within=gang.within)
+        answer = engine.place(search.snapshot, alone, search.score.for_gang(gang), search.tiers)
+        if isinstance(answer, reasons.Rejection):
+            return answer
+        placed.append(answer)
+    return replace(placed[0], gang=gang, grants=tuple(grant for each in placed for grant in each.grants))
+
+
+def _refusal(rules: tuple[gangs.RolesApart, ...], level: str = "") -> reasons.Rejection:
+    return reasons.Rejection("", reasons.Reason.SPREAD, level, missing=1, causes=(Cause.of("RolesApart", rules=rules),))
+
+
+def _search(
+    search: searches.Search, gang: gangs.Gang, others: list[holdings.Holding], stays: bool
+) -> tuple[placements.Placement | reasons.Rejection, bool]:
+    """Search for a placement that keeps anti-affine roles apart.
+
+    Returns the placement or the first rejection, and whether the search gave up with attempts left over.
+    """
+    ways = [gang]
+    refused: reasons.Rejection | None = None
+    for _ in range(TRIES):
+        way = ways.pop()
+        answer = spread_placement.place(search, way, others)
+        if isinstance(answer, reasons.Rejection):
+            refused = refused or answer
+        else:
+            shared = _shared(search.snapshot.topology, gang, answer)
+            if shared is None:
+                return answer, False
+            rule, domain = shared
+            ways += [gangs.closed_to(way, (domain,), role) for role in rule.roles]
+            if stays:
+                ways.append(_staying(search.snapshot.topology, way, answer, rule))
+            refused = refused or _refusal((rule,), rule.level).of(gang)
+        if not ways:
+            break
+    assert refused is not None
+    return refused, bool(ways)
+
+
+def _staying(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, rule: gangs.RolesApart
+) -> gangs.Gang:
+    """Return `gang` with the rule's first role confined to its domains in `answer`, and the second excluded from them."""
+    tree, (first, second) = fleet.tree, rule.roles
+    level = tree.level_index(rule.level)
+    assert level is not None
+    placed = zip(answer.gang.ranks(), answer.grants, strict=False)
+    own = {int(tree.ancestor[level][grant.node]) for (_, role, _), grant in placed if role.name == first}
+    every = [int(vertex) for vertex in tree.domains_at(level)]
+    gang = gangs.closed_to(gang, (tree.names[vertex] for vertex in every if vertex not in own), first)
+    return gangs.closed_to(gang, (tree.names[vertex] for vertex in every if vertex in own), second)
+
+
+def is_broken(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+) -> bool:
+    """Return whether a placement violates a required spread, affinity or anti-affinity rule of the gang."""
+    if label_values.is_broken(fleet, gang, answer):
+        return True
+    return _shared(fleet, gang, answer) is not None or spread_placement.violated(fleet, gang, answer, held) is not None
+
+
+def _shared(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
+) -> tuple[gangs.RolesApart, str] | None:
+    """Return the first role anti-affinity rule that a placement violates, with the shared domain's name, or None."""
+    if not gang.roles_apart:
+        return None
+    nodes, left = {}, [grant.node for grant in answer.grants]
+    for role in gang.roles:
+        nodes[role.name], left = left[: role.count], left[role.count :]
+    for rule in gang.roles_apart:
+        level = fleet.tree.level_index(rule.level)
+        if level is None:
+            continue
+        first, second = ({int(fleet.tree.ancestor[level][node]) for node in nodes.get(role, ())} for role in rule.roles)
+        both = sorted((first & second) - {-1})
+        if both:
+            return rule, fleet.tree.names[both[0]]
+    return None

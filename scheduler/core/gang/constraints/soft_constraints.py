@@ -1,0 +1,353 @@
+"""Applies preferred affinity, soft spread and PreferNoSchedule taints.
+
+kube-scheduler would score nodes by these preferences, but has no choice once a plan has pinned the pods.
+"""
+
+import itertools
+import math
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import lru_cache
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.gang.constraints import domain_counts, excluded_domains, separate_roles, spread_placement
+from scheduler.core.gang.parts import holdings
+from scheduler.core.model import gangs, node_constraints, requests
+from scheduler.core.placement import placements, searches
+from scheduler.core.placement.feasibility import node_capacity
+from scheduler.core.snapshot import node_masks, snapshots, topologies
+
+MOST_EXCESSES = 8
+"""The maximum number of score tiers that nodes are divided into. Each tier can cost a placement search."""
+
+Names = frozenset[str]
+
+Placed = tuple[gangs.Gang, placements.Placement]
+"""A gang whose satisfied preferences have been turned into hard constraints, and its placement."""
+
+
+def preferred(
+    search: searches.Search,
+    gang: gangs.Gang,
+    preferring: gangs.Gang,
+    answer: placements.Placement,
+    held: Iterable[holdings.Holding],
+) -> Placed:
+    """Improve `answer` to meet as many soft constraints as possible, without placing fewer pods.
+
+    The preferences are read from `preferring`.
+    """
+    fleet, best, missed = search.snapshot.topology, (gang, answer), []
+    for narrower in avoiding(gang, preferring, held, fleet):
+        if better := _as_many(search, narrower, answer, held):
+            best = better
+            break
+        missed.append(narrower)
+    if len(answer.grants) < 2:
+        return best
+    if not any(rule.soft for rule in gang.balances):
+        for narrower in dict.fromkeys(missed[-1:] + missed[:1]):
+            best = _partly(search, narrower, best, held)
+        return best
+    narrowed, best = best[0] != gang, parted(search, *best, held)
+    if not narrowed or not any(crowding := _crowding(fleet, gang, best[1], held)):
+        return best
+    # There may be too few of the emptiest domains. Adding domains with matching pods then spreads the gang better.
+    plain = replace(preferring, balances=())
+    ways = (_as_many(search, narrower, answer, held) for narrower in avoiding(gang, plain, held, fleet))
+    wider = parted(search, *next(filter(None, ways), (gang, answer)), held)
+    return wider if _crowding(fleet, gang, wider[1], held) < crowding else best
+
+
+def _as_many(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+) -> Placed | None:
+    """Place `gang` and return it with its placement, or None unless that has as many pods as `answer`."""
+    trial = separate_roles.place(search, gang, held)
+    return (
+        (gang, trial) if isinstance(trial, placements.Placement) and len(trial.grants) == len(answer.grants) else None
+    )
+
+
+def _partly(search: searches.Search, narrower: gangs.Gang, placed: Placed, held: Iterable[holdings.Holding]) -> Placed:
+    """Minimize the number of non-preferred nodes in a placement, when the preferred nodes alone are too few.
+
+    `narrower` is the gang restricted to preferred nodes. The result is no slower and no less compact than `placed`.
+    """
+    (gang, answer), fleet = placed, search.snapshot.topology
+    closed = {role.name: frozenset(role.request.nodes.closed) for role in narrower.roles}
+
+    def closed_in(place: placements.Placement) -> list[str]:
+        pods = zip(gang.ranks(), (fleet.nodes[grant.node].name for grant in place.grants), strict=False)
+        return list(dict.fromkeys(node for (_, role, _), node in pods if node in closed[role.name]))
+
+    worse = closed_in(answer)
+    low, high = 1, len(worse)
+    if low >= high or (around := _emptiest(search, gang, narrower, answer)) is None:
+        return placed
+    if not around[answer.grants[0].node]:
+        moved = _as_many(search, gangs.closed_to(gang, _names(fleet, ~around)), answer, held)
+        worse = closed_in(moved[1]) if moved else worse
+    count = high - 1  # If not even one node can be dropped, the first attempt shows it.
+    while low < high:
+        narrow = gang
+        for name, nodes in closed.items():
+            narrow = gangs.closed_to(narrow, nodes.difference(worse[:count]), name)
+        trial = _as_many(search, narrow, answer, held)
+        if trial and trial[1].is_as_well_linked(answer) and _level(search, trial[1]) >= _level(search, answer):
+            placed, high = trial, count
+        else:
+            low = count + 1
+        count = (low + high) // 2
+    return placed
+
+
+def _level(search: searches.Search, answer: placements.Placement) -> int:
+    """Return the finest level at which all pods are in one domain."""
+    above = search.tree.ancestor[:, [grant.node for grant in answer.grants]]
+    return int(np.flatnonzero(((above == above[:, :1]) & (above >= 0)).all(axis=1))[-1])
+
+
+def _emptiest(
+    search: searches.Search, gang: gangs.Gang, narrower: gangs.Gang, answer: placements.Placement
+) -> node_masks.Mask | None:
+    """Return the node mask of the domain with the most capacity on preferred nodes, or None if those are all full.
+
+    Only domains at the finest level that contains `answer` are compared.
+    """
+    above = search.tree.ancestor[_level(search, answer)]
+    capacity = np.zeros(len(above), dtype=np.int64)
+    for role in (role for role in narrower.roles if role not in gang.roles):
+        capacity += node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
+    sums = np.bincount(above[above >= 0], capacity[above >= 0])
+    return np.asarray(above == sums.argmax(), dtype=np.bool_) if sums.any() else None
+
+
+def _crowding(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+) -> list[float]:
+    """Return, for each soft spread rule from coarsest to finest, how many pairs of matching pods the placement co-locates."""
+    tree, crowding = fleet.tree, []
+    for level, preference in sorted((tree.level_index(rule.level) or 0, rule) for rule in gang.balances if rule.soft):
+        there = domain_counts.counter(gang, preference, held, fleet).pods if level else {}
+        new = Counter(
+            int(tree.ancestor[level][node]) for node in domain_counts.matching_nodes(preference, gang, answer)
+        )
+        pairs = sum(pods * there.get(vertex, 0) + math.comb(pods, 2) for vertex, pods in new.items())
+        crowding.append(math.inf if preference.skew and -1 in new else pairs)
+    return crowding
+
+
+def avoiding(
+    gang: gangs.Gang, preferring: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology
+) -> Iterator[gangs.Gang]:
+    """Yield variants of `gang` that exclude non-preferred nodes, from the strictest to the most relaxed.
+
+    The preferences are read from the roles of `preferring`.
+    """
+    for names in _by_role(preferring, held, fleet):
+        closed = gang
+        for role, its_names in names.items():
+            closed = gangs.closed_to(closed, its_names, role)
+        yield closed
+
+
+def parted(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+) -> Placed:
+    """Improve `answer` for soft spread and preferred anti-affinity, without placing fewer pods.
+
+    Each preference, the coarsest first, becomes a hard rule with the least slack at which the pods fit. Returns the
+    gang with these rules, and its placement.
+    """
+    fleet, tree = search.snapshot.topology, search.tree
+    whole = (gang, *gang.roles) if len(gang.roles) == 1 else (gang,)
+    required = max(tree.level_index(each.constraint.required) or 0 for each in whole)
+    preferences = [rule for rule in gang.balances if rule.soft and rule.level in tree.levels[required + 1 :]]
+    if not preferences or len(answer.grants) < 2:
+        return gang, answer
+    others = list(held)
+    for preference in sorted(preferences, key=lambda rule: tree.levels.index(rule.level)):
+        there = domain_counts.counter(gang, preference, others, fleet).pods
+        slack, low, high, best = 0, 0, len(answer.grants) + max(there.values(), default=0), gang
+        while low < high:
+            # Distribute pods within one domain of the required level only, since a large cluster has hundreds.
+            inside = search.inside(int(tree.ancestor[required][answer.grants[0].node]))
+            if bound := _enforced(inside, gang, preference, slack, answer, others):
+                (best, answer), high = bound, slack
+            else:
+                low = slack + 1
+            slack = (low + high) // 2
+        gang = best
+    return gang, answer
+
+
+def _enforced(
+    search: searches.Search,
+    gang: gangs.Gang,
+    preference: gangs.Balance,
+    slack: int,
+    answer: placements.Placement,
+    held: list[holdings.Holding],
+) -> Placed | None:
+    """Place the gang with `preference` as a hard rule relaxed by `slack` pods, or return None if it does not fit.
+
+    A per-domain cap is tried first, because the engine then keeps the pods close together.
+    """
+    bound = _bound_by(gang, preference, slack)
+    if spread_placement.violated(search.snapshot.topology, bound, answer, held) is None:
+        return bound, answer
+    capped = _capped(bound, preference, (preference.most or preference.skew) + slack)
+    return _as_many(search, capped, answer, held) or _as_many(search, bound, answer, held)
+
+
+def _capped(gang: gangs.Gang, preference: gangs.Balance, most: int) -> gangs.Gang:
+    """Return `gang` with a cap of `most` pods per domain for each role that `preference` covers. Existing caps win."""
+
+    def capped(role: gangs.Role) -> gangs.Role:
+        caps = {preference.level: most} | dict(role.request.caps)
+        return replace(role, request=replace(role.request, caps=tuple(sorted(caps.items()))))
+
+    return replace(gang, roles=tuple(capped(role) if preference.is_for(role.name) else role for role in gang.roles))
+
+
+def _bound_by(gang: gangs.Gang, preference: gangs.Balance, slack: int) -> gangs.Gang:
+    """Return `gang` with `preference` turned into a hard rule that allows `slack` more pods per domain."""
+    rule = replace(
+        preference,
+        soft=False,
+        most=preference.most and preference.most + slack,
+        skew=preference.skew and preference.skew + slack,
+    )
+    return replace(gang, balances=tuple(sorted({*gang.balances, rule} - {preference})))
+
+
+def beside_own(
+    gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], fleet: topologies.Topology, only: Sequence[str] = ()
+) -> gangs.Gang:
+    """Return a gang made of the missing pods, whose soft spread rules count the running pods in `kept`.
+
+    `only` restricts the result to the named roles.
+    """
+    if not (kept or only):
+        return gang
+    lacking = Counter(
+        role.name for rank, role, _ in gang.ranks() if rank not in kept and (not only or role.name in only)
+    )
+
+    def counting(rule: gangs.Balance) -> gangs.Balance:
+        level = fleet.tree.level_index(rule.level)
+        apart = {rank for rank, role, _ in gang.ranks() if not rule.is_for(role.name)}
+        staying = (grant.node for rank, grant in kept.items() if rank not in apart)
+        above = [int(fleet.tree.ancestor[level][node]) for node in staying] if level is not None else []
+        own = Counter(fleet.tree.names[vertex] for vertex in above if vertex >= 0)
+        return replace(rule, there=tuple(sorted((own + Counter(dict(rule.there))).items())), for_roles=())
+
+    roles = (gangs.Role(role.name, lacking[role.name], role.request) for role in gang.roles if role.name in lacking)
+    preferences = (rule for rule in gang.balances if rule.soft and all(map(rule.is_for, lacking)))
+    return gangs.Gang(gang.name, tuple(roles), balances=tuple(map(counting, preferences)))
+
+
+def _by_role(
+    gang: gangs.Gang,
+    held: Iterable[holdings.Holding],
+    fleet: topologies.Topology,
+) -> Iterator[Mapping[str, Names]]:
+    """Yield mappings from role to the nodes and domains that it prefers to avoid, from strictest to most relaxed."""
+    tiers = {
+        role.name: _avoided(fleet, role.request.nodes.tolerations, _spread_levels(gang, role)) for role in gang.roles
+    }
+    for tier in range(max(map(len, tiers.values()))):
+        yield from _beside(gang, {name: _step(own, tier) for name, own in tiers.items()}, held, fleet)
+
+
+def _spread_levels(gang: gangs.Gang, role: gangs.Role) -> tuple[str, ...]:
+    return tuple(rule.level for rule in gang.balances if rule.soft and rule.skew and rule.is_for(role.name))
+
+
+def _beside(
+    gang: gangs.Gang,
+    avoided: dict[str, Names],
+    held: Iterable[holdings.Holding],
+    fleet: topologies.Topology,
+) -> Iterator[Mapping[str, Names]]:
+    """Yield per-role exclusions for preferred affinity and soft spread, strictest first. Each includes `avoided`."""
+    preferences = {role.name: list(_worse(fleet, role.request)) for role in gang.roles}
+    if not (gang.balances or any(avoided.values()) or any(preferences.values())):
+        return
+    excess = list(excluded_domains.excess(gang, held, fleet, soft=True))
+    crowded = frozenset(fleet.tree.names[vertex] for vertex, _ in excess)
+    steps = range(max(1, *map(len, preferences.values())))
+    graded = [{name: avoided[name] | _step(worse, step) for name, worse in preferences.items()} for step in steps]
+    sets = [{name: names | crowded for name, names in each.items()} for each in graded]
+    less = list(graded)
+    if sum(map(bool, preferences.values())) > 1:  # One role may get its preference even if another cannot.
+        less += [avoided | {name: avoided[name] | worse[0]} for name, worse in preferences.items() if worse]
+    eased = (
+        {name: names | fuller for name, names in each.items()}
+        for each in (*less, avoided)
+        for fuller in (*_fuller(fleet, excess), frozenset())
+    )
+    seen: list[Mapping[str, Names]] = []
+    for each in itertools.chain(sets, eased):
+        if each not in seen and any(each.values()):
+            seen.append(each)
+            yield each
+
+
+def _fuller(fleet: topologies.Topology, excess: Sequence[tuple[int, int]]) -> Iterator[Names]:
+    """Yield shrinking sets of nodes to avoid, each tolerating a larger violation of the soft spread limits."""
+    if not excess:
+        return
+    pods = np.zeros(len(fleet.nodes), dtype=np.int64)
+    for vertex, above in excess:
+        pods[fleet.tree.first_node[vertex] : fleet.tree.last_node[vertex]] += above
+    for most in _some(np.unique(pods[pods > 0])[:-1]):
+        yield _names(fleet, pods > most)
+
+
+def _some(steps: NDArray[np.int64]) -> NDArray[np.int64]:
+    """Sample at most `MOST_EXCESSES` of `steps` at geometrically growing intervals, including the first and the last."""
+    if len(steps) <= MOST_EXCESSES:
+        return steps
+    return steps[np.geomspace(1, len(steps), MOST_EXCESSES).round().astype(np.int64) - 1]
+
+
+def _step(worse: Sequence[Names], step: int) -> Names:
+    return worse[min(step, len(worse) - 1)] if worse else frozenset()
+
+
+def _worse(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Names]:
+    """Yield the nodes that score below the best preferred-affinity weight, then below the second best, and so on."""
+    if not pod.nodes.preferred:
+        return
+    grades = np.zeros(len(fleet.nodes), dtype=np.int64)
+    for weight, term in pod.nodes.preferred:
+        fulfilled = node_constraints.NodeConstraints(terms=(term,), tolerations=node_constraints.ANYTHING)
+        grades += weight * node_masks.admitted(fleet, fulfilled).selected
+    able = node_masks.admitted(fleet, pod.nodes).both
+    best = np.unique(grades[able])[:0:-1]
+    for grade in _some(best):
+        yield _names(fleet, grades < grade)
+
+
+@lru_cache(maxsize=16)
+def _avoided(
+    fleet: topologies.Topology, tolerations: tuple[node_constraints.Toleration, ...], spread: tuple[str, ...]
+) -> tuple[Names, ...]:
+    """Return shrinking sets of nodes to avoid: those with any penalty, then those with more, and finally none.
+
+    A node gets a penalty for each untolerated PreferNoSchedule taint, and for each level in `spread` at which it has no
+    domain.
+    """
+    counts = node_masks.avoided_taints(fleet, tolerations)
+    for level in filter(None, map(fleet.tree.level_index, spread)):
+        counts += fleet.tree.ancestor[level] < 0
+    return tuple(_names(fleet, counts > most) for most in _some(np.union1d(counts, [0])))
+
+
+def _names(fleet: topologies.Topology, nodes: node_masks.Mask) -> Names:
+    return frozenset(fleet.nodes[row].name for row in np.flatnonzero(nodes))

@@ -1,0 +1,146 @@
+"""Distributes pods over domains under several constraints at once: topology spread, segments and free capacity.
+
+Domains nest. Once the final minimum of each spread is chosen, the spread is an interval for each of its domains, and sums of
+intervals are intervals again. So one pass up the tree shows whether a distribution exists, and one pass down finds it.
+"""
+
+import itertools
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.gang.constraints import domain_counts
+from scheduler.core.snapshot import trees
+
+Ints = NDArray[np.int64]
+
+Spread = tuple[int, domain_counts.LevelCounter]
+"""A level index and the pod counter of a spread constraint at that level."""
+
+TRIES = 256
+"""The maximum number of combinations of final spread minimums that are tried."""
+
+
+@dataclass(frozen=True, slots=True)
+class Runs:
+    """Consecutive pods that share a domain: `size` of them in one domain of `level`."""
+
+    level: int
+    size: int
+
+
+def _unit(runs: Sequence[Runs], level: int) -> int:
+    """Return the size of the pod groups that must stay together in a domain at `level`, or 1."""
+    return max((run.size for run in runs if run.level >= level), default=1)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Span:
+    """The minimum and maximum number of pods for each domain of a level, in multiples of `unit`."""
+
+    domains: Ints
+    least: Ints
+    most: Ints
+    unit: int
+
+
+def distribute(
+    tree: trees.CompiledTree, capacity: Ints, size: int, spreads: Sequence[Spread], runs: Sequence[Runs]
+) -> list[tuple[int, int]]:
+    """Distribute `size` pods over domains so that all spread constraints hold, or return [] if they do not fit.
+
+    The result has (domain, pod count) pairs at the finest level of any spread, in preorder. `capacity` is the number of
+    pods that each vertex of the tree can take. Each entry of `runs` nests within the previous one.
+    """
+    arrays = [np.array(list(counter.pods.items()), dtype=np.int64).reshape(-1, 2).T for _, counter in spreads]
+    for minimums in _minimums([counter for _, counter in spreads], size):
+        allowed = [
+            (
+                level,
+                _Span(domains, minimum - pods if counter.max_skew else 0 * pods, counter.limit_at(minimum) - pods, 1),
+            )
+            for (level, counter), (domains, pods), minimum in zip(spreads, arrays, minimums, strict=True)
+        ]
+        spans = _spans(tree, capacity, allowed, runs)
+        if spans and spans[-1].least.sum() <= size <= spans[-1].most.sum() and not size % spans[-1].unit:
+            return _deal(tree, spans, size)
+    return []
+
+
+def _minimums(counters: Sequence[domain_counts.LevelCounter], size: int) -> Iterator[tuple[int, ...]]:
+    """Yield candidates for each spread's minimum pod count after adding `size` pods.
+
+    Low values come first, because they use the fewest domains.
+    """
+    ranges = [
+        range(counter.minimum, (sum(counter.pods.values()) + size) // len(counter.pods) + 1)
+        if counter.max_skew and counter.pods
+        else range(1)
+        for counter in counters
+    ]
+    if math.prod(map(len, ranges)) <= TRIES:
+        yield from itertools.product(*ranges)
+    else:
+        yield from itertools.islice(zip(*(itertools.cycle(each) for each in ranges), strict=True), TRIES)
+
+
+def _spans(
+    tree: trees.CompiledTree, capacity: Ints, allowed: Sequence[tuple[int, _Span]], runs: Sequence[Runs]
+) -> list[_Span]:
+    """Compute each domain's feasible range of pod counts, level by level from the finest; [] if any range is empty."""
+    levels = {level for level, _ in allowed}
+    levels |= {run.level for run in runs if 0 < run.level < max(levels)}
+    spans: list[_Span] = []
+    for level in sorted(levels, reverse=True):
+        domains = np.flatnonzero(tree.level == level)
+        low, high = (
+            (_sums(tree, domains, spans[-1], spans[-1].least), _sums(tree, domains, spans[-1], spans[-1].most))
+            if spans
+            else (np.zeros(len(domains), dtype=np.int64), capacity[domains])
+        )
+        for span in (span for its_level, span in allowed if its_level == level):
+            at, most = np.searchsorted(domains, span.domains), np.zeros(len(domains), dtype=np.int64)
+            low[at], most[at] = np.maximum(low[at], span.least), np.maximum(span.most, 0)
+            high = np.minimum(high, most)
+        unit = _unit(runs, level)
+        low, high = -(-low // unit) * unit, high // unit * unit
+        if (low > high).any():
+            return []
+        spans.append(_Span(domains, low, high, unit))
+    return spans
+
+
+def _sums(tree: trees.CompiledTree, domains: Ints, below: _Span, values: Ints) -> Ints:
+    """For each of `domains`, sum `values` over the domains of `below` that it contains."""
+    prefix = np.concatenate(([0], np.cumsum(values)))
+    first, last = np.searchsorted(below.domains, domains), np.searchsorted(below.domains, tree.end[domains])
+    return np.asarray(prefix[last] - prefix[first], dtype=np.int64)
+
+
+def _deal(tree: trees.CompiledTree, spans: Sequence[_Span], size: int) -> list[tuple[int, int]]:
+    """Split `size` pods top-down within the ranges in `spans`; return (domain, pod count) pairs for the finest level."""
+    given = [(0, size)]
+    for span in reversed(spans):
+        finer: list[tuple[int, int]] = []
+        for vertex, pods in given:
+            first, last = np.searchsorted(span.domains, (vertex, int(tree.end[vertex])))
+            part = slice(int(first), int(last))
+            chosen = _filled(span.least[part], span.most[part], pods, span.unit)
+            finer += [(int(span.domains[part][row]), int(chosen[row])) for row in np.flatnonzero(chosen)]
+        given = finer
+    return given
+
+
+def _filled(least: Ints, most: Ints, size: int, unit: int) -> Ints:
+    """Split `size` pods over domains: each gets its minimum, and the rest go to those with the largest maximum."""
+    chosen, rest = least.copy(), size - int(least.sum())
+    for row in np.lexsort((np.arange(len(most)), -most)):
+        more = min(rest, int(most[row] - chosen[row])) // unit * unit
+        chosen[row] += more
+        rest -= more
+        if not rest:
+            break
+    return chosen

@@ -1,0 +1,198 @@
+"""Places the replacements for a gang's lost pods under topology spread, counting its running pods and those of others."""
+
+import itertools
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from scheduler.core.gang.constraints import domain_counts, label_values, replacements, spread_placement
+from scheduler.core.gang.parts import holdings
+from scheduler.core.model import gangs, reasons
+from scheduler.core.placement import placements, searches
+from scheduler.core.snapshot import bulk, snapshots, topologies
+
+Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.Kept, Mapping[int, int]], label_values.Answer]
+"""A callback that places a gang's missing pods, given the grants and chosen request alternatives of its other pods."""
+
+MOVES = 16
+"""The maximum number of pods that are moved. Each costs one more search."""
+
+
+def rebalance(
+    search: searches.Search,
+    gang: gangs.Gang,
+    running: replacements.Kept,
+    first: placements.Placement,
+    held: Sequence[holdings.Holding],
+) -> placements.Placement | reasons.Rejection:
+    """Correct the replacement pods in `first` to satisfy topology spread, by moving a few or redistributing them all.
+
+    Returns a rejection if the skew is still exceeded. kube-scheduler would not catch that, because by default it only
+    considers the node that a pod is pinned to. Other rules cause no rejection: kube-scheduler checks them itself, and
+    their counts here may be too high.
+    """
+    fleet, fill = search.snapshot.topology, filling(search)
+    answer = _move_surplus(search, gang, running, first, held)
+    spread = replace(gang, balances=tuple(rule for rule in gang.balances if rule.skew))
+    if spread != gang:
+        answer = _move_surplus(search, spread, running, answer, held)
+    chosen = {rank: pick for rank, pick in enumerate(first.choices) if rank in running}
+    others = (fill(search.snapshot, way, running, chosen) for way in _redistributed(search, spread, running, held))
+    for other in itertools.chain((answer,), itertools.islice(others, MOVES)):
+        if isinstance(other, placements.Placement) and _surplus(fleet, spread, running, other, held) is None:
+            return replace(other, gang=gang)
+    broken = (
+        rule for rule in spread.balances if _surplus(fleet, replace(gang, balances=(rule,)), running, answer, held)
+    )
+    return spread_placement.refusal(gang, next(broken), len(first.grants) - len(running))
+
+
+def filling(search: searches.Search) -> Fill:
+    """Return a function that places a running gang's missing pods, with the scoring and link bandwidths of `search`."""
+
+    def fill(
+        snapshot: snapshots.Snapshot, gang: gangs.Gang, running: replacements.Kept, chosen: Mapping[int, int]
+    ) -> label_values.Answer:
+        return replacements.fill(snapshot, gang, running, search.score, search.tiers, chosen)
+
+    return fill
+
+
+def _move_surplus(
+    search: searches.Search,
+    gang: gangs.Gang,
+    running: replacements.Kept,
+    answer: placements.Placement,
+    held: Sequence[holdings.Holding],
+) -> placements.Placement:
+    """Move new pods out of overfull domains one at a time, until the constraints hold or a pod cannot be moved.
+
+    This keeps them closer to the running pods than a full redistribution.
+    """
+    snapshot = search.snapshot
+    for _move in range(MOVES):
+        surplus = _surplus(snapshot.topology, gang, running, answer, held)
+        if surplus is None:
+            break
+        rank, role, _ = surplus
+        for moved in _units(gang, running, rank):
+            full = _full(snapshot.topology, gang, role, _without(answer, moved), held)
+            other = _moved(filling(search), snapshot, gangs.closed_to(gang, full, role), running, answer, moved)
+            if isinstance(other, placements.Placement):
+                answer = other
+                break
+        else:
+            break
+    return answer
+
+
+def _redistributed(
+    search: searches.Search, gang: gangs.Gang, running: replacements.Kept, held: Sequence[holdings.Holding]
+) -> Iterator[gangs.Gang]:
+    """Yield variants of `gang` with the missing pods pinned to domains that satisfy its spread, counting running pods."""
+    fleet, tree = search.snapshot.topology, search.tree
+    rules = (
+        replace(rule, there=(*rule.there, *((tree.names[vertex], 1) for vertex in own.values())))
+        for rule, _, own in _counts(fleet, gang, running, held)
+    )
+    missing = Counter(role.name for rank, role, _ in gang.ranks() if rank not in running)
+    roles = tuple(gangs.Role(role.name, missing[role.name], role.request) for role in gang.roles if missing[role.name])
+    new = gangs.Gang(gang.name, roles, balances=tuple(rules))
+    level = tree.level_index(gang.constraint.required) or 0
+    around = max(searches.ROOT, int(tree.ancestor[level][running[min(running)].node]))
+    for way in spread_placement.ways(search.inside(around), new, held):
+        bound, whole = {role.name: role for role in way.roles if role.places}, []
+        for role in gang.roles:
+            if role.name in bound and not role.places:
+                domains = (place.domain for place in bound[role.name].places for _ in range(place.count))
+                ranks = (rank for rank, other, _ in gang.ranks() if other is role)
+                places = (fleet.nodes[running[rank].node].name if rank in running else next(domains) for rank in ranks)
+                role = replace(role, request=bound[role.name].request, places=gangs.in_runs(places))
+            whole.append(role)
+        yield replace(gang, roles=tuple(whole), min_member=0)
+
+
+def is_no_worse(
+    fleet: topologies.Topology,
+    running: replacements.Kept,
+    other: placements.Placement,
+    answer: placements.Placement,
+    held: Iterable[holdings.Holding],
+) -> bool:
+    """Return False only if the new pods violate a spread constraint in `other` but none in `answer`."""
+    if not (running and answer.gang.balances):
+        return True
+    others = list(held)
+
+    def is_valid(placement: placements.Placement) -> bool:
+        return _surplus(fleet, answer.gang, running, placement, others) is None
+
+    return is_valid(other) or not is_valid(answer)
+
+
+def _units(gang: gangs.Gang, running: replacements.Kept, rank: int) -> Iterator[range]:
+    """Yield rank ranges to move in order to relocate a pod: the pod alone, then each of its segments with no running pod.
+
+    A segment is a group of consecutive pods of a role that must share one domain.
+    """
+    yield range(rank, rank + 1)
+    role, index = next((role, index) for other, role, index in gang.ranks() if other == rank)
+    for segment in reversed(role.segments):
+        start = rank - index % segment.size
+        ranks = range(start, min(start + segment.size, rank - index + role.count))
+        if len(ranks) > 1 and not any(other in running for other in ranks):
+            yield ranks
+
+
+def _without(answer: placements.Placement, moved: Collection[int]) -> replacements.Kept:
+    return {rank: grant for rank, grant in enumerate(answer.grants) if rank not in moved}
+
+
+def _moved(
+    fill: Fill,
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    running: replacements.Kept,
+    answer: placements.Placement,
+    moved: Collection[int],
+) -> label_values.Answer:
+    """Place the ranks in `moved` again, while all other pods of `answer` stay fixed."""
+    others, left = _without(answer, moved), snapshot.copy()
+    bulk.take_all(left, [grant for rank, grant in others.items() if rank not in running])
+    return fill(left, gang, others, {rank: pick for rank, pick in enumerate(answer.choices) if rank not in moved})
+
+
+def _counts(
+    fleet: topologies.Topology, gang: gangs.Gang, grants: replacements.Kept, held: Sequence[holdings.Holding]
+) -> Iterator[tuple[gangs.Balance, domain_counts.LevelCounter, dict[int, int]]]:
+    """Yield each hard constraint, its counter with the gang's own pods, and the domain of each rank that it counts."""
+    for rule, level, counter in domain_counts.counters(gang, held, fleet):
+        ranks = (rank for rank, role, _ in gang.ranks() if rank in grants and rule.is_for(role.name))
+        domains = ((rank, int(fleet.tree.ancestor[level][grants[rank].node])) for rank in ranks)
+        own = {rank: vertex for rank, vertex in domains if vertex in counter.pods}
+        yield rule, counter.plus(Counter(own.values())), own
+
+
+def _full(
+    fleet: topologies.Topology, gang: gangs.Gang, role: str, grants: replacements.Kept, held: Sequence[holdings.Holding]
+) -> set[str]:
+    """Return the domains that can't take one more pod of a role."""
+    counters = (counter for rule, counter, _ in _counts(fleet, gang, grants, held) if rule.is_for(role))
+    return {fleet.tree.names[vertex] for counter in counters for vertex in counter.full()}
+
+
+def _surplus(
+    fleet: topologies.Topology,
+    gang: gangs.Gang,
+    running: replacements.Kept,
+    answer: placements.Placement,
+    held: Sequence[holdings.Holding],
+) -> tuple[int, str, str] | None:
+    """Return the rank, role and domain of a new pod that violates a hard spread constraint, or None."""
+    for _, counter, own in _counts(fleet, gang, dict(enumerate(answer.grants)), held):
+        new = {vertex: rank for rank, vertex in own.items() if rank not in running}
+        if over := counter.over_limit(new):
+            fullest = max(over, key=counter.pods.__getitem__)
+            role = next(role for rank, role, _ in gang.ranks() if rank == new[fullest])
+            return new[fullest], role.name, fleet.tree.names[fullest]
+    return None

@@ -1,0 +1,74 @@
+"""Read-only placement queries that a diagnosis runs for one gang."""
+
+from dataclasses import dataclass
+from functools import cached_property
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.gang import decision_machine
+from scheduler.core.gang.constraints import followed_gangs
+from scheduler.core.gang.parts import queues
+from scheduler.core.gang.queries import placing
+from scheduler.core.model import gangs, reasons, requests
+from scheduler.core.placement import engine
+from scheduler.core.placement.feasibility import node_capacity, refusals, role_pools
+from scheduler.core.snapshot import snapshots, topologies
+
+
+@dataclass
+class Probe:
+    """Read-only placement queries about a gang that does not fit.
+
+    Without a queue `entry`, the gang holds devices and all its pods are being recreated.
+    """
+
+    machine: decision_machine.MachineView
+    gang: gangs.Gang
+    entry: queues.Waiting | None = None
+
+    @property
+    def fleet(self) -> topologies.Topology:
+        return self.machine.scoring.topology
+
+    @cached_property
+    def asked(self) -> gangs.Gang:
+        """The gang as it is placed: with its excluded domains, and with the pods that its controller will create later."""
+        if self.entry is None:
+            return followed_gangs.with_followers(placing.restricted_request(self.machine, self.gang), self.fleet)
+        return placing.request_of_waiting(self.machine, self.entry)
+
+    @cached_property
+    def free(self) -> snapshots.Snapshot:
+        """Return the capacity that the gang may use now."""
+        return self.machine.capacity.open_to(
+            self.gang, () if self.entry else self.machine.held[self.gang.name].placement.grants
+        )
+
+    @property
+    def idle(self) -> snapshots.Snapshot:
+        """The capacity that the gang could use if nothing were running."""
+        return self.machine.capacity.idle_for(self.gang) or node_capacity.empty_fleet(self.fleet)
+
+    def fits(self, gang: gangs.Gang) -> bool:
+        """Return whether `gang`, a variant of the probed gang, fits now."""
+        return engine.fits(self.free, gang, self.machine.scoring, self.machine.tiers)
+
+    def refuse(self, gang: gangs.Gang, free: snapshots.Snapshot | None = None, within: int = 0) -> reasons.Rejection:
+        """Return the shortage that counting resources proves for `gang`, or a `SEARCH_LIMIT` rejection if it proves none."""
+        wanted = [self.machine.scoring.demand(role.request) for role in gang.roles]
+        return refusals.refuse(free or self.free, gang, wanted, within)
+
+    def may_fit_when_idle(self, gang: gangs.Gang) -> bool:
+        """Return whether counting resources leaves it possible that `gang` fits once nothing else runs."""
+        return self.refuse(gang, self.idle).reason is reasons.Reason.SEARCH_LIMIT
+
+    def short(self, gang: gangs.Gang, within: int = 0) -> reasons.Rejection | None:
+        """Return the combined shortage of the gang's roles on their usable nodes, whichever alternatives they get, or None."""
+        wanted = [role_pools.least(role.request, self.machine.scoring.demand) for role in gang.roles]
+        return role_pools.short(self.free, gang, wanted, within)
+
+    def when_empty(self, *asked: requests.PodRequest) -> NDArray[np.int64]:
+        """Return how many pods each node could hold if it were empty, summed over the given requests."""
+        empty, demand = node_capacity.empty_fleet(self.fleet), self.machine.scoring.demand
+        return np.asarray(sum(node_capacity.pods_that_fit(empty, demand(pod)).astype(np.int64) for pod in asked))

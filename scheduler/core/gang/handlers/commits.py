@@ -1,0 +1,71 @@
+"""`commit` is the one function that carries a proposal out: it gives notice, evicts, and allocates."""
+
+from dataclasses import replace
+
+from scheduler.core.gang import effects, machine_state
+from scheduler.core.gang.constraints import followed_gangs
+from scheduler.core.gang.handlers import gang_starts, notice_periods, withdrawn_starts
+from scheduler.core.gang.preemption import eviction_search, rights
+from scheduler.core.gang.queries import demands
+from scheduler.core.gang.ways.proposals import Proposal, Way
+
+
+def commit(state: machine_state.MachineState, proposal: Proposal) -> bool:
+    """Carry out a checked proposal. Return False if its evictions have to wait; it is then proposed anew later."""
+    demand, now = proposal.demand, state.now
+    if proposal.evicted and _has_to_wait(state, proposal):
+        return False
+    inherited = _preempt(state, proposal) if proposal.victims else []
+    moved = [state.held[each.running.gang.name] for each in proposal.moves]
+    for holding in moved:
+        state.evict(holding, effects.Eviction.MOVED, now, by=effects.Claimant.of(demand.gang))
+    services = [replica.service for each in moved if (replica := each.gang.replica) and replica.service]
+    for service in services if proposal.way is Way.REPLICA_MOVE else ():
+        state.disruptions.set_movable(service, ())
+
+    placement = followed_gangs.leaders(demand.gang, proposal.placement, state.scoring, state.tiers)
+    if demand.entry is None:
+        state.capacity.give_back(demand.vacated)
+        gang_starts.switch_placement(state, state.held[demand.gang.name], placement, demand.kept, now)
+    elif proposal.later_moves is None:
+        gang_starts.start(state, demand.entry, placement, now)
+    else:
+        demand.entry.moved_services, demand.entry.planned_moves = tuple(services), proposal.later_moves
+    for each in proposal.moves:
+        entry = state.queue.waiting[each.running.gang.name]
+        gang_starts.start(state, entry, replace(each.placement, gang=entry.gang), now)
+    if inherited:
+        withdrawn_starts.spare(state, inherited)
+    return True
+
+
+def _has_to_wait(state: machine_state.MachineState, proposal: Proposal) -> bool:
+    """Give notice to those that are evicted, and return whether it is too early to evict them."""
+    demand, evicted = proposal.demand, proposal.evicted
+    if notice_periods.postpone(state, demand.gang, proposal.reason, evicted, proposal.needed if demand.entry else ()):
+        return True
+    return any(each.keeps and each.gang.name in state.outbox.refilled() for each in evicted)
+
+
+def _preempt(state: machine_state.MachineState, proposal: Proposal) -> list[str]:
+    """Evict or shrink the victims. A start of this event is withdrawn instead; return the victims of those starts."""
+    gang, reason, context = proposal.request, proposal.reason, demands.eviction_context(state, proposal.demand)
+    left, inherited = {each.gang.name: each.keeps for each in proposal.victims}, []
+    rivals = eviction_search.in_the_way(state.snapshot.topology, gang, proposal.candidates)
+    why = {name: eviction_search.why_cheaper_were_spared(name, left, rivals, context) for name in left}
+    reclaim = rights.Rights(gang, context) if reason is effects.Eviction.RECLAIMED else None
+    displaces = reclaim is not None and reclaim.standing.displaces_higher
+    exchanged = reclaim.exchanged(proposal.victims) if reclaim else set()
+    if reason is effects.Eviction.FAIR_SHARE or displaces:
+        state.records.set_claimed_share(gang.name)
+    for name, keeps in left.items():
+        holding = state.held[name]
+        eviction = context.reason_for(holding.gang, gang, reason)
+        by = effects.Claimant(gang.name, gang.tenant, in_exchange=name in exchanged)
+        if name in state.outbox.started:
+            inherited += withdrawn_starts.withdraw(state, name, eviction, by)
+            continue
+        if name not in map(state.foreign.members.get, proposal.gone_pods):
+            withdrawn_starts.note_victim(state, holding)
+        state.preempt(holding, keeps, eviction, state.now, why[name], by)
+    return inherited

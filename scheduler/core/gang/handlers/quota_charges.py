@@ -1,0 +1,26 @@
+"""Keeps the charges for blocked GPUs up to date when the nodes or the quotas change; see `blocked_gpus`."""
+
+from dataclasses import replace
+
+from scheduler.core.gang import machine_state
+
+
+def update(state: machine_state.MachineState) -> bool:
+    """Update the charges of all gangs, and return whether any has changed.
+
+    The caller must then call `count_tenants`, because the ledger has the former charges.
+    """
+    if not state.config.charge_blocked_gpus:
+        return False
+    changed = state.queue.update_gangs(state.charged)
+    for holding in list(state.held):
+        if (gang := state.charged(holding.gang)) is not holding.gang:
+            state.held.retime(replace(holding, gang=gang))
+            changed = True
+    for name, hidden in list(state.records.hidden.items()):
+        if (gang := state.charged(hidden.gang)) is not hidden.gang:
+            state.records.set_hidden(name, hidden._replace(gang=gang))
+            changed = True
+    for each in list(state.reservations) if changed else ():
+        state.reservations.add(replace(each, owner=state.charged(each.owner)))
+    return changed

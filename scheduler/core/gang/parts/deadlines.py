@@ -1,0 +1,116 @@
+"""Starvation deadlines for the ``quick`` queue, in which short gangs go first but none is overtaken forever.
+
+A gang's deadline is its submission time plus a delay that grows with its expected run time. The queue is sorted by
+deadline, except that gangs which need half of the cluster are tried first, so that one drain serves several of them.
+
+The run time is declared or learned; see `RunTimes.own_s`. Without one, the delay grows with the GPU count, so small
+gangs go first and gangs of one size keep their order. All of this applies within one priority. For lower-priority
+gangs, see `priority_deadline`. Many waiting jobs of one template change the delay; see `sweeps`.
+"""
+
+import math
+from dataclasses import dataclass, replace
+
+from scheduler.core.gang import queue_config
+from scheduler.core.gang.parts import sweeps
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import gangs
+
+UNKNOWN_S = 3600.0
+"""The run time that is assumed when there is no estimate."""
+
+PRIORITY_STRETCH = 4.0
+"""How long lower priorities may overtake a gang, as a multiple of its expected run time."""
+
+YIELDED_PERCENT = 0
+"""The `MachineState.deadline_percent` of a job that has yielded to a shorter one. Nobody may overtake it any more."""
+
+NO_END_S = 1 << 40
+"""The rounded run time of a service, which is too long for any backfill."""
+
+
+@dataclass(frozen=True, slots=True)
+class Bounds:
+    """Limits on how long a waiting gang may be overtaken.
+
+    `stretch` is the limit as a multiple of the gang's expected run time, and `longest_s` caps it.
+    """
+
+    stretch: float
+    longest_s: float
+
+
+BOUNDS = Bounds(24.0, 336 * 3600.0)
+"""The default limits, tuned on public traces at 70 to 95 % load.
+
+With one week instead of two, most of a long queue is past its deadline after a busy week, and short gangs no longer
+go first.
+"""
+
+
+def left_s(expected_s: float | None, ran_s: float) -> float:
+    """Return a gang's expected remaining run time, at least 1 second, or `UNKNOWN_S` without an estimate."""
+    return max(1.0, UNKNOWN_S if expected_s is None else expected_s - ran_s)
+
+
+def deadline(
+    submitted: float,
+    gang: gangs.Gang,
+    expected_s: float | None,
+    config: queue_config.QueueConfig = queue_config.QueueConfig(),
+    percent: int = sweeps.USUAL_PERCENT,
+) -> float:
+    """Return a gang's starvation deadline: the time after which new gangs may no longer overtake it.
+
+    `expected_s` comes from `RunTimes.own_s`, and is 0 or None if the gang has no estimate. `percent` comes from
+    `Sweeps.deadline_percent`.
+    """
+    if gang.keeps_order:
+        return submitted
+    bounds = bounds_of(config)
+    usual_s = bounds.stretch * (expected_s or equivalent_s(gang))
+    return submitted + min(bounds.longest_s, usual_s * (percent / sweeps.USUAL_PERCENT))
+
+
+def starves_at(
+    submitted: float,
+    gang: gangs.Gang,
+    expected_s: float | None,
+    config: queue_config.QueueConfig,
+    percent: int = sweeps.USUAL_PERCENT,
+) -> float:
+    """Return the time from which a gang starves in the configured queue mode, or infinity if it never does."""
+    if config.rules.by_deadline:
+        return deadline(submitted, gang, expected_s, config, percent)
+    return submitted + (config.patience_s or math.inf)
+
+
+def equivalent_s(gang: gangs.Gang) -> float:
+    """Return the expected run time, in whole seconds, that yields the same starvation deadline as having no estimate."""
+    if gang.serves:  # A replica has no run time to declare, and must not fall behind all jobs because of that.
+        return UNKNOWN_S
+    return float(round(UNKNOWN_S * max(1.0, quotas.requested_milli(gang) / quotas.WHOLE)))
+
+
+def priority_deadline(
+    submitted: float, gang: gangs.Gang, config: queue_config.QueueConfig, expected_s: float = 0.0
+) -> float:
+    """Return the time when lower-priority gangs must stop overtaking a gang, whatever draining nodes costs them.
+
+    One deadline cannot serve both purposes: delays of hours lose nearly all that ordering by size gains, and delays of
+    days would let lower priorities overtake for that long.
+    """
+    return min(deadline(submitted, gang, expected_s, config), submitted + PRIORITY_STRETCH * (expected_s or UNKNOWN_S))
+
+
+def bounds_of(config: queue_config.QueueConfig) -> Bounds:
+    """Return the limits on how long a waiting gang may be overtaken.
+
+    These are the defaults, except that in ``quick`` mode (short gangs first) a configured `patience_s` sets the cap.
+    """
+    return replace(BOUNDS, longest_s=config.patience_s) if config.rules.by_deadline and config.patience_s else BOUNDS
+
+
+def step_s(expected_s: float | None) -> int:
+    """Round an expected run time up to a power of two, so that similar gangs can share a cached placement result."""
+    return 1 << max(0, math.ceil(UNKNOWN_S if expected_s is None else expected_s) - 1).bit_length()

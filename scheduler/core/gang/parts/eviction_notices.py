@@ -1,0 +1,128 @@
+"""The running gangs that have notice of an eviction, and the gangs that wait for those notices to end."""
+
+import math
+from dataclasses import dataclass, field, replace
+
+from scheduler.core.gang import effects
+from scheduler.core.placement.evictions import victim_search
+from scheduler.core.snapshot import snapshots
+
+PRECISION_S = 1.0
+"""Checkpoints are reported in whole seconds, so one that follows a notice at once can seem this much older."""
+
+
+@dataclass(frozen=True, slots=True)
+class Notice:
+    """A notice of eviction, given at `since`. Unless the gang reports a checkpoint, it keeps running until `until`."""
+
+    reason: effects.Eviction
+    since: float
+    until: float
+    by: effects.Claimant | None = None
+
+    def is_over(self, saved_at: float, now: float) -> bool:
+        """Return whether a gang whose last checkpoint is from `saved_at` can be preempted now."""
+        return now >= self.until or saved_at > self.since - PRECISION_S
+
+
+@dataclass(frozen=True, slots=True)
+class Postponed:
+    """A preemption or move that waits for notices to end.
+
+    Attributes
+    ----------
+    since, decided_at : float
+        When the preemptor began to wait, which a change of victims does not reset, and when they were last chosen.
+    victims : tuple of Running
+        Empty if the gang fits in what the victims of other gangs leave.
+    grants : tuple of Grant
+        What the preemptor and any moved gangs will take. Only valid during the scheduling pass that chose them.
+    """
+
+    since: float
+    decided_at: float
+    victims: tuple[victim_search.Running, ...]
+    grants: tuple[snapshots.Grant, ...]
+
+
+@dataclass(slots=True, eq=False)
+class Notices:
+    """The state of `handlers.notice_periods`, which alone changes it, except for the methods here.
+
+    Attributes
+    ----------
+    given, announced : dict of gang name to Notice
+        The notices in force, and as they were last emitted. The two are equal between events.
+    postponed, earlier : dict of gang name to Postponed
+        By preemptor. Each scheduling pass moves all to `earlier`, and decides them again.
+    growing : dict of gang name to Postponed
+        The same for running gangs that preempt for more pods. They are not queued, and repeat their request instead.
+    restored : dict of gang name to float
+        Until when a notice of an earlier leader stays without a reason.
+    unchecked : set of str
+        Gangs with a new placement, whose time limit and nodes have yet to be checked.
+    check_at, pass_at : float
+        When all running gangs have to be checked, and when a scheduling pass is needed.
+    unconfirmed : set of str
+        Idle gangs whose eviction waits for a fresh `ActivityChanged`, which the driver of the machine has to send.
+    gets_readings : bool
+        False in a copy that predicts: nobody sends it such events.
+    takes_ending_until : float
+        Until when any gang may start on the devices of terminating pods; see `events.EvictionRestored`.
+    """
+
+    given: dict[str, Notice] = field(default_factory=dict)
+    announced: dict[str, Notice] = field(default_factory=dict)
+    postponed: dict[str, Postponed] = field(default_factory=dict)
+    earlier: dict[str, Postponed] = field(default_factory=dict)
+    growing: dict[str, Postponed] = field(default_factory=dict)
+    restored: dict[str, float] = field(default_factory=dict)
+    unchecked: set[str] = field(default_factory=set)
+    check_at: float = math.inf
+    pass_at: float = math.inf
+    unconfirmed: set[str] = field(default_factory=set)
+    gets_readings: bool = True
+    takes_ending_until: float = -math.inf
+
+    def copy(self) -> "Notices":
+        return replace(
+            self,
+            given=dict(self.given),
+            announced=dict(self.announced),
+            postponed=dict(self.postponed),
+            earlier=dict(self.earlier),
+            growing=dict(self.growing),
+            restored=dict(self.restored),
+            unchecked=set(self.unchecked),
+            unconfirmed=set(self.unconfirmed),
+        )
+
+    def victims(self) -> dict[str, victim_search.Running]:
+        """Return the victims of all queued preemptors, by name."""
+        return {victim.gang.name: victim for each in self.postponed.values() for victim in each.victims}
+
+    def take_reading(self, name: str) -> bool:
+        """Note that a gang's activity was read again, and return whether an eviction has waited for that."""
+        was_awaited = name in self.unconfirmed
+        self.unconfirmed.discard(name)
+        return was_awaited
+
+    def assume_idleness(self, now: float) -> None:
+        """Make a copy take it that idle gangs stay idle."""
+        self.gets_readings = False
+        if self.unconfirmed:
+            self.unconfirmed, self.pass_at = set(), now
+
+    def check(self, name: str) -> None:
+        """Have one running gang checked at the end of this event."""
+        self.unchecked.add(name)
+
+    def check_all(self) -> None:
+        """Have all running gangs checked at the end of this event, because time limits or bookings have changed."""
+        self.check_at = -math.inf
+
+    def forget(self, name: str) -> None:
+        """Drop the notice of a gang that has lost its devices, without announcing a withdrawal."""
+        self.given.pop(name, None)
+        self.announced.pop(name, None)
+        self.restored.pop(name, None)

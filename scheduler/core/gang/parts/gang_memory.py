@@ -1,0 +1,244 @@
+"""One record for each gang, with all that must outlast its moves between the queue, its devices and a back-off."""
+
+import math
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from scheduler.core.gang.parts import holdings, shared_budgets
+from scheduler.core.model import gangs, node_constraints
+
+RETRY_S = 1.0
+"""The initial back-off after a failed binding. As in kube-scheduler it doubles each time, up to `RETRY_MAX_S`."""
+
+RETRY_MAX_S = 64.0
+
+DOUBLINGS = 16
+"""The cap on the back-off exponent. More has no effect, and about a thousand would overflow a float."""
+
+
+class BackOff(NamedTuple):
+    """A gang that returns to the queue at `until`, with its former sequence `number`."""
+
+    until: float
+    gang: gangs.Gang
+    number: int
+
+
+class Hidden(NamedTuple):
+    """A running gang whose devices are not published in ResourceSlices, but which still counts against quota.
+
+    `holders` are the names under which its resources are meanwhile counted like those of non-gang pods.
+    """
+
+    gang: gangs.Gang
+    holders: tuple[str, ...]
+    started_at: float
+
+
+class Record(NamedTuple):
+    """The scheduling history of one gang, stored until it finishes or is cancelled. Copies of the state share it.
+
+    Attributes
+    ----------
+    submitted : float or None
+        The time of its first submission, in mode ``quick`` or if it is resumable.
+    lasts_s : float or None
+        The run time estimate that came with its submission and fixes its starvation deadline.
+    failures : int
+        The number of its exponential back-offs so far.
+    broken_budgets : int
+        The number of disruption budgets that its eviction would violate.
+    claimed_share : bool
+        Whether it has preempted borrowers from beyond its nominal quota. Repeating that could cause eviction loops.
+    restarts_on : NodeConstraints or None
+        See `events.RestartChecked`.
+    resumed_s : float
+        How long a resumable gang has run before its evictions.
+    hosts : tuple of str
+        The starving gangs on whose reserved nodes a resumable gang has last started.
+    first_start : float
+        When a gang that was moved had started before its moves, or infinity. Any other eviction resets it.
+    was_evicted : bool
+        Whether Muster has ever evicted it. No longer job yields to it then.
+    deadline_percent : int or None
+        How the sweeps that were waiting at its first submission have changed its deadline; see `Sweeps`.
+    """
+
+    submitted: float | None = None
+    lasts_s: float | None = None
+    failures: int = 0
+    back_off: BackOff | None = None
+    hidden: Hidden | None = None
+    broken_budgets: int = 0
+    cover: shared_budgets.Cover = ()
+    claimed_share: bool = False
+    restarts_on: node_constraints.NodeConstraints | None = None
+    resumed_s: float = 0.0
+    hosts: tuple[str, ...] = ()
+    first_start: float = math.inf
+    was_evicted: bool = False
+    deadline_percent: int | None = None
+
+
+EMPTY = Record()
+
+_POSITIONS = {key: position for position, key in enumerate(Record._fields)}
+
+INDEXED = ("back_off", "hidden", "broken_budgets", "cover", "claimed_share", "hosts")
+"""The fields that few gangs have. An index finds those gangs without a scan, in the order in which they got a value."""
+
+
+@dataclass(slots=True, eq=False)
+class GangMemory:
+    """The scheduling history of each gang by name, such as its submission time and back-off. Empty entries are omitted."""
+
+    _records: dict[str, Record] = field(default_factory=dict)
+    _indexes: dict[str, dict[str, Any]] = field(default_factory=lambda: {key: {} for key in INDEXED})
+    _last_number: int = 0
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._records)
+
+    def copy(self) -> "GangMemory":
+        indexes = {key: dict(index) for key, index in self._indexes.items()}
+        return GangMemory(dict(self._records), indexes, self._last_number)
+
+    def of(self, name: str) -> Record:
+        """Return a gang's scheduling history, such as its submission time and back-off. It is empty for an unknown gang."""
+        return self._records.get(name, EMPTY)
+
+    def forget(self, name: str) -> None:
+        """Drop all that is remembered about a gang."""
+        if self._records.pop(name, None) is not None:
+            for index in self._indexes.values():
+                index.pop(name, None)
+
+    def _set(self, name: str, key: str, value: Any) -> None:
+        """Change one field of a gang's scheduling history, and update the index of the gangs that have the field set."""
+        values, position = list(self._records.get(name, EMPTY)), _POSITIONS[key]
+        if values[position] is value:
+            return
+        values[position] = value  # `_replace` is too slow for every submission
+        record = self._records[name] = Record._make(values)
+        if record == EMPTY:
+            del self._records[name]
+        if (index := self._indexes.get(key)) is None:
+            return
+        if value:
+            index[name] = value
+        else:
+            index.pop(name, None)
+
+    # The position in the queue.
+
+    def take_number(self, queued_us: int) -> int:
+        """Return a gang's sequence number in the queue: `queued_us` if set, otherwise one above the highest so far."""
+        number = queued_us or self._last_number + 1
+        self._last_number = max(self._last_number, number)
+        return number
+
+    def submitted(self, name: str, default: float) -> float:
+        """Return the time of a gang's first submission, or `default` if none is recorded."""
+        at = self.of(name).submitted
+        return default if at is None else at
+
+    def set_submitted(self, name: str, at: float | None) -> None:
+        self._set(name, "submitted", at)
+
+    def set_estimate(self, name: str, lasts_s: float | None) -> None:
+        self._set(name, "lasts_s", lasts_s)
+
+    def set_deadline_percent(self, name: str, percent: int | None) -> None:
+        self._set(name, "deadline_percent", percent)
+
+    # Back-off.
+
+    @property
+    def back_offs(self) -> Mapping[str, BackOff]:
+        return self._indexes["back_off"]
+
+    def next_retry(self) -> float:
+        """Return when the next back-off ends, or infinity."""
+        return min((each.until for each in self.back_offs.values()), default=math.inf)
+
+    def back_off(self, holding: holdings.Holding, now: float) -> None:
+        """Count a failure of a gang that has lost its devices, and start its exponential back-off."""
+        failures = self.of(holding.gang.name).failures
+        self._set(holding.gang.name, "failures", failures + 1)
+        self.back_off_until(holding, now + min(RETRY_MAX_S, RETRY_S * 2 ** min(failures, DOUBLINGS)))
+
+    def back_off_until(self, holding: holdings.Holding, until: float) -> None:
+        """Start a back-off that does not count as a failure."""
+        self._set(holding.gang.name, "back_off", BackOff(until, holding.gang, holding.number))
+
+    def update_back_off(self, gang: gangs.Gang) -> None:
+        """If a changed gang is in back-off, let it return to the queue in its new form."""
+        if back_off := self.back_offs.get(gang.name):
+            self._set(gang.name, "back_off", back_off._replace(gang=gang))
+
+    def end_back_off(self, name: str) -> None:
+        self._set(name, "back_off", None)
+
+    # Running gangs that could not be adopted.
+
+    @property
+    def hidden(self) -> Mapping[str, Hidden]:
+        return self._indexes["hidden"]
+
+    def hidden_gang(self, name: str) -> gangs.Gang | None:
+        """Return the named gang if it is running but its devices cannot be tracked yet, otherwise None."""
+        hidden = self.of(name).hidden
+        return hidden.gang if hidden else None
+
+    def hidden_holders(self, name: str) -> Collection[str]:
+        hidden = self.hidden.get(name)
+        return hidden.holders if hidden else ()
+
+    def set_hidden(self, name: str, hidden: Hidden | None) -> None:
+        self._set(name, "hidden", hidden)
+
+    # Preemption.
+
+    @property
+    def broken_budgets(self) -> Mapping[str, int]:
+        """By gang, the number of PodDisruptionBudgets that its eviction would violate. Zeros are omitted."""
+        return self._indexes["broken_budgets"]
+
+    @property
+    def covers(self) -> Mapping[str, shared_budgets.Cover]:
+        """The disruption budgets that cover each gang, if any do."""
+        return self._indexes["cover"]
+
+    def set_budgets(self, name: str, broken: int, cover: shared_budgets.Cover) -> None:
+        self._set(name, "broken_budgets", max(0, broken))
+        self._set(name, "cover", cover)
+
+    @property
+    def claimed_share(self) -> Collection[str]:
+        """The gangs that have preempted borrowers from beyond their own nominal quota."""
+        return self._indexes["claimed_share"]
+
+    def set_claimed_share(self, name: str) -> None:
+        self._set(name, "claimed_share", True)
+
+    # Resumable gangs.
+
+    def set_restarts_on(self, name: str, nodes: node_constraints.NodeConstraints | None) -> None:
+        self._set(name, "restarts_on", nodes)
+
+    @property
+    def hosts(self) -> Mapping[str, tuple[str, ...]]:
+        return self._indexes["hosts"]
+
+    def set_hosts(self, name: str, hosts: tuple[str, ...]) -> None:
+        self._set(name, "hosts", hosts)
+
+    def set_first_start(self, name: str, at: float) -> None:
+        self._set(name, "first_start", at)
+
+    def set_evicted(self, name: str, was_evicted: bool = True) -> None:
+        self._set(name, "was_evicted", was_evicted)
+
+    def add_run(self, name: str, ran_s: float) -> None:
+        self._set(name, "resumed_s", self.of(name).resumed_s + ran_s)

@@ -1,0 +1,38 @@
+"""What the ended replicas of a service leave to their replacements, between `HandoverBegan` and `HandoverEnded`."""
+
+from dataclasses import dataclass
+
+from scheduler.core.model import gangs
+
+
+@dataclass(frozen=True, slots=True)
+class Handover:
+    """No scheduling pass runs while one is open, so no other gang sees the devices free.
+
+    Attributes
+    ----------
+    at : float
+        When it began. Any later event ends it too, so a failure of the control loop cannot stop scheduling.
+    milli : int
+        The quota of the ended replicas that no replacement has taken yet.
+    positions : tuple of (int, float)
+        The same for their submission numbers and times, earliest first.
+    nodes : frozenset of str
+        Where they had devices.
+    queued : tuple of str
+        The gangs that were queued meanwhile. Their wait reasons are known only after the pass.
+    was_moved : bool
+        Whether `nodes` were only reserved, as after a move. Other free devices may be those that the move was to clear.
+    """
+
+    at: float
+    ended: tuple[gangs.Gang, ...]
+    milli: int
+    positions: tuple[tuple[int, float], ...]
+    nodes: frozenset[str]
+    queued: tuple[str, ...] = ()
+    was_moved: bool = False
+
+    def is_for(self, gang: gangs.Gang) -> bool:
+        service = gang.replica.service if gang.replica else None
+        return service is not None and all(each.replica and each.replica.service == service for each in self.ended)

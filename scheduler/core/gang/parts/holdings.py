@@ -1,0 +1,491 @@
+"""The gangs that hold devices, whether reserved or running, indexed by name, node and expiry."""
+
+import bisect
+import math
+from collections import Counter
+from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from scheduler.core.gang.tenant_specs import ANY
+from scheduler.core.gang.tenants import cluster_models, quota_cover, quotas
+from scheduler.core.model import activities, devices, divisions, gangs, nodes, plugin_resources
+from scheduler.core.placement import placements
+from scheduler.core.snapshot import snapshots, topologies
+
+BELOW_ALL = 1 << 33
+"""An offset larger than the difference between any two priorities."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Holding:
+    """A gang and the devices allocated to it.
+
+    Attributes
+    ----------
+    number : int
+        Its submission sequence number, used again if it is requeued.
+    decision : int
+        The sequence number of the decision that allocated the devices.
+    expires : float
+        When the allocation is rolled back unless confirmed. Infinite once confirmed.
+    crippled : bool
+        Whether some pods have lost their devices and have no replacements yet.
+    earlier_s : float
+        How long it ran before `since`, on other devices or under another leader.
+    saved_at : float
+        The time of its last reported checkpoint.
+    ending, hangs, cooldown : bool
+        See `events.GangEnding` and `events.GangHangs`.
+    lacks_retries : bool
+        See `events.GangLacksRetries`.
+    activity, activity_fresh_until
+        What its GPUs do by `events.ActivityChanged`, and until when an eviction may rely on it.
+    idle_limit_s, idle_deadline, past_idle_limit
+        While it is idle: its idle time limit, when that is reached, and whether it has been.
+    protected, past_soft_or_idle_limit : bool
+        Whether it is still within its minimum runtime, and whether it has exceeded its soft or idle time limit.
+    check_at : float
+        When one of those flags next changes, or the hard time limit is reached.
+    resumable : bool
+        See `resumable_gangs.is_resumable`.
+    first_start : float
+        See `gang_memory.Record`.
+    """
+
+    gang: gangs.Gang
+    placement: placements.Placement
+    number: int
+    decision: int
+    since: float
+    expires: float = math.inf
+    crippled: bool = False
+    earlier_s: float = 0.0
+    saved_at: float = -math.inf
+    ending: bool = False
+    hangs: bool = False
+    protected: bool = False
+    past_soft_or_idle_limit: bool = False
+    check_at: float = math.inf
+    cooldown: bool = False
+    lacks_retries: bool = False
+    activity: activities.Activity = activities.Activity.UNKNOWN
+    idle_limit_s: float = math.inf
+    idle_deadline: float = math.inf
+    past_idle_limit: bool = False
+    activity_fresh_until: float = math.inf
+    resumable: bool = False
+    first_start: float = math.inf
+    _counted: gangs.Gang | None = field(default=None, init=False, repr=False)
+    _least_loss: int | None = field(default=None, init=False, repr=False, compare=False)
+
+    @property
+    def started_at(self) -> float:
+        """The gang's original start time, from which its time limits count."""
+        return self.since - self.earlier_s
+
+    @property
+    def covered_from(self) -> float:
+        """The start that decides its turn for its tenant's quota. A move does not change it."""
+        return min(self.started_at, self.first_start)
+
+    @property
+    def reclaimable(self) -> bool:
+        """Whether a quota, a soft time limit or a reservation can evict the gang now. No user's setting changes this."""
+        return (self.cooldown or not self.hangs) and (self.ending or not self.protected)
+
+    @property
+    def user_protected(self) -> bool:
+        """Whether its user has exempted the gang from preemption. Between tenants, that ends with its cover."""
+        return (self.cooldown or not self.gang.preemptible) and not self.past_soft_or_idle_limit
+
+    @property
+    def may_leave(self) -> bool:
+        """Whether nothing protects the gang from preemption now."""
+        return self.reclaimable and not self.user_protected
+
+    @property
+    def restarts(self) -> bool:
+        """Whether an eviction only delays the gang's work: its pods are recreated, and its job does not fail."""
+        return self.gang.movable and not self.lacks_retries
+
+    @property
+    def may_move(self) -> bool:
+        """Whether the gang can currently be restarted elsewhere for the sake of another gang."""
+        return self.may_leave and self.restarts
+
+    @property
+    def spares_retries(self) -> bool:
+        """Whether a preemption takes no more pods than it needs, even if the others then wait for their return."""
+        return self.lacks_retries and self.gang.division.is_guess
+
+    @property
+    def min_pods(self) -> int:
+        """The number of pods below which a preemption takes the remaining ones too."""
+        return 1 if self.spares_retries else self.gang.working_minimum
+
+    @property
+    def can_shrink(self) -> bool:
+        """Whether the gang has started, and has more than `min_pods`. Leaders stay with the pods that follow them."""
+        pods = len(self.placement.grants)
+        if pods == 1 or pods <= self.min_pods or self.ending or self.expires < math.inf:
+            return False
+        return not any(role.followers and role.followers.level for role in self.gang.roles)
+
+    @property
+    def importance(self) -> float:
+        """The sort key for choosing preemption victims, lowest first.
+
+        Terminating gangs come first, then gangs past their idle and then their soft time limit, then the rest by
+        priority. Within a priority, a gang that an eviction would end for good comes after those that restart, and one
+        that cannot start elsewhere comes last.
+        """
+        if self.ending:
+            return -math.inf
+        return (
+            self.gang.priority
+            + self.gang.resident / 2
+            + (not self.restarts) / 4
+            - BELOW_ALL * (self.past_soft_or_idle_limit + self.past_idle_limit)
+        )
+
+    def ran_s(self, now: float) -> float:
+        return self.earlier_s + now - self.since
+
+    def unsaved_gpu_s(self, now: float) -> int:
+        """Return the GPU-seconds that an eviction would lose, counted from the last checkpoint or else from the start."""
+        return self.gpu_s(min(self.ran_s(now), max(0.0, now - self.saved_at)))
+
+    def gpu_s(self, seconds: float) -> int:
+        """Return the GPU-seconds that the gang uses in `seconds`.
+
+        One second is added, so that the smaller of two newly started gangs has less to lose.
+        """
+        milli = sum(grant.gpu_milli for grant in self.placement.grants)
+        return math.ceil(milli * (seconds + 1) / devices.WHOLE_GPU_MILLI)
+
+    def counted(self) -> gangs.Gang:
+        """Return the gang reduced to its allocated pods, which is the part that counts against quota."""
+        if (counted := self._counted) is None:
+            pods = len(self.placement.grants)
+            counted = self.gang if pods == self.gang.size else gangs.first(self.gang, pods)
+            object.__setattr__(self, "_counted", counted)
+        return counted
+
+    def least_loss_milli(self) -> int:
+        """Return the fewest milli-GPUs that a preemption takes: those of one pod if the gang can spare any, or all."""
+        if (milli := self._least_loss) is None:
+            pods = (quotas.pods_milli(1, role.request) for role in self.gang.roles)
+            milli = min(pods) if len(self.placement.grants) > self.min_pods else quotas.gpu_milli(self.counted())
+            object.__setattr__(self, "_least_loss", milli)
+        return milli
+
+    @property
+    def expected_end(self) -> float:
+        """The end time according to the gang's declared run time, or infinity if it declares none."""
+        return self.since + self.gang.expected_s if self.gang.expected_s > 0 else math.inf
+
+
+@dataclass(frozen=True, slots=True)
+class Preemptible:
+    """A summary of what can be preempted of one tenant.
+
+    Attributes
+    ----------
+    lowest, lowest_elastic : float
+        The lowest priority of a gang that a higher priority can preempt, and of any elastic gang.
+    losses : dict of GPU model to list of (int, str)
+        The reclaimable gangs by name, each after the fewest milli-GPUs that it can lose, in ascending order. Gangs
+        that are not on exactly one model are under `ANY`, with 0.
+    last_rank : Rank
+        The rank of the gang that gets cover last.
+    """
+
+    lowest: float
+    lowest_elastic: float
+    losses: dict[str, list[tuple[int, str]]]
+    last_rank: quota_cover.Rank
+
+
+def _summarize(held: Collection[Holding], on_models: Mapping[str, cluster_models.Held]) -> Preemptible:
+    losses: dict[str, list[tuple[int, str]]] = {}
+    for each in (each for each in held if each.reclaimable):
+        models = on_models.get(each.gang.name, ())
+        model, milli = (models[0][0], each.least_loss_milli()) if len(models) == 1 else (ANY, 0)
+        bisect.insort(losses.setdefault(model, []), (milli, each.gang.name))
+    return Preemptible(
+        min(
+            (each.gang.victim_priority for each in held if each.may_leave or each.gang.protected_pods), default=math.inf
+        ),
+        min(
+            (each.gang.priority for each in held if each.gang.min_member or each.gang.division.min_pods),
+            default=math.inf,
+        ),
+        losses,
+        max(quota_cover.rank(each.gang) for each in held),
+    )
+
+
+@dataclass(slots=True, eq=False)
+class Holdings:
+    """All gangs that hold devices, in start order, with indexes by node, by tenant and by timer.
+
+    The per-node entries are replaced and never mutated, so that copies can share them. `removal_count` counts the calls of
+    `remove`. `resumable` has the milli-GPUs of the largest pod of each such gang.
+    """
+
+    _by_name: dict[str, Holding] = field(default_factory=dict)
+    _by_node: dict[int, dict[str, None]] = field(default_factory=dict)
+    _expiring: set[str] = field(default_factory=set)
+    _checks: list[tuple[float, str]] = field(default_factory=list)
+    past_soft_or_idle_limit: set[str] = field(default_factory=set)
+    removal_count: int = 0
+    _by_tenant: dict[str, dict[str, Holding]] = field(default_factory=dict)
+    _preemptible: dict[str, Preemptible] = field(default_factory=dict)
+    _covers: dict[str, tuple[object, quota_cover.Assignment]] = field(default_factory=dict)
+    resumable: dict[str, int] = field(default_factory=dict)
+
+    def __iter__(self) -> Iterator[Holding]:
+        return iter(self._by_name.values())
+
+    def __len__(self) -> int:
+        return len(self._by_name)
+
+    def __contains__(self, name: str) -> bool:
+        return name in self._by_name
+
+    def __getitem__(self, name: str) -> Holding:
+        return self._by_name[name]
+
+    def copy(self) -> "Holdings":
+        timers = set(self._expiring), list(self._checks), set(self.past_soft_or_idle_limit)
+        tenants = {tenant: dict(own) for tenant, own in self._by_tenant.items()}, dict(self._preemptible)
+        return Holdings(
+            dict(self._by_name),
+            dict(self._by_node),
+            *timers,
+            self.removal_count,
+            *tenants,
+            dict(self._covers),
+            dict(self.resumable),
+        )
+
+    def tenants(self) -> Collection[str]:
+        """Return the tenants whose gangs hold devices."""
+        return self._by_tenant.keys()
+
+    def of_tenant(self, tenant: str) -> Collection[Holding]:
+        """Return a tenant's own gangs, in start order."""
+        return self._by_tenant.get(tenant, {}).values()
+
+    def preemptible(self, tenant: str, on_models: Mapping[str, cluster_models.Held]) -> Preemptible:
+        """Summarize the gangs of one of `tenants`. The result is cached until one of them changes."""
+        if tenant not in self._preemptible:
+            self._preemptible[tenant] = _summarize(self.of_tenant(tenant), on_models)
+        return self._preemptible[tenant]
+
+    def cover(
+        self, tenant: str, inputs: object, assign: Callable[[], quota_cover.Assignment]
+    ) -> quota_cover.Assignment:
+        """Return the result of `assign`, which is cached until a gang of the tenant or the other `inputs` change."""
+        if tenant not in self._by_tenant:
+            return assign()
+        if tenant not in self._covers or self._covers[tenant][0] != inputs:
+            self._covers[tenant] = inputs, assign()
+        return self._covers[tenant][1]
+
+    def _put(self, holding: Holding) -> None:
+        gang = holding.gang
+        self._by_name[gang.name] = self._by_tenant.setdefault(gang.tenant, {})[gang.name] = holding
+        self._preemptible.pop(gang.tenant, None)
+        self._covers.pop(gang.tenant, None)
+        if holding.resumable:
+            self.resumable[gang.name] = quotas.largest_requested_milli(gang)
+        else:
+            self.resumable.pop(gang.name, None)
+
+    def add(self, holding: Holding) -> None:
+        name = holding.gang.name
+        self._put(holding)
+        self._enter(name, holding.placement)
+        if holding.expires < math.inf:
+            self._expiring.add(name)
+        self._set_timer(holding)
+
+    def remove(self, name: str) -> Holding:
+        holding = self._by_name.pop(name)
+        tenant = holding.gang.tenant
+        self.removal_count += 1
+        self.resumable.pop(name, None)
+        del self._by_tenant[tenant][name]
+        if not self._by_tenant[tenant]:
+            del self._by_tenant[tenant]
+        self._preemptible.pop(tenant, None)
+        self._covers.pop(tenant, None)
+        self._leave(name, holding.placement)
+        self._expiring.discard(name)
+        self._clear_timer(holding)
+        return holding
+
+    def retime(self, holding: Holding) -> None:
+        """Store a running gang's allocation after its time-limit fields have changed, and reschedule its timer."""
+        self._clear_timer(self._by_name[holding.gang.name])
+        self._put(holding)
+        self._set_timer(holding)
+
+    def next_check(self) -> float:
+        """Return when the next running gang reaches its minimum runtime or a time limit, or infinity."""
+        return self._checks[0][0] if self._checks else math.inf
+
+    def to_check(self, now: float) -> list[Holding]:
+        """Return the running gangs that have reached their minimum runtime or a time limit by `now`, earliest first."""
+        count = bisect.bisect(self._checks, now, key=lambda check: check[0])
+        return [self._by_name[name] for _, name in self._checks[:count]]
+
+    def _set_timer(self, holding: Holding) -> None:
+        if holding.check_at < math.inf:
+            bisect.insort(self._checks, (holding.check_at, holding.gang.name))
+        if holding.past_soft_or_idle_limit:
+            self.past_soft_or_idle_limit.add(holding.gang.name)
+
+    def _clear_timer(self, holding: Holding) -> None:
+        if holding.check_at < math.inf:
+            del self._checks[bisect.bisect_left(self._checks, (holding.check_at, holding.gang.name))]
+        self.past_soft_or_idle_limit.discard(holding.gang.name)
+
+    def confirm(self, name: str) -> None:
+        """Confirm a gang's allocation, so that it no longer expires."""
+        if name in self._expiring:
+            self._expiring.discard(name)
+            self._put(replace(self._by_name[name], expires=math.inf))
+
+    def saved(self, name: str, at: float) -> None:
+        """Record the time of a gang's last checkpoint."""
+        self._put(replace(self._by_name[name], saved_at=at))
+
+    def set_division(self, name: str, division: divisions.Division) -> None:
+        """Record which pods a gang can lose. Its placement does not depend on that."""
+        before = self._by_name[name]
+        if before.gang.division != division:
+            self._put(replace(before, gang=replace(before.gang, division=division)))
+
+    def ends(self, name: str, ending: bool) -> None:
+        """Record whether all pods of a gang are terminating."""
+        self._put(replace(self._by_name[name], ending=ending))
+
+    def hang(self, name: str, hangs: bool, cooldown: bool = False) -> None:
+        """Record whether a gang is temporarily exempt from preemption; see `events.GangHangs`."""
+        self._put(replace(self._by_name[name], hangs=hangs, cooldown=cooldown))
+
+    def set_admission(self, name: str, admitted_by: gangs.QueueAdmission | None) -> None:
+        """Record the terms on which Kueue has admitted a gang."""
+        before = self._by_name[name]
+        self._put(replace(before, gang=replace(before.gang, admitted_by=admitted_by)))
+
+    def set_lacks_retries(self, name: str, lacks: bool, lacks_pods: bool) -> None:
+        """Record whether a restart would endanger a gang's job; see `events.GangLacksRetries`.
+
+        A gang that gets more retries while it `lacks_pods` may move, however long ago it lost them.
+        """
+        before = self._by_name[name]
+        crippled = before.crippled or (lacks_pods and before.lacks_retries and not lacks)
+        self._put(replace(before, lacks_retries=lacks, crippled=crippled))
+
+    def unconfirmed(self) -> list[Holding]:
+        """Return the gangs whose pods have not started on their devices yet, by name."""
+        return [self._by_name[name] for name in sorted(self._expiring)]
+
+    def expired(self, now: float) -> list[Holding]:
+        """Return the unconfirmed allocations that have expired by `now`, oldest first."""
+        expired = [self._by_name[name] for name in self._expiring if self._by_name[name].expires <= now]
+        return sorted(expired, key=lambda holding: holding.decision)
+
+    def next_expiry(self) -> float:
+        """Return when the next unconfirmed allocation expires, or infinity."""
+        return min((self._by_name[name].expires for name in self._expiring), default=math.inf)
+
+    def on_node(self, node: int) -> list[Holding]:
+        """Return the gangs with a pod on a node, oldest start first."""
+        return sorted(
+            (self._by_name[name] for name in self._by_node.get(node, ())), key=lambda holding: holding.decision
+        )
+
+    def on_gpu(self, node: int, gpu: int) -> list[Holding]:
+        """Return the gangs that hold part of a GPU, oldest start first."""
+        return [
+            holding
+            for holding in self.on_node(node)
+            if any(grant.node == node and grant.mask >> gpu & 1 for grant in holding.placement.grants)
+        ]
+
+    def replace(self, holding: Holding, moved: placements.Placement) -> None:
+        """Replace a running gang's placement with `moved`, and update the node index."""
+        name = holding.gang.name
+        self._leave(name, holding.placement)
+        self._put(replace(holding, placement=moved))
+        self._enter(name, moved)
+
+    def renumber(self, rows: Sequence[int], but: Container[str]) -> None:
+        """Translate the node indexes of all gangs except those in `but` to a new topology. `rows` maps old to new indexes."""
+        by_node = self._by_node = {}
+        for name, holding in self._by_name.items():
+            grants, own = holding.placement.grants, {name: None}
+            if name not in but and any(rows[grant.node] != grant.node for grant in grants):
+                grants = tuple([grant.on(rows[grant.node]) for grant in grants])
+                self._put(replace(holding, placement=replace(holding.placement, grants=grants)))
+            for grant in grants:
+                by_node[grant.node] = by_node[grant.node] | own if grant.node in by_node else own
+
+    def _enter(self, name: str, placement: placements.Placement) -> None:
+        for node in placement.nodes:
+            self._by_node[node] = self._by_node.get(node, {}) | {name: None}
+
+    def _leave(self, name: str, placement: placements.Placement) -> None:
+        for node in placement.nodes:
+            self._by_node[node] = {other: None for other in self._by_node[node] if other != name}
+
+
+def left(holding: Holding, before: topologies.Topology, after: topologies.Topology) -> dict[int, snapshots.Grant]:
+    """Return the gang's grants that survive a topology change, by rank, with the indexes of the new topology.
+
+    Devices are matched by name, because their indexes shift when another device reappears.
+    """
+    left_over = {}
+    for rank, grant in enumerate(holding.placement.grants):
+        was = before.nodes[grant.node]
+        row = after.row.get(was.name)
+        if row is None:
+            continue
+        moved = _renumbered(grant, was, after.nodes[row])
+        if not moved.mask & ~int(after.all_gpus[row]):
+            left_over[rank] = replace(moved, node=row)
+    return left_over
+
+
+def positions(was: nodes.NodeTopology, now: nodes.NodeTopology) -> dict[int, int]:
+    """Map a node's old GPU indexes to its new ones by GPU name; return {} if no index changed."""
+    place = {gpu.name: index for index, gpu in enumerate(now.gpus)}
+    moved = {index: place[gpu.name] for index, gpu in enumerate(was.gpus) if gpu.name in place}
+    return moved if any(before != after for before, after in moved.items()) else {}
+
+
+def _renumbered(grant: snapshots.Grant, was: nodes.NodeTopology, now: nodes.NodeTopology) -> snapshots.Grant:
+    """Translate a grant's GPU and NIC indexes to a changed node, by name. They stay as they are if a name is missing."""
+    if (was.gpus, was.nics) == (now.gpus, now.nics):
+        return grant
+    resource = plugin_resources.resource_of(was.gpus[0].model.name) if grant.mask and not now.gpus else ""
+    if resource and any(each.kind == resource for each in now.accelerators):  # the plugin now advertises time slices
+        slices = tuple(sorted((*grant.accelerators, (resource, grant.mask.bit_count()))))
+        return replace(grant, mask=0, milli=0, order=(), nic_mask=0, accelerators=slices)
+    counted = {card.device_name: card.kind for card in now.accelerators}
+    if products := [counted[name] for gpu in grant.gpus if (name := was.gpus[gpu].name) in counted]:
+        cards = Counter(products) + Counter(dict(grant.accelerators))  # GPUs have appeared beside these cards
+        grant = replace(grant, mask=0, milli=0, order=(), accelerators=tuple(sorted(cards.items())))
+    place = positions(was, now)
+    nics = {nic.device_name: 1 << index for index, nic in enumerate(now.nics)}
+    held = [nic.device_name for index, nic in enumerate(was.nics) if grant.nic_mask >> index & 1]
+    if place and place.keys() >= set(grant.gpus):
+        gpus = tuple(place[gpu] for gpu in grant.gpus)
+        partitions = tuple((place[gpu], slices) for gpu, slices in grant.partitions)
+        order = gpus if grant.order else ()
+        grant = replace(grant, mask=sum(1 << gpu for gpu in gpus), order=order, partitions=partitions)
+    return replace(grant, nic_mask=sum(nics[name] for name in held)) if nics.keys() >= set(held) else grant

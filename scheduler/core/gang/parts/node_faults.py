@@ -1,0 +1,97 @@
+"""Which nodes have a fault, and which had one lately. Such a node often fails again soon after its repair."""
+
+from collections.abc import Collection
+from dataclasses import dataclass, field
+
+from scheduler.core.snapshot import fleet_caches, topologies
+
+MEMORY_S = 30 * 86_400.0
+"""How long a node is used last after its repair. In the InfiniteHBD trace, 43 % fail again within this time."""
+
+
+@fleet_caches.per_fleet(1)
+def _gpu_nodes(fleet: topologies.Topology) -> int:
+    return sum(bool(node.gpus or node.accelerators) for node in fleet.nodes)
+
+
+@fleet_caches.per_fleet(1)
+def _pools(fleet: topologies.Topology) -> list[set[str]]:
+    """Return the nodes of each GPU model. An agent that misreads a model does so on all of them."""
+    by_model: dict[str, set[str]] = {}
+    for node in (node for node in fleet.nodes if node.gpus):
+        by_model.setdefault(node.gpus[0].model.name, set()).add(node.name)
+    return list(by_model.values())
+
+
+@dataclass(slots=True, eq=False)
+class NodeFaults:
+    """The health signals that fire on each node, and the times of recent repairs.
+
+    Attributes
+    ----------
+    _firing : dict of signal to dict of node to bool
+        The value says whether the signal has been widespread while it fired there, so that its end is no repair.
+    """
+
+    signals: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    repaired_at: dict[str, float] = field(default_factory=dict)
+    _firing: dict[str, dict[str, bool]] = field(default_factory=dict)
+
+    def __bool__(self) -> bool:
+        return bool(self.signals or self.repaired_at)
+
+    def copy(self) -> "NodeFaults":
+        firing = {signal: dict(nodes) for signal, nodes in self._firing.items()}
+        return NodeFaults(dict(self.signals), dict(self.repaired_at), firing)
+
+    def set_signals(
+        self, node: str, signals: tuple[str, ...], repaired: Collection[str], fleet: topologies.Topology, now: float
+    ) -> None:
+        """Replace the signals of a node. `repaired` names those of the ended ones that were failures."""
+        if any(self.blames(signal, node) for signal in repaired):
+            self.repaired_at = self.recent(now) | {node: now}
+        for signal in set(self.signals.pop(node, ())).difference(signals):
+            del self._firing[signal][node]
+        if signals:
+            self.signals[node] = signals
+        for signal in signals:
+            nodes, was_widespread = self._firing.setdefault(signal, {}), self.is_widespread(signal, fleet)
+            nodes.setdefault(node, was_widespread)
+            if not was_widespread and self.is_widespread(signal, fleet):
+                self._firing[signal] = dict.fromkeys(nodes, True)
+
+    def set_repaired(self, node: str, at: float | None) -> None:
+        """Set the time of a node's last repair, or forget it."""
+        if at is None:
+            self.repaired_at.pop(node, None)
+        else:
+            self.repaired_at[node] = at
+
+    def nodes_with(self, signal: str) -> Collection[str]:
+        return self._firing.get(signal, {}).keys()
+
+    def blames(self, signal: str, node: str) -> bool:
+        """Return whether a signal fires on a node, and has not been widespread since it began there."""
+        return not self._firing.get(signal, {}).get(node, True)
+
+    def is_widespread(self, signal: str, fleet: topologies.Topology) -> bool:
+        """Return whether a signal fires on so many nodes that its source is more likely at fault than they are."""
+        firing, nodes = self._firing.get(signal, {}).keys(), _gpu_nodes(fleet)
+        if len(firing) <= 2:
+            return 2 * len(firing) > nodes
+        return 3 * len(firing) > nodes or any(len(pool) > 2 and firing >= pool for pool in _pools(fleet))
+
+    def widespread(self, fleet: topologies.Topology) -> set[str]:
+        return {signal for signal in self._firing if self.is_widespread(signal, fleet)}
+
+    def obeyed(self, node: str, fleet: topologies.Topology) -> list[str]:
+        """Return the signals of a node that are not widespread."""
+        return [signal for signal in self.signals.get(node, ()) if not self.is_widespread(signal, fleet)]
+
+    def failing(self, fleet: topologies.Topology) -> set[str]:
+        """Return the nodes with a signal that is not widespread."""
+        return {node for signal in self._firing.keys() - self.widespread(fleet) for node in self._firing[signal]}
+
+    def recent(self, now: float) -> dict[str, float]:
+        """Return the times of the repairs that still count."""
+        return {node: at for node, at in self.repaired_at.items() if now < at + MEMORY_S}

@@ -1,0 +1,440 @@
+"""Reservations of nodes and quota, and the rules for which gangs they exclude.
+
+A reservation allocates no devices. The modules of `scheduler/core/gang/reservations/` decide when to create one.
+
+A reservation excludes the gangs behind its place in the queue, except those that are expected to end before it is
+needed. Starving gangs, gangs within their nominal quota, the missing pods of a running gang, the followers of a leader
+and the calendar (`scheduler/core/gang/reservations/calendars.py`) all use it. Another kind is one `Purpose` and one row of
+`POLICIES`; also review `Reservations.has_opened`, `Reservations.may_favour` and the explanations of a wait. Starts,
+growth, moves, backfill, cache keys and explanations all ask `exclusions.against` which nodes a gang may not have.
+`scheduler/core/gang/reservations/endless_gangs.py` says whether a reservation has a prospect.
+"""
+
+import enum
+import math
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from scheduler.core.gang.parts import queues
+from scheduler.core.gang.tenants import quotas, tenant_trees
+from scheduler.core.model import gangs
+from scheduler.core.model.advance_reservations import AdvanceReservation, Booking
+from scheduler.core.model.causes import Cause, Source
+
+NAMED = 4
+"""The maximum number of nodes that a message lists by name."""
+
+AHEAD_OF_ALL: queues.Key = -(1 << 63), -math.inf, 0
+
+
+class Purpose(enum.StrEnum):
+    """Why capacity is reserved. An owner has at most one reservation for each purpose."""
+
+    STARVING = enum.auto()  # nodes for a gang that is past its starvation deadline
+    QUOTA = enum.auto()  # quota for gangs that are past their starvation deadline
+    NOTICE = enum.auto()  # nodes for a gang whose victims have notice of eviction
+    MISSING_PODS = enum.auto()  # nodes for the missing pods of a running gang
+    ABSENT = enum.auto()  # nodes for a queued gang that will preempt once its pods are recreated
+    FOLLOWERS = enum.auto()  # nodes for the pods that are created once their leaders run
+    CALENDAR = enum.auto()  # nodes of an advance reservation, from `needed_at` on; the owner has its name and tenant
+    NOMINAL = enum.auto()  # nodes and quota that are not lent, for gangs that wait within a nominal quota
+
+
+class Policy(NamedTuple):
+    """The rules for one kind of reservation.
+
+    `is_for(owner, gang)` returns whether `gang` may use it. `stops_growth` is whether it also excludes the additional
+    pods of running elastic gangs. `by_position` is whether a gang's queue position decides if it is excluded. `cause` names
+    such reservations to a gang that they exclude. It is None where the gang's rejection has the details.
+    """
+
+    is_for: Callable[[gangs.Gang, gangs.Gang], bool]
+    cause: Callable[[Sequence["Reservation"]], Cause] | None
+    stops_growth: bool
+    by_position: bool = True
+
+
+def _is_owner(owner: gangs.Gang, gang: gangs.Gang) -> bool:
+    return gang.name == owner.name
+
+
+def _shares_tenant(owner: gangs.Gang, gang: gangs.Gang) -> bool:
+    return gang.tenant == owner.tenant
+
+
+def _owners(found: Iterable["Reservation"]) -> tuple[str, ...]:
+    return tuple(sorted(each.owner.name for each in found))
+
+
+def _reserved_for_gang(found: "Reservation") -> Cause:
+    return Cause.of("ReservedForGang", Source.NONE, gang=found.owner.name, nodes=tuple(sorted(found.nodes)))
+
+
+POLICIES = {
+    Purpose.STARVING: Policy(_is_owner, lambda found: _reserved_for_gang(found[0]), stops_growth=True),
+    Purpose.QUOTA: Policy(_is_owner, None, stops_growth=True),
+    Purpose.NOTICE: Policy(
+        _is_owner, lambda found: Cause.of("ReservedForPreemptor", gang=found[0].owner.name), stops_growth=True
+    ),
+    Purpose.MISSING_PODS: Policy(
+        _is_owner, lambda found: Cause.of("ReservedForMissingPods", gangs=_owners(found)), stops_growth=False
+    ),
+    Purpose.ABSENT: Policy(
+        _is_owner, lambda found: Cause.of("ReservedForMissingPods", gangs=_owners(found)), stops_growth=False
+    ),
+    Purpose.FOLLOWERS: Policy(
+        lambda owner, gang: gang.follows(owner.name),
+        lambda found: Cause.of("ReservedForFollowers", gangs=_owners(found)),
+        stops_growth=True,
+    ),
+    Purpose.CALENDAR: Policy(_shares_tenant, None, stops_growth=False, by_position=False),
+    Purpose.NOMINAL: Policy(_shares_tenant, None, stops_growth=False, by_position=False),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Reservation:
+    """Nodes or quota that are set aside for one gang, and denied to gangs behind a position in the queue.
+
+    Attributes
+    ----------
+    owner : Gang
+        The gang that it is for, with all requested pods.
+    key : Key
+        That queue position: the owner's own, or `ahead_of_equals`.
+    nodes : frozenset of str
+        Empty while the pods fit nowhere.
+    quota : int or None
+        The reserved quota of the owner's tenant, in milli-GPUs.
+    borrows : bool
+        Whether `quota` exceeds the tenant's nominal quota, so that other tenants' usage matters too.
+    needed_at : float
+        The owner's predicted start. Gangs that finish earlier may backfill.
+    until : float
+        When the reservation expires.
+    stays : tuple of int
+        For `MISSING_PODS`, as in `events.GangChanged`.
+    pods : int
+        For `FOLLOWERS`, the number of pods that are still expected.
+    drain_s : float
+        For `CALENDAR`, as in `AdvanceReservation`.
+    guarantor : str
+        For `NOMINAL`, the owner's `Ledger.guarantor`.
+    reclaims : bool
+        For `NOMINAL`, whether the owner will preempt borrowers once that lets it start.
+    load : tuple of ((tenant, model), int)
+        For `NOMINAL`, the milli-GPUs that the owner needs under each limit that it shares with other tenants.
+    review_at : float
+        When time alone can make it wrong: the predicted start has passed, or a running gang has lost its end.
+    beside : frozenset of str
+        For `STARVING`, the gangs without an end that ran on the nodes when these were chosen, and leave enough of them.
+    services_only : bool
+        For `NOMINAL`, whether the owner has no prospect. Jobs may then borrow, but services would be further blockers.
+    absent : bool
+        For `MISSING_PODS`, whether those pods have yet to be created.
+    displaces : bool
+        For `NOMINAL`, see `Ledger.displaces`.
+    predicted_at : float
+        For `STARVING`, the earliest start that was ever predicted. `overdue_starts` can move `needed_at` beyond it.
+    """
+
+    purpose: Purpose
+    owner: gangs.Gang
+    key: queues.Key
+    nodes: frozenset[str] = frozenset()
+    quota: int | None = None
+    borrows: bool = False
+    needed_at: float = -math.inf
+    until: float = math.inf
+    stays: tuple[int, ...] = ()
+    pods: int = 0
+    drain_s: float = 0.0
+    guarantor: str = ""
+    reclaims: bool = False
+    load: tuple[tuple[tuple[str, str], int], ...] = ()
+    review_at: float = math.inf
+    beside: frozenset[str] = frozenset()
+    services_only: bool = False
+    absent: bool = False
+    displaces: bool = False
+    predicted_at: float = -math.inf
+
+    @property
+    def cause(self) -> Cause:
+        """The cause that lists the reserved nodes in the owner's wait reason."""
+        return Cause.of("NodesReserved", nodes=tuple(sorted(self.nodes)))
+
+    def is_for(self, gang: gangs.Gang) -> bool:
+        """Return whether this reservation is held for `gang`, so that the gang may use it."""
+        return POLICIES[self.purpose].is_for(self.owner, gang)
+
+    def concerns(self, gang: gangs.Gang) -> bool:
+        """Return whether `gang` competes for the reserved quota: it has the owner's tenant, or the owner has to borrow."""
+        return self.borrows or gang.tenant == self.owner.tenant
+
+    def excludes(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, now: float) -> bool:
+        """Return whether a waiting gang is denied this reservation: it is further back in the queue and cannot backfill."""
+        # Round, so that the microseconds between events do not affect the decision.
+        backfills = lasts_s and lasts_s <= round(self.needed_at - now, 3) and not self.owner.keeps_order
+        return key > self.key and not backfills and not self.is_for(gang)
+
+
+class Loan(NamedTuple):
+    """The terms on which a gang would borrow. `ends_at` comes from its hard time limit, since estimates bind nobody."""
+
+    tenant: str
+    guarantor: str
+    reclaimable: bool
+    ends_at: float
+    serves: bool = False
+
+    def yields_to(self, owner: Reservation, tree: tenant_trees.Tree) -> bool:
+        """Return whether another tenant's owner has the better claim. Of two gangs, at most one has."""
+        if self.guarantor == self.tenant:  # Only the small jobs that the gang displaces would borrow.
+            return owner.guarantor == owner.owner.tenant and not owner.displaces
+        return self.guarantor == tenant_trees.ROOT or self.guarantor in tree[owner.guarantor].path
+
+
+class Withheld(NamedTuple):
+    """The `NOMINAL` reservations that exclude a borrower, with the union of their nodes and the sum of their loads."""
+
+    reservations: tuple[Reservation, ...] = ()
+    nodes: frozenset[str] = frozenset()
+    load: tuple[tuple[tuple[str, str], int], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """An advance reservation and its booked nodes. If `refusal` is set, `booking` is the last successful one."""
+
+    wanted: AdvanceReservation
+    booking: Booking | None = None
+    refusal: Cause | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Calendar:
+    """All advance reservations by name, oldest first.
+
+    `epoch_s` is the Unix time at which the scheduler's own clock reads 0. `check_at` is the next time at which gangs
+    may have to be evicted.
+    """
+
+    entries: Mapping[str, Entry] = field(default_factory=dict)
+    epoch_s: float = 0.0
+    check_at: float = math.inf
+
+
+def ahead_of_equals(gang: gangs.Gang) -> queues.Key:
+    """Return a queue key that sorts before all waiting gangs of this gang's priority."""
+    return -gang.priority, -math.inf, 0
+
+
+@dataclass(slots=True)
+class Reservations:
+    """All node and quota reservations of a decision machine, by purpose and owner."""
+
+    _by_purpose: dict[Purpose, dict[str, Reservation]] = field(default_factory=lambda: {each: {} for each in Purpose})
+    _quotas: tuple[dict[str, list[Reservation]], int] | None = field(default=None, compare=False, init=False)
+    _withheld: dict[Loan, Withheld] = field(default_factory=dict, compare=False, init=False)
+
+    def __iter__(self) -> Iterator[Reservation]:
+        return iter([each for by_owner in self._by_purpose.values() if by_owner for each in by_owner.values()])
+
+    def __bool__(self) -> bool:
+        return any(self._by_purpose.values())
+
+    def copy(self) -> "Reservations":
+        return Reservations({purpose: dict(by_owner) for purpose, by_owner in self._by_purpose.items()})
+
+    def of(self, purpose: Purpose) -> Mapping[str, Reservation]:
+        """Return the reservations for a purpose, by the names of their owners."""
+        return self._by_purpose[purpose]
+
+    @property
+    def starving(self) -> tuple[Reservation, ...]:
+        """The node reservations of starving gangs. No two have a node in common."""
+        return tuple(self._by_purpose[Purpose.STARVING].values())
+
+    def add(self, reservation: Reservation) -> None:
+        """Add a reservation, in place of the one that its owner has for the same purpose."""
+        self._by_purpose[reservation.purpose][reservation.owner.name] = reservation
+        self._changed(reservation.purpose)
+
+    def remove(self, purpose: Purpose, owner: str) -> Reservation | None:
+        """Remove a reservation and return it; None if there is none."""
+        self._changed(purpose)
+        return self._by_purpose[purpose].pop(owner, None)
+
+    def reset(self, purpose: Purpose, by_owner: Mapping[str, Reservation] | None = None) -> None:
+        """Replace all reservations for a purpose. What `of` has returned before does not change."""
+        self._by_purpose[purpose] = dict(by_owner) if by_owner else {}
+        self._changed(purpose)
+
+    def _changed(self, purpose: Purpose) -> None:
+        if purpose is Purpose.QUOTA:
+            self._quotas = None
+        elif purpose is Purpose.NOMINAL:
+            self._withheld = {}
+
+    def _quota_rivals(self, gang: gangs.Gang, ledger: quotas.Ledger) -> Iterable[Reservation]:
+        """Return the quota reservations that a gang competes with: its tenant's, and those under a nearly full ancestor."""
+        every = self._by_purpose[Purpose.QUOTA].values()
+        if not every:
+            return ()
+        below, largest = self._quotas_by_node(ledger)
+        node = ledger.use.highest_near(gang.tenant, ledger.need(gang) + largest)
+        return below.get(node, ()) if node else every
+
+    def quota_concerning(self, tenant: str, ledger: quotas.Ledger) -> list[Reservation]:
+        """Return the quota reservations that could block any gang of a tenant, outside mode ``fifo``."""
+        every = self._by_purpose[Purpose.QUOTA].values()
+        if not every or not (bounds := ledger.tree.bounds(tenant)):
+            return []
+        highest = bounds[-1][0]
+        near = self._quotas_by_node(ledger)[0].get(highest, ()) if highest else every
+        return [each for each in near if each.borrows or each.owner.tenant == tenant]
+
+    def _quotas_by_node(self, ledger: quotas.Ledger) -> tuple[dict[str, list[Reservation]], int]:
+        """Return the quota reservations below each node of the tree of tenants, and the largest reserved quota."""
+        if self._quotas is None:
+            every = self._by_purpose[Purpose.QUOTA].values()
+            self._quotas = {}, max(each.quota or ledger.least(each.owner) for each in every)
+            for each in every:
+                for node in ledger.tree[each.owner.tenant].path:
+                    self._quotas[0].setdefault(node, []).append(each)
+        return self._quotas
+
+    def expire(self, now: float) -> bool:
+        """Remove the reservations that have expired; return whether there were any."""
+        expired = [each for each in self if each.until <= now] if self else ()
+        for each in expired:
+            self.remove(each.purpose, each.owner.name)
+        return bool(expired)
+
+    def has_opened(self, before: "Reservations") -> bool:
+        """Return whether the reservations have changed since `before` in a way that may let a running gang add pods."""
+        short = before.of(Purpose.MISSING_PODS)
+        if any(before.of(each) != self.of(each) for each in (Purpose.CALENDAR, Purpose.NOMINAL, Purpose.NOTICE)):
+            return True
+        if any(
+            each.nodes and (name not in short or each.nodes != short[name].nodes)
+            for name, each in self.of(Purpose.MISSING_PODS).items()
+        ):
+            return True
+        if not before.of(Purpose.FOLLOWERS).keys() <= self.of(Purpose.FOLLOWERS).keys():
+            return True
+        if any(old.nodes.difference(*(each.nodes for each in self.starving)) for old in before.starving):
+            return True
+        return not before.of(Purpose.QUOTA).keys() <= self.of(Purpose.QUOTA).keys()
+
+    # The reservations that exclude a gang.
+
+    def nodes_against(
+        self,
+        gang: gangs.Gang,
+        key: queues.Key,
+        lasts_s: int | None,
+        now: float,
+        beside_starving: Callable[[Reservation], queues.Key] | None = None,
+    ) -> list[Reservation]:
+        """Return the reservations of nodes that exclude a waiting gang, each with the nodes that the gang may not use.
+
+        A node that owners of equal priority have reserved for the same purpose is open to the gangs of both.
+        `beside_starving` returns the gang's position towards a starving gang's reservation, which quotas can change.
+        """
+
+        def excludes(each: Reservation) -> bool:
+            place = beside_starving(each) if beside_starving and each.purpose is Purpose.STARVING else key
+            return each.excludes(gang, place, lasts_s, now)
+
+        found: list[Reservation] = []
+        for by_owner in (each for purpose, each in self._by_purpose.items() if each and POLICIES[purpose].by_position):
+            others = [each for each in by_owner.values() if each.nodes and excludes(each)]
+            own = {node for each in by_owner.values() if each.is_for(gang) for node in each.nodes} if others else None
+            found += (
+                replace(each, nodes=each.nodes - own) if own and each.key[0] == key[0] else each for each in others
+            )
+        return found
+
+    def calendar_against(self, tenants: Collection[str], run_s: float, left_s: float, now: float) -> list[Reservation]:
+        """Return the advance reservations that exclude a gang, regardless of its queue position.
+
+        `tenants` are the gang's tenant and its ancestors. `run_s` is its expected remaining run time and `left_s` the
+        time until its time limit, each infinite if unknown.
+        """
+
+        def excludes(each: Reservation) -> bool:
+            ends_in_time = now + min(run_s, left_s) <= each.needed_at
+            far_off = run_s == math.inf and now < each.needed_at - each.drain_s
+            return not (ends_in_time or far_off or each.owner.tenant in tenants)
+
+        return list(filter(excludes, self._by_purpose[Purpose.CALENDAR].values()))
+
+    def nominal_against(self, loan: Loan, tree: tenant_trees.Tree) -> Withheld:
+        """Return what is not lent on these terms, because owners wait for it."""
+        every = self._by_purpose[Purpose.NOMINAL].values()
+        if loan.ends_at < math.inf:  # Ends between the same two starts share their answer.
+            starts = (each.needed_at for each in every if each.needed_at >= loan.ends_at)
+            loan = loan._replace(ends_at=min(starts, default=math.inf))
+        if loan not in self._withheld:
+            path, load = tree[loan.tenant].path, Counter[tuple[str, str]]()
+            found = tuple(
+                each
+                for each in every
+                if each.guarantor not in path
+                and (loan.serves or not each.services_only)
+                and loan.yields_to(each, tree)
+                and not ((loan.reclaimable and each.reclaims) or loan.ends_at <= each.needed_at)
+            )
+            for key, milli in (part for each in found for part in each.load):
+                load[key] += milli
+            nodes = frozenset[str]().union(*(each.nodes for each in found))
+            self._withheld[loan] = Withheld(found, nodes, tuple(load.items()))
+        return self._withheld[loan]
+
+    def quota_against(
+        self,
+        entry: queues.Waiting,
+        ledger: quotas.Ledger,
+        fifo: bool,
+        now: float,
+        served: Collection[str] = (),
+        goes_before: Callable[[gangs.Gang], bool] = lambda _: False,
+    ) -> Reservation | None:
+        """Return the first reservation whose quota a waiting gang would use up; with `fifo`, any of its own tenant.
+
+        The `served` gangs only wait for notices to end. Their notices would add up if they blocked a gang that leaves
+        them enough quota, or has to free its own. `goes_before` says which owners it may overtake by fair share.
+        """
+        gang = entry.gang
+        for each in self._quota_rivals(gang, ledger):
+            applies = each.concerns(gang) and each.excludes(gang, entry.key, entry.shape.lasts_s, now)
+            if not applies or goes_before(each.owner):
+                continue
+            if each.owner.name in served:
+                competes = ledger.allows(gang) and ledger.uses_up(gang, each.owner)
+            else:
+                competes = gang.tenant == each.owner.tenant if fifo else ledger.uses_up(gang, each.owner)
+            if competes:
+                return each
+        return self._quota_of_followers(entry, ledger, now) if ledger.quotas else None
+
+    def _quota_of_followers(self, entry: queues.Waiting, ledger: quotas.Ledger, now: float) -> Reservation | None:
+        """Return a reservation for followers of a waiting gang's tenant if the gang would leave them too little quota."""
+        gang, followed = entry.gang, self._by_purpose[Purpose.FOLLOWERS].values()
+        own = [each for each in followed if each.concerns(gang) and each.excludes(gang, entry.key, None, now)]
+        expected = sum(ledger.least(each.owner) - ledger.need(each.owner) for each in own)
+        return own[0] if expected > 0 and not ledger.allows_more(gang.tenant, ledger.least(gang) + expected) else None
+
+    def may_favour(self, key: queues.Key) -> bool:
+        """Return whether a gang at queue position `key` might use reserved nodes that identical gangs were denied."""
+        by_place = (each for each in self if POLICIES[each.purpose].by_position)
+        return any(key < each.key if each.purpose is Purpose.STARVING else each.nodes or each.pods for each in by_place)
+
+    def against_growth(self, gang: gangs.Gang, ends_at: float) -> list[Reservation]:
+        """Return the reservations that a running gang, expected to finish at `ends_at`, may not use for optional pods."""
+        ahead = (each for each in self if POLICIES[each.purpose].stops_growth and each.key[0] <= -gang.priority)
+        return [each for each in ahead if ends_at > each.needed_at and not gang.follows(each.owner.name)]

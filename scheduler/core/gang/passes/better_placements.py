@@ -1,0 +1,115 @@
+"""Decides whether a gang that fits now should wait for a placement on which it runs faster.
+
+It waits for a faster one only while expected run times show that one becomes free before the slow one would have cost
+as much time. For faster hardware, the time already waited counts, since somebody has to use the slow machines. For a
+crossing it does not, since every split gang wastes GPU time, and the gang counts as running at least an hour for each
+GPU, since a smoke test has the name of the real run. Its deadline ends the wait. ADR 18 has the alternatives.
+"""
+
+import math
+from dataclasses import dataclass
+
+from scheduler.core.gang import machine_state
+from scheduler.core.gang.parts import deadlines, queues
+from scheduler.core.gang.queries import added_nodes, demands, gang_times, placing
+from scheduler.core.gang.queries.trials import Trial
+from scheduler.core.model import gangs
+from scheduler.core.model.causes import Cause
+from scheduler.core.placement import paces, placements
+from scheduler.core.placement.evictions import victim_search
+
+RECHECK_S = 600.0
+"""How often a gang that waits for one model checks its prospect. A service that ends the prospect frees nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class Better:
+    """A gang's wait for a faster placement.
+
+    The wait began at `since` and ends by `until`. `wanted_mb_s` is the predicted bandwidth of the awaited placement and
+    `free_mb_s` that of the one available now. `assumed` means that the links were assumed, not discovered. `percent` is
+    how much longer the gang would run now, if that is not only because of its links. `check_at` is when to look again.
+    """
+
+    since: float
+    until: float
+    wanted_mb_s: int
+    free_mb_s: int
+    assumed: bool = False
+    percent: int = 0
+    crosses: bool = False
+    check_at: float = math.inf
+
+    @property
+    def cause(self) -> Cause:
+        """The cause that explains the wait to users."""
+        wait_s = self.until - self.since
+        if self.percent:
+            return Cause.of("FasterPlacement", wait_s=wait_s, percent=self.percent, crosses=self.crosses)
+        if self.assumed:
+            return Cause.of("FasterAssumedLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
+        return Cause.of("FasterLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
+
+
+def wait_for(
+    state: machine_state.MachineState, entry: queues.Waiting, placement: placements.Placement
+) -> Better | None:
+    """Return the faster placement that a gang should wait for, or None if it should start on `placement` now."""
+    config, gang = state.config, entry.gang
+    is_exempt = gang.serves or not gang.communicates or gang.gpus < 2
+    if is_exempt or not config.waits_for_better or added_nodes.are_in(state, placement):
+        return None
+    free = paces.of(placement, state.scoring, state.tiers)
+    by_hardware, by_crossing = _losses(state, gang, free, state.best_pace(gang))
+    if max(by_hardware, by_crossing) <= 0 or (expected_s := state.runs.expected_s(gang)) is None:
+        return None
+    since, own_s = entry.since, state.runs.own_s(gang)
+    deadline = deadlines.deadline(since, gang, own_s, config)
+    for_hardware = since + by_hardware * expected_s
+    until = min(deadline, max(for_hardware, since + by_crossing * deadlines.bounds_of(config).longest_s))
+    until = min(until, _limit_of_kueue(entry, max(by_hardware, by_crossing) * expected_s, state.now))
+    horizon = min(until, max(for_hardware, state.now + by_crossing * max(own_s, deadlines.equivalent_s(gang))))
+    if horizon <= state.now or (later := _placement_at(state, entry, horizon)) is None:
+        return None
+    then = paces.of(later, state.scoring, state.tiers)
+    if max(_losses(state, gang, free, then)) <= 0 or free.by_all(then) <= 1:
+        return None
+    assumed, crosses = placement.links_assumed or later.links_assumed, free.crossing > then.crossing
+    percent = max(1, round(100 * (free.by_all(then) - 1))) if crosses or not _lacks_links(state, free, then) else 0
+    return Better(since, until, later.bandwidth_mb_s, placement.bandwidth_mb_s, assumed, percent, crosses, horizon)
+
+
+def _limit_of_kueue(entry: queues.Waiting, gain_s: float, now: float) -> float:
+    """Return when a gang must stop waiting because it holds Kueue's quota, which is idle meanwhile.
+
+    An admitted Workload does not wait at all, since Kueue's timeouts could end its job.
+    """
+    if (admission := entry.gang.admitted_by) is None:
+        return math.inf
+    return entry.since if admission.is_timed else min(entry.declined_at, now) + gain_s
+
+
+def _lacks_links(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:
+    return 0 < own.mb_s * 100 < other.mb_s * state.config.least_bandwidth
+
+
+def _losses(
+    state: machine_state.MachineState, gang: gangs.Gang, own: paces.Pace, other: paces.Pace
+) -> tuple[float, float]:
+    """Return the fractions of run time that slower hardware and crossings add, as far as they justify a wait.
+
+    Small differences of bandwidth, and speeds from data sheets, are too uncertain for that.
+    """
+    links = own.by_links(other) if _lacks_links(state, own, other) else 1.0
+    gpus = own.by_gpus(other) if state.scoring.for_gang(gang).policy.spec.run_time.speeds else 1.0
+    return links * gpus - 1, own.by_crossing(other) - 1
+
+
+def _placement_at(state: machine_state.MachineState, entry: queues.Waiting, time: float) -> placements.Placement | None:
+    """Return the placement that a waiting gang would get at `time`, after the gangs expected to finish by then are gone."""
+    soon = (holding for holding in state.held if gang_times.expected_end(state, holding) <= time)
+    ended = {holding.gang.name: holding for holding in soon if state.runs.expected_s(holding.gang) is not None}
+    trial = Trial(state, [victim_search.Running(each.gang, each.placement.grants) for each in ended.values()])
+    request = placing.restricted_request(state, entry.gang, entry.key, gone=ended)
+    answer = placing.place(trial.view, demands.of_waiting(entry), request)
+    return answer if isinstance(answer, placements.Placement) else None

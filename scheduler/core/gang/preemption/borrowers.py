@@ -1,0 +1,138 @@
+"""Finds the borrowing gangs that a gang may preempt so that its tenant gets its fair share.
+
+The two subtrees directly below the tenants' common ancestor are compared. After the preemption, the preemptor's subtree
+must borrow no more, relative to its weight, than the victims' subtree. This must hold both with and without past usage,
+so history can forbid a preemption but never cause one. Tenants without a Tenant object do not take part, except that a
+parent within its nominal quota can reclaim from any tenant.
+
+The imbalance must also be large and have lasted: the gang has waited for `QueueConfig.fair_share_after_s`, and its side
+`Shares.is_far_behind`. A parent's nominal quota is reclaimed at once.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+
+from scheduler.core.gang.tenant_specs import ANY
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import gangs
+
+
+@dataclass(slots=True, eq=False)
+class Claim:
+    """A simulated fair-share preemption: a scratch ledger in which `gang` has started, and victims are removed in turn."""
+
+    ledger: quotas.Ledger
+    gang: gangs.Gang
+    now: float
+    has_waited: bool = True
+    _trial: quotas.Ledger = field(init=False)
+    _answers: dict[object, bool] = field(default_factory=dict, init=False)
+
+    def __post_init__(self) -> None:
+        self._trial = self.ledger.trial()
+        self._trial.charge(self.gang, +1)
+
+    def take(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
+        """Remove a victim's usage from the simulation if fair sharing allows preempting it; return whether it does.
+
+        `stays` is the part of an elastic victim that keeps running.
+        """
+        fair = self.may_take(victim, stays)
+        if fair:
+            self._count(victim, stays, -1)
+            self._answers.clear()
+        return fair
+
+    def may_take(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
+        """Return whether fair sharing allows preempting a victim, without recording the preemption."""
+        held, milli = self.ledger.on_models.get(victim.name, ()), quotas.gpu_milli(victim)
+        loss = milli - quotas.gpu_milli(stays) if stays else milli
+        if (alike := (victim.tenant, held, milli, loss)) not in self._answers:
+            if len(held) == 1:
+                ahead = self.is_ahead_of(victim.tenant, held[0][0], loss)
+            else:
+                self._count(victim, stays, -1)
+                ahead = self.is_ahead_of(victim.tenant)
+                self._count(victim, stays, +1)
+            self._answers[alike] = ahead and self._trial.is_borrowed(victim, self.gang.tenant)
+        return self._answers[alike]
+
+    def most_gpus(self, held: Mapping[str, int], model: str) -> dict[str, int]:
+        """Return upper bounds on the whole GPUs that can be taken fairly from each `side`, of those `held` by tenants.
+
+        This uses up the simulation. Near sides come first, since their losses lower the shares of the gang's ancestors.
+        """
+        sides, found = defaultdict[str, list[str]](list), {}
+        for tenant in held:
+            sides[self.side(tenant)].append(tenant)
+        for side in sorted(sides, key=lambda side: -len(self.ledger.tree[side].path)):
+            tenants, gpus = sides[side], 0
+            most = sum(held[each] for each in tenants)
+            while gpus < most and any(self.is_ahead_of(each, model, (gpus + 1) * quotas.WHOLE) for each in tenants):
+                gpus += 1
+            found[side] = gpus
+            for each in (ANY, model):
+                self._trial.use.add(tenants[0], each, -gpus * quotas.WHOLE)
+        return found
+
+    def side(self, tenant: str) -> str:
+        """Return the candidate's tenant, or the ancestor, whose share is compared with that on the gang's side."""
+        return self.ledger.tree.sides(self.gang.tenant, tenant)[1][-1]
+
+    def _count(self, victim: gangs.Gang, stays: gangs.Gang | None, sign: int) -> None:
+        self._trial.charge(victim, sign)
+        if stays is not None:
+            self._trial.charge(stays, -sign)
+
+    def is_ahead_of(self, tenant: str, model: str = ANY, loss: int = 0) -> bool:
+        """Return whether the preemptor's subtree borrows no more, relative to its weight, than the subtree of `tenant`.
+
+        That tenant is taken to have lost `loss` milli-GPUs of `model`.
+        """
+        tree = self.ledger.tree
+        own, other = tree.sides(self.gang.tenant, tenant)
+        if not (own and other):
+            return False
+        present, with_past = self.ledger.shares.as_if(self._trial.use, own[-1], self.now)
+        theirs, theirs_with_past = self.ledger.shares.as_if(self._trial.use, other[-1], self.now, model, -loss)
+        both = tree[self.gang.tenant].is_object and tree[tenant].is_object
+        if not present and own[-1] != self.gang.tenant:
+            return True
+        evens_out = both and present <= theirs and with_past <= theirs_with_past
+        return (
+            evens_out
+            and self.has_waited
+            and self.ledger.shares.is_far_behind(self.ledger.use, own[-1], other[-1], self.now)
+        )
+
+
+def may_claim(ledger: quotas.Ledger, gang: gangs.Gang, claimed_share: Collection[str]) -> bool:
+    """Return whether a gang may preempt for fair sharing: it has a Tenant object, may borrow, and has not done so before."""
+    return ledger.tree[gang.tenant].is_object and gang.name not in claimed_share and not gang.guaranteed
+
+
+Offer = tuple[gangs.Gang, gangs.Gang | None]
+"""A running gang and the part of it that would keep running after preemption, or None for a full eviction."""
+
+
+def victim_sets(claim: Claim, offers: Iterable[Offer]) -> Iterator[list[gangs.Gang]]:
+    """Yield growing sets of fair-share preemption candidates, starting with the tenant that has the highest share.
+
+    Each of the `offers` must be fair on its own. The caller must still check that the victims it picks are fair together.
+    """
+    ledger, gang, now, tree = claim.ledger, claim.gang, claim.now, claim.ledger.tree
+    each = list(offers)
+
+    def rank(tenant: str) -> list[float]:
+        return [ledger.shares.share(ledger.use, name, now) for name in reversed(tree.sides(gang.tenant, tenant)[1])]
+
+    ranks = {tenant: rank(tenant) for tenant in {other.tenant for other, _ in each}}
+    each.sort(key=lambda offer: ranks[offer[0].tenant], reverse=True)
+    together = [offer[0] for offer in each if claim.take(*offer)]
+    highest = [other for other in together if other.tenant == together[0].tenant]
+    yield highest
+    if len(together) > len(highest):
+        yield together
+    if len(each) > len(together):
+        yield [other for other, _ in each]

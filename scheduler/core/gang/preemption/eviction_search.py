@@ -1,0 +1,211 @@
+"""Chooses the victims among one set of candidates, so that a waiting gang fits."""
+
+import math
+from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import replace
+
+from scheduler.core.gang.constraints import followed_gangs, label_values, mixed_gangs, separate_roles, spread_placement
+from scheduler.core.gang.parts import holdings, shared_budgets
+from scheduler.core.gang.preemption import eviction_contexts
+from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
+from scheduler.core.model import gangs, reasons
+from scheduler.core.placement import engine, searches
+from scheduler.core.placement.evictions import least_loss, preemption, victim_search
+from scheduler.core.snapshot import node_masks, topologies
+
+IMPORTANT = 1 << 20
+"""Cost multiplier for the highest-priority victims, so that lower-priority gangs are preempted instead if possible."""
+
+BUDGET_TRIES = 3
+"""How often the victim search is retried when the chosen victims together violate a disruption budget."""
+
+
+def preempt(
+    search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], context: EvictionContext
+) -> preemption.Preemption | reasons.Rejection:
+    """Choose victims among `weaker` so that `gang` fits, minimizing first their highest priority, then their cost.
+
+    As in kube-scheduler, disruption budgets come before priority: protected gangs are spared if the others suffice.
+    """
+    free = [victim for victim in weaker if not victim.broken]
+    if 0 < len(free) < len(weaker):
+        plan = _least_important(search, gang, free, context)
+        if not _excess(plan, context.shared):
+            return plan
+    first = plan = _least_important(search, gang, weaker, context)
+    for _ in range(BUDGET_TRIES):  # Victims that are each within a budget can violate it together.
+        if isinstance(plan, reasons.Rejection) or not _excess(plan, context.shared):
+            break
+        staying = context.shared.breaking(victim.gang.name for victim in plan.victims)
+        others = [victim for victim in free if victim.gang.name not in staying]
+        if len(others) in (0, len(free)):
+            break
+        free, plan = others, _least_important(search, gang, others, context)
+    return first if _excess(plan, context.shared) else plan
+
+
+def loss(
+    victims: Sequence[victim_search.Running], gang: gangs.Gang, context: EvictionContext
+) -> tuple[bool, float, int]:
+    """Rank the results of several searches as `preempt` does: by disruption budgets, highest priority, and cost."""
+    names = [each.gang.name for each in victims]
+    lost = {each.gang.name: len(each.grants) for each in victims if each.keeps}
+    breaks = any(each.broken and not each.keeps for each in victims) or context.shared.excess(names, lost) > 0
+    highest = max((context.importance(name, gang) for name in names), default=0)
+    return breaks, highest, sum(each.price for each in victims)
+
+
+def _least_important(
+    search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], context: EvictionContext
+) -> preemption.Preemption | reasons.Rejection:
+    """Choose victims from the lowest priorities that free enough capacity and quota; disruption budgets break ties."""
+    known = {victim.gang.name: victim for victim in weaker if victim.gang.preemptible}
+    if not known:
+        return preemption.preempt(search.snapshot, gang, search.score, weaker, search.tiers)
+    priority = {name: context.importance(name, gang) for name in known}
+    steps, quota = sorted(set(priority.values())), context.lacking(weaker)
+    low, high = 0, len(steps) - 1
+    while low < high:
+        middle = (low + high) // 2
+        leaving = [known[name] for name in known if priority[name] <= steps[middle]]
+        free = victim_search.without(search.snapshot, leaving)
+        suffice = victim_search.quota(leaving) >= quota and engine.fits(free, gang, search.score, search.tiers)
+        low, high = (low, middle) if suffice else (middle + 1, high)
+    loses_own = any(context.is_own_work(name, gang) for name in known if priority[name] == steps[low])
+
+    def choose(protected: Collection[str]) -> preemption.Preemption | reasons.Rejection:
+        """Run one victim search, adding the cost of a budget violation to the gangs named in `protected`."""
+        able = []
+        for name, victim in known.items():
+            if priority[name] <= steps[low]:
+                price = victim.price + (eviction_contexts.BUDGET_GPU_S if name in protected else 0)
+                if loses_own and victim.gang.tenant != gang.tenant:  # A borrower's cost never outweighs the owner's.
+                    price = 1 + price // eviction_contexts.BUDGET_GPU_S * eviction_contexts.BUDGET_GPU_S
+                first = decisive(price, context.restarts_gpu_s(name, len(victim.grants)), steps[low], priority[name])
+                able.append(replace(victim, cost=first * IMPORTANT + price - first))
+        plan = preemption.preempt(search.snapshot, gang, search.score, able, search.tiers)
+        plan = preemption.with_quota(search, gang, able, plan, quota)
+        if isinstance(plan, reasons.Rejection) or not plan.victims:
+            return plan
+        plan = least_loss.least(search, gang, able, plan, least_loss.TRIALS, quota)
+        victims = tuple(known[victim.gang.name] for victim in plan.victims)
+        return replace(plan, victims=victims, cost=sum(victim.price for victim in victims))
+
+    return _within_budgets(choose, context.shared)
+
+
+def decisive(cost: int, restarts: int, highest: float, importance: float) -> int:
+    """Return the part of a victim's `cost` that is compared first, if the most important victim has `highest`.
+
+    Of a lower priority only the `restarts` count, as kube-scheduler counts the pods of all priorities. Nothing counts
+    of gangs that go first for another reason, such as a time limit or a loan.
+    """
+    if importance == highest:
+        return cost
+    return restarts if highest - importance < holdings.BELOW_ALL / 2 else 0
+
+
+def _within_budgets(
+    choose: Callable[[Collection[str]], preemption.Preemption | reasons.Rejection], shared: shared_budgets.SharedBudgets
+) -> preemption.Preemption | reasons.Rejection:
+    """Retry `choose` until its victims violate no shared disruption budget, or return the attempt that violates least."""
+    best = latest = choose(())
+    protected: set[str] = set()
+    for _ in range(BUDGET_TRIES):
+        if isinstance(latest, reasons.Rejection) or not _excess(latest, shared):
+            break
+        protected |= shared.breaking(victim.gang.name for victim in latest.victims)
+        latest = choose(protected)
+        best = latest if _excess(latest, shared) < _excess(best, shared) else best
+    return best
+
+
+def _excess(plan: preemption.Preemption | reasons.Rejection, shared: shared_budgets.SharedBudgets) -> float:
+    """Return by how many pods a preemption exceeds the shared disruption budgets, or infinity for a rejection."""
+    if isinstance(plan, reasons.Rejection):
+        return math.inf
+    return shared.excess(victim.gang.name for victim in plan.victims)
+
+
+def in_the_way(
+    fleet: topologies.Topology, gang: gangs.Gang, weaker: Sequence[victim_search.Running]
+) -> list[victim_search.Running]:
+    """Return the preemption candidates that would free quota for `gang`, or that run on a node its pods can use."""
+    usable = node_masks.of_any_pod(fleet, gang).lasting
+    return [other for other in weaker if other.quota or any(usable[grant.node] for grant in other.grants)]
+
+
+def why_cheaper_were_spared(
+    victim: str, leaving: Collection[str], weaker: Sequence[victim_search.Running], context: EvictionContext
+) -> str:
+    """Return a keyword for why `victim` was preempted instead of cheaper gangs; "" if there were none.
+
+    Those gangs have a disruption budget (``budget``), cannot start elsewhere (``resident``), would not restart
+    (``final``), hold no suitable devices (``place``), or have a higher priority (``priority``).
+    """
+    lost, own = context.cost_gpu_s(victim), context.held[victim].gang
+    cheaper = [
+        (context.held[other.gang.name].gang, other.broken)
+        for other in weaker
+        if other.gang.name not in leaving and context.cost_gpu_s(other.gang.name) < lost
+    ]
+    if any(broken > context.broken.get(victim, 0) and other.priority <= own.priority for other, broken in cheaper):
+        return "budget"
+    rivals = [other for other, _ in cheaper if other.priority <= own.priority]
+    equals = [other for other in rivals if other.priority == own.priority]
+    if not own.resident and any(other.resident for other in equals):
+        return "resident"
+    if context.held[victim].restarts and not all(context.held[other.name].restarts for other in equals):
+        return "final"
+    if rivals:
+        return "place"
+    return "priority" if cheaper else ""
+
+
+def is_uneven(
+    search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption | reasons.Rejection, context: EvictionContext
+) -> bool:
+    """Return whether the placement in a preemption plan violates the gang's spread or pod (anti-)affinity constraints."""
+    if isinstance(plan, reasons.Rejection) or not (gang.has_pod_rules or gang.companions):
+        return False
+    if not mixed_gangs.leaves_nodes(victim_search.without(search.snapshot, plan.victims), gang, plan.placement):
+        return True
+    return separate_roles.is_broken(search.snapshot.topology, gang, plan.placement, _staying(plan.victims, context))
+
+
+def preempt_evenly(
+    search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], context: EvictionContext
+) -> preemption.Preemption | reasons.Rejection:
+    """Choose victims for a gang with inter-pod constraints, such as topology spread.
+
+    The gang is first placed as if all candidates were gone. Victims are then chosen on exactly those nodes. If its
+    pods must share a label value, each value is searched instead, which makes use of its free nodes.
+    """
+    free, emptied = search.snapshot, victim_search.without(search.snapshot, weaker)
+    answer = separate_roles.place(search.on(emptied), gang, _staying(weaker, context))
+    if isinstance(answer, reasons.Rejection):
+        return answer
+    if on_one_value := [*_on_each_value(search, gang, weaker, context)]:
+        return min(on_one_value, key=lambda plan: loss(plan.victims, gang, context))
+    bound = spread_placement.bound_to(free.topology, gang, answer)
+    whole = mixed_gangs.with_roles(free, emptied, bound, answer)
+    plan = preemption.preempt(free, whole, search.score, weaker, search.tiers)
+    plan = preemption.with_quota(search, whole, weaker, plan, context.lacking(weaker))
+    if whole is not bound and isinstance(plan, preemption.Preemption):
+        plan = replace(plan, placement=followed_gangs.leaders(bound, plan.placement, search.score, search.tiers))
+    return reasons.Rejection(gang.name, reasons.Reason.SPREAD) if is_uneven(search, gang, plan, context) else plan
+
+
+def _on_each_value(
+    search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], context: EvictionContext
+) -> Iterator[preemption.Preemption]:
+    for confined in label_values.on_each_value(search.snapshot.topology, gang):
+        plan = preemption.preempt(search.snapshot, confined, search.score, weaker, search.tiers)
+        plan = preemption.with_quota(search, confined, weaker, plan, context.lacking(weaker))
+        if isinstance(plan, preemption.Preemption) and not is_uneven(search, gang, plan, context):
+            yield plan
+
+
+def _staying(leaving: Sequence[victim_search.Running], context: EvictionContext) -> list[holdings.Holding]:
+    names = {victim.gang.name for victim in leaving if not context.pods_left(victim)}
+    return [holding for holding in context.held if holding.gang.name not in names]

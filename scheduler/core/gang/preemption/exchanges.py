@@ -1,0 +1,124 @@
+"""Lets an owner reclaim a tenant's small covered jobs in place of that tenant's small borrowers.
+
+A quota covers the oldest jobs. In a stream of small jobs, every node soon runs one of them, and evicting only the
+borrowers would free no whole node. But such jobs are interchangeable: if a covered one is evicted, a borrower takes its
+place in the quota, and the tenant loses no more GPUs than it has borrowed.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field
+
+from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.preemption import covered_gangs
+from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
+from scheduler.core.gang.tenant_specs import ANY
+from scheduler.core.gang.tenants import quota_cover, quotas
+from scheduler.core.model import gangs
+from scheduler.core.placement.evictions import victim_search
+
+Victims = Sequence[victim_search.Running]
+
+
+@dataclass(eq=False)
+class Exchanges:
+    """The exchanges that are open to `owner`, a gang that its quota will cover. Valid while the state does not change."""
+
+    owner: gangs.Gang
+    context: EvictionContext
+    cover: covered_gangs.CoveredGangs
+    _successors: dict[str, list[gangs.Gang]] = field(default_factory=dict)
+
+    def allows(self, victim: holdings.Holding) -> bool:
+        """Return whether a covered job of another tenant may be exchanged, if it is the only victim."""
+        job = victim.counted()
+        if not (victim.may_leave and victim.restarts and quota_cover.can_borrow_instead(job)):
+            return False
+        milli = quotas.gpu_milli(job)
+        is_part_of_more = job.parents or any(role.followers for role in job.roles)
+        if is_part_of_more or milli >= quotas.least_milli(self.owner) or not self._is_small(victim):
+            return False
+        successors = (each for each in self._small_borrowers(job.tenant) if each.cover_priority >= job.cover_priority)
+        most = min(sum(map(quotas.gpu_milli, successors)), self.context.ledger.use.borrowed(job.tenant))
+        return milli - _unusable_milli([job]) <= most
+
+    def overdrawn(self, victims: Victims, exchanged: Collection[str]) -> str | None:
+        """Return a tenant that would lose a part of its guarantee if all `victims` were evicted, or None.
+
+        `exchanged` names the victims that need an exchange. Only their tenants are examined.
+        """
+        by_tenant = defaultdict[str, list[gangs.Gang]](list)
+        for name in sorted(each.gang.name for each in victims if each.gang.name in exchanged):
+            job = self.context.held[name].counted()
+            by_tenant[job.tenant].append(job)
+        for tenant, jobs in sorted(by_tenant.items()):
+            shortfall = max(self._lost_quota(tenant, victims), self._lacking_successors(tenant, victims, exchanged))
+            if shortfall > _unusable_milli(jobs):
+                return tenant
+        return None
+
+    def nodes_to_avoid(self, victims: Victims, exchanged: Collection[str], candidates: Victims) -> set[int]:
+        """Return the rows of the nodes that the next search should leave out, because these victims overdraw a tenant.
+
+        The tenant can afford some of the chosen nodes. The next one is too much, and so is any other node on which it
+        runs as much.
+        """
+        if (tenant := self.overdrawn(victims, exchanged)) is None:
+            return set()
+        on_node = defaultdict[int, list[victim_search.Running]](list)
+        for each in (each for each in victims if each.gang.tenant == tenant):
+            on_node[each.grants[0].node].append(each)
+        runs = Counter[int]()
+        for grant in victim_search.grants_of(each for each in candidates if each.gang.tenant == tenant):
+            runs[grant.node] += grant.gpu_milli
+        affordable: list[int] = []
+        for row in sorted(on_node, key=lambda row: (runs[row], row)):
+            if self.overdrawn([each for node in (*affordable, row) for each in on_node[node]], exchanged):
+                return {node for node, milli in runs.items() if milli >= runs[row]}.difference(affordable)
+            affordable.append(row)
+        return set(affordable[-1:])  # The losses of several tenants together overdraw their department.
+
+    def _is_small(self, holding: holdings.Holding) -> bool:
+        """Return whether a gang counts for less than a whole node."""
+        node_milli = self.context.node_gpus(holding.placement.grants[0].node) * quotas.WHOLE
+        return quotas.gpu_milli(holding.counted()) < node_milli
+
+    def _small_borrowers(self, tenant: str) -> list[gangs.Gang]:
+        if tenant not in self._successors:
+            every = self.context.held.of_tenant(tenant)
+            lasting = (each for each in every if not (each.ending or each.past_soft_or_idle_limit))
+            self._successors[tenant] = [
+                each.counted() for each in lasting if not self.cover.pods(each.gang) and self._is_small(each)
+            ]
+        return self._successors[tenant]
+
+    def _lost_quota(self, tenant: str, victims: Victims) -> int:
+        """Return the most milli-GPUs of a quota that would become unused, of the tenant or an ancestor of its own."""
+        before, after = self.context.ledger, self.context.ledger_without(victims)
+        return max(
+            min(before.use.of(name, model), before.tree[name].limit(model).nominal) - after.use.of(name, model)
+            for name in {tenant, *before.tree.sides(self.owner.tenant, tenant)[1]}
+            for model in {ANY, *before.tree[name].stated}
+        )
+
+    def _lacking_successors(self, tenant: str, victims: Victims, exchanged: Collection[str]) -> int:
+        """Return how many milli-GPUs of the exchanged jobs no borrower of the same or a higher priority would replace.
+
+        Such a job would preempt a lower priority of its tenant, and two jobs would lose their work.
+        """
+        balance = Counter[int]()
+        for each in self._small_borrowers(tenant):
+            balance[each.cover_priority] += quotas.gpu_milli(each)
+        counted = {*exchanged, *(each.name for each in self._small_borrowers(tenant))}
+        for before, stays in map(self.context.parted, victims):
+            if before.tenant == tenant and before.name in counted:
+                balance[before.cover_priority] -= quotas.gpu_milli(before) - (quotas.gpu_milli(stays) if stays else 0)
+        return max(-sum(balance[each] for each in balance if each >= least) for least in balance)
+
+
+def _unusable_milli(jobs: Iterable[gangs.Gang]) -> int:
+    """Return the largest rest of a quota that is less than a GPU, and holds none of some jobs.
+
+    Charges for blocked GPUs are rounded fractions, so such a rest remains even if a tenant has all its nodes.
+    """
+    return min(quotas.WHOLE, *map(quotas.gpu_milli, jobs)) - 1

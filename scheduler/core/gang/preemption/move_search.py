@@ -1,0 +1,42 @@
+"""Finds running gangs to move so that a waiting gang fits."""
+
+from collections.abc import Sequence
+
+from scheduler.core.gang.preemption import rights
+from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
+from scheduler.core.model import gangs
+from scheduler.core.placement import searches
+from scheduler.core.placement.evictions import defragmentation, victim_search
+
+MOST_MOVED = 16
+"""The maximum number of gangs that are moved for one waiting gang."""
+
+TRIALS = 400
+"""The maximum number of fit checks in one search for moves. They take tenths of a second on thousands of nodes."""
+
+SEARCH_REST_S = 30.0
+"""The delay before a failed search for moves is repeated for the same gang."""
+
+SEARCHES = 2
+"""The maximum number of searches for moves in one scheduling pass."""
+
+
+def find_moves(
+    search: searches.Search,
+    gang: gangs.Gang,
+    context: EvictionContext,
+    among: Sequence[victim_search.Running] | None = None,
+    restrict: defragmentation.Restriction | None = None,
+) -> defragmentation.Defragmentation | None:
+    """Find whole gangs to move to other nodes so that `gang` fits, or return None. They keep their current sizes.
+
+    The search is `among` the given gangs, or else among all that `gang` may move.
+    """
+    # Counts of GPUs have narrowed the given ones, but say nothing about a restriction.
+    trials = TRIALS if among is None or restrict else victim_search.NO_LIMIT
+    if among is None:
+        own = rights.Rights(gang, context)
+        able = (each for each in context.held if each.since <= context.before and own.may_move(each))
+        among = [context.running(context.ledger.on_same_models(each.counted())) for each in able]
+    plan = defragmentation.find_moves(search, gang, among, MOST_MOVED, trials, restrict)
+    return plan if isinstance(plan, defragmentation.Defragmentation) and plan.moves else None

@@ -1,0 +1,238 @@
+"""Revises a preemption so that its victims lose only the pods whose capacity is needed.
+
+The search among whole gangs settles the highest priority that has to yield. It is then repeated up to that priority,
+with each pod or segment of a divisible gang as a candidate of its own.
+"""
+
+import itertools
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from scheduler.core.gang.constraints import spread_placement
+from scheduler.core.gang.preemption import candidates, eviction_search
+from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
+from scheduler.core.model import gangs, reasons
+from scheduler.core.placement import engine, placements, searches
+from scheduler.core.placement.evictions import least_loss, preemption, spare_pods, victim_search
+from scheduler.core.placement.evictions.spare_pods import Divisible, Unit
+from scheduler.core.placement.evictions.victim_search import Running
+
+MOST_SHRUNK = 32
+"""The maximum number of gangs besides the first victims that are divided, lowest priority and cost per GPU first."""
+
+MOST_UNITS = 512
+"""No further gang is divided once there are this many units, since each is a candidate of its own."""
+
+SETTLED_S = 1.0
+"""The delay before preemption is retried when a victim's devices have changed in the same event."""
+
+ROUNDS = 3
+"""How often a search among pods is tried in each way, if it takes more from a gang than that can afford."""
+
+TIES = 1024
+"""The factor of lost work in a candidate's cost. What is added breaks ties: fewer pods, higher ranks, no whole gang."""
+
+COST_BITS = 22
+"""Lost work is scaled down to this many bits, so that sums of costs fit in the search's 64-bit integers."""
+
+Plan = preemption.Preemption
+
+
+def lessened(
+    search: searches.Search,
+    gang: gangs.Gang,
+    plan: Plan | reasons.Rejection,
+    weaker: Sequence[Running],
+    context: EvictionContext,
+) -> Plan | reasons.Rejection:
+    """Return the preemption that loses least if gangs can lose single pods, or `plan` if none is better.
+
+    A rejection can become a plan too, if a candidate that may lose only some pods has offered the wrong ones.
+    """
+    victims = plan.victims if isinstance(plan, Plan) else ()
+    if not (victims if isinstance(plan, Plan) else any(each.keeps for each in weaker)):
+        return plan
+    if not any(context.held[each.gang.name].can_shrink for each in weaker):
+        return plan
+    options = _Revision(search, gang, victims, weaker, context).better_plans()
+    if gang.has_pod_rules and isinstance(plan, Plan):  # The engine ignores such rules, but the plan's nodes meet them.
+        bound = spread_placement.bound_to(search.snapshot.topology, gang, plan.placement)
+        options = itertools.chain(options, _Revision(search, bound, victims, weaker, context).better_plans())
+    valid = (each for each in options if not eviction_search.is_uneven(search, gang, each, context))
+    return next((each for each in valid if candidates.is_fair(gang, each.victims, context)), plan)
+
+
+@dataclass(slots=True, eq=False)
+class _Revision:
+    """One search for smaller losses than those of the `first` victims."""
+
+    search: searches.Search
+    gang: gangs.Gang
+    first: Sequence[Running]
+    weaker: Sequence[Running]
+    context: EvictionContext
+    _importance: dict[str, float] = field(init=False)
+    _highest: float = field(init=False)
+    _quota: int = field(init=False)
+
+    def better_plans(self) -> Iterator[Plan]:
+        """Yield plans that lose no more than the first victims, best first."""
+        search, context = self.search, self.context
+        self._importance = {each.gang.name: context.importance(each.gang.name, self.gang) for each in self.weaker}
+        self._highest = max(self._importance[each.gang.name] for each in self.first or self.weaker)
+        self._quota = context.lacking(self.weaker)
+        options = [each for each in (*self._among_pods(), self._trimmed()) if each]
+        for victims in sorted(options, key=self._loss):
+            if self.first and (victims == list(self.first) or self._loss(victims) > self._loss(self.first)):
+                return
+            answer = engine.place(
+                victim_search.without(search.snapshot, victims), self.gang, search.score, search.tiers
+            )
+            if isinstance(answer, placements.Placement) and victim_search.quota(victims) >= self._quota:
+                yield Plan(tuple(victims), answer, sum(each.price for each in victims))
+
+    def _loss(self, victims: Sequence[Running]) -> tuple[int, ...]:
+        """Return the sort key of a set of victims: disruption budgets, costs, pods, and whole gangs."""
+        context = self.context
+        costs = [(each, context.cost_of(each)) for each in victims]
+        first = sum(self._decisive(each.gang.name, each, cost) for each, cost in costs)
+        pods = {each.gang.name: len(each.grants) for each in victims if each.keeps}
+        excess = context.shared.excess((each.gang.name for each in victims), pods)
+        return (
+            excess,
+            first,
+            sum(cost for _, cost in costs),
+            sum(len(each.grants) for each in victims),
+            len(victims) - len(pods),
+        )
+
+    def _decisive(self, name: str, part: Running, cost: int) -> int:
+        restarts = self.context.restarts_gpu_s(name, len(part.grants))
+        return eviction_search.decisive(cost, restarts, self._highest, self._importance[name])
+
+    def _least_decisive(self, victim: Running) -> int:
+        """Return a lower bound of `_decisive` for any loss of a candidate. Most cost more than all first victims."""
+        context, name = self.context, victim.gang.name
+        if not context.held[name].can_shrink:
+            return self._decisive(name, victim, context.cost_of(victim))
+        grants = context.held[name].placement.grants
+        pod = Running(victim.gang, (min(grants, key=lambda grant: grant.gpu_milli),))
+        work = context.work_gpu_s(name) * pod.weight // Running(victim.gang, grants).weight
+        return self._decisive(name, pod, work + context.restarts_gpu_s(name, 1))
+
+    def _trimmed(self) -> list[Running]:
+        """Return the first victims, each without the pods that need not go. The most important keep theirs first."""
+        victims, search = {each.gang.name: each for each in self.first}, self.search
+
+        def suffices(name: str, part: Running) -> bool:
+            leaving = list((victims | {name: part}).values())
+            free = victim_search.without(search.snapshot, leaving)
+            return victim_search.quota(leaving) >= self._quota and engine.fits(
+                free, self.gang, search.score, search.tiers
+            )
+
+        for victim in sorted(self.first, key=self._cheapest_first, reverse=True):
+            if divisible := self.context.divisible(victim):
+                victims[victim.gang.name] = divisible.least_loss(partial(suffices, victim.gang.name)) or victim
+        return list(victims.values())
+
+    def _cheapest_first(self, victim: Running) -> tuple[float, float, str]:
+        return self._importance[victim.gang.name], victim.price / victim.weight, victim.gang.name
+
+    def _among_pods(self) -> Iterator[list[Running]]:
+        """Yield choices among the units of divisible gangs and all other candidates. One that failed is empty.
+
+        The search knows no minimums. If it takes too much of a gang, that gang either offers less, or only its whole.
+        """
+        able = [each for each in self.weaker if self._importance[each.gang.name] <= self._highest]
+        excess, most, *_ = self._loss(self.first)
+        if self.first and not excess:
+            able = [each for each in able if self._least_decisive(each) <= most]
+        able = eviction_search.in_the_way(self.search.snapshot.topology, self.gang, able)
+        divided = self._divided([each for each in able if each.gang.preemptible])
+        whole = [each for each in able if each.gang.name not in divided and not each.broken]
+        for _ in range(ROUNDS if divided else 0):
+            victims, lost = self._choose(whole, divided, {name: list(each.units) for name, each in divided.items()})
+            overdrawn = [name for name, units in lost.items() if not divided[name].can_lose(units)]
+            if not overdrawn:
+                yield victims + [divided[name].losing(units) for name, units in lost.items()]
+                return
+            yield self._within_minimums(whole, divided)
+            whole += [each.whole for each in map(divided.pop, overdrawn) if each.may_end]
+            if not divided:
+                return
+
+    def _within_minimums(self, whole: Sequence[Running], divided: Mapping[str, Divisible]) -> list[Running]:
+        """Choose victims so that none of the `divided` gangs loses more than it can afford."""
+        offered = {name: _affordable_by_node(each) for name, each in divided.items()}
+        for _ in range(ROUNDS):
+            victims, lost = self._choose(whole, divided, offered)
+            overdrawn = [name for name, units in lost.items() if not divided[name].can_lose(units)]
+            if not overdrawn:
+                return victims + [divided[name].losing(units) for name, units in lost.items()]
+            for name in overdrawn:
+                offered[name] = divided[name].affordable(dict.fromkeys((*lost[name], *offered[name])))
+        return []
+
+    def _divided(self, able: Sequence[Running]) -> dict[str, Divisible]:
+        """Return the candidates that work on with fewer pods, each limited to what its disruption budgets allow."""
+        chosen, divided = {each.gang.name for each in self.first}, dict[str, Divisible]()
+        for victim in sorted(able, key=self._cheapest_first):
+            name = victim.gang.name
+            is_few = len(divided) < MOST_SHRUNK and sum(len(other.units) for other in divided.values()) < MOST_UNITS
+            each = self.context.divisible(victim) if name in chosen or is_few else None
+            if each is not None and not each.stalls:
+                spare = min(each.spare, self.context.shared.allowance(name))
+                divided[name] = replace(each, spare=spare, may_end=False) if victim.broken else each
+        return divided
+
+    def _choose(
+        self, whole: Sequence[Running], divided: Mapping[str, Divisible], offered: Mapping[str, list[Unit]]
+    ) -> tuple[list[Running], dict[str, list[Unit]]]:
+        """Return the cheapest of the `whole` candidates and of the `offered` units with which the gang fits."""
+        search, gang, context = self.search, self.gang, self.context
+        undivided = {each.gang.name: each for each in whole}
+        shift = max(0, max(map(context.cost_gpu_s, (*undivided, *divided))).bit_length() - COST_BITS)
+
+        def priced(name: str, part: Running, cost: int, tie: int) -> Running:
+            first = (self._decisive(name, part, cost) >> shift) * TIES + tie * (self._importance[name] == self._highest)
+            return replace(part, cost=first * eviction_search.IMPORTANT + (cost >> shift) * TIES + tie)
+
+        pool = [priced(name, each, context.cost_of(each), TIES - 1) for name, each in undivided.items()]
+        units: dict[str, tuple[str, Unit]] = {}
+        for name, each in divided.items():
+            for unit, part in _as_candidates(each, offered[name], context.work_gpu_s(name)):
+                tie = TIES - 2 - spare_pods.share(TIES // 4, unit.ranks.start, len(each.whole.grants))
+                units[part.gang.name] = name, unit
+                pool.append(priced(name, part, part.cost + context.restarts_gpu_s(name, len(part.grants)), tie))
+        plan = preemption.preempt(search.snapshot, gang, search.score, pool, search.tiers)
+        plan = preemption.with_quota(search, gang, pool, plan, self._quota)
+        if not (isinstance(plan, Plan) and plan.victims):
+            return [], {}
+        plan = least_loss.least(search, gang, pool, plan, least_loss.TRIALS, self._quota)
+        chosen, lost = {each.gang.name for each in plan.victims}, defaultdict(list)
+        for name, unit in (owned for key, owned in units.items() if key in chosen):
+            lost[name].append(unit)
+        return [each for name, each in undivided.items() if name in chosen], lost
+
+
+def _affordable_by_node(victim: Divisible) -> list[Unit]:
+    """Return the units to offer first: on each node, as many as the gang could lose if it lost no others."""
+    on_node = defaultdict(list)
+    for unit in victim.units:
+        on_node[victim.whole.grants[unit.ranks.start].node].append(unit)
+    able = {unit for some in on_node.values() for unit in (some if victim.can_lose(some) else victim.affordable(some))}
+    able.update(victim.affordable(victim.units) if any(each.optional for each in victim.minimums) else ())
+    return [unit for unit in victim.units if unit in able]
+
+
+def _as_candidates(victim: Divisible, units: Sequence[Unit], cost: int) -> Iterator[tuple[Unit, Running]]:
+    """Yield each unit as a candidate with a name of its own, and with its share of the gang's `cost` and quota."""
+    whole, weight = victim.whole, victim.whole.weight
+    for unit in units:
+        gang = gangs.Gang(f"{whole.gang.name} {unit.ranks.start}", whole.gang.roles[:1], priority=whole.gang.priority)
+        part = Running(gang, whole.grants[unit.ranks.start : unit.ranks.stop])
+        own_cost, quota = (spare_pods.share(amount, part.weight, weight) for amount in (cost, whole.quota))
+        yield unit, replace(part, cost=own_cost, quota=quota)

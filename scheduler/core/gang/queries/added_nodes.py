@@ -1,0 +1,75 @@
+"""What follows for a gang from the nodes that an autoscaler can add."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import replace
+
+from scheduler.core.gang.parts.node_supplies import NodeGroup
+from scheduler.core.gang.state_views import StateView
+from scheduler.core.gang.tenants import cluster_models
+from scheduler.core.model import gangs, requests
+from scheduler.core.placement import placements
+from scheduler.core.placement.feasibility import node_capacity
+from scheduler.core.snapshot import snapshots
+
+
+def are_possible(state: StateView, gang: gangs.Gang) -> bool:
+    """Return whether an autoscaler may add nodes for all roles of a gang."""
+    supply = state.supply
+    return supply.autoscaled and not (supply.full and any(supply.is_full(NodeGroup.of(pod)) for pod in _pods(gang)))
+
+
+def are_awaited(state: StateView, pending: gangs.Gang) -> bool:
+    """Return whether a gang waits for new nodes before it evicts another tenant's gangs. `pending` has its new pods.
+
+    An autoscaled cluster is always full, and the victims would only request the same nodes.
+    """
+    if not are_possible(state, pending) or is_exempt(state, pending.name):
+        return False
+    supply = state.supply
+    return not (any(each.fits for each in supply.full) and any(map(supply.is_full, requested_groups(state, pending))))
+
+
+def is_exempt(state: StateView, name: str) -> bool:
+    """Return whether a gang has stopped waiting for nodes, unlike its equals. One whose victims have notice has."""
+    notices = state.notices
+    return state.supply.autoscaled and (
+        name in notices.postponed or name in notices.earlier or name in state.supply.unserved
+    )
+
+
+def requested_groups(state: StateView, pending: gangs.Gang) -> dict[NodeGroup, int]:
+    """Return the groups in which some pods lack nodes, or else all their groups with `NodeGroup.fits`.
+
+    Each comes with the devices that a new node must have at least.
+    """
+    lacking = list(lacking_pods(state, state.snapshot, pending))
+    pods = sorted(lacking or _pods(pending), key=lambda pod: -pod.gpus)
+    return {replace(NodeGroup.of(pod), fits=not lacking): max(1, pod.gpus) for pod in pods}
+
+
+def lacking_pods(state: StateView, free: snapshots.Snapshot, pending: gangs.Gang) -> Iterator[requests.PodRequest]:
+    """Yield the requests of which not all pods fit in `free`, even if each could take any node."""
+    for pod, count in _pods(pending).items():
+        if node_capacity.pods_at_most(free, pod, state.scoring.demand).sum() < count:
+            yield pod
+
+
+def are_in(state: StateView, placement: placements.Placement) -> bool:
+    """Return whether a placement has nodes of a kind that the autoscaler adds.
+
+    A gang declines no such placement: the autoscaler takes it for enough, and keeps its nodes for the pending pods.
+    """
+    models = state.supply.elastic_models
+    return bool(models) and any(
+        model in models for model, _ in cluster_models.held(state.scoring.topology, placement.grants)
+    )
+
+
+def _pods(gang: gangs.Gang) -> Counter[requests.PodRequest]:
+    """Count a gang's pods with devices by their requests."""
+    pods = Counter[requests.PodRequest]()
+    for role in gang.roles:
+        if role.request.gpus or role.request.accelerators:
+            pods[role.request] += role.count
+    return pods

@@ -1,0 +1,107 @@
+"""EASY backfill: estimates when the head of the queue starts, and which gangs can run first without delaying it.
+
+Source: Lifka, "The ANL/IBM SP scheduling system" (JSSPP 1995); Mu'alem and Feitelson (TPDS 2001). Those papers count
+processors. Here the placement engine decides whether a gang fits, from topology and devices.
+"""
+
+import math
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from scheduler.core.gang.state_views import StateView
+from scheduler.core.model import gangs
+from scheduler.core.placement import bandwidths, engine, placements, scorings
+from scheduler.core.snapshot import bulk, snapshots
+
+NEAR_ENDS = 15
+"""The search for a start time first looks this many ends ahead."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Shadow:
+    """The backfill reservation of the gang at the head of the queue.
+
+    `time` is its expected start, infinite if too few running gangs declare a run time. `at_start` is the capacity that
+    will be free then, if no other gang starts.
+    """
+
+    head: gangs.Gang
+    time: float
+    at_start: snapshots.Snapshot
+
+
+def shadow(
+    snapshot: snapshots.Snapshot,
+    head: gangs.Gang,
+    running: Iterable[tuple[float, Sequence[snapshots.Grant]]],
+    scored: scorings.Scoring,
+    tiers: bandwidths.Tiers,
+) -> Shadow:
+    """Compute the earliest time at which enough running gangs have finished for the head of the queue to fit.
+
+    `running` has the expected end time (infinite if undeclared) and the grants of each running gang. A binary search
+    over the end times is valid because more free capacity never prevents a fit.
+    """
+    ends = sorted((end for end in running if end[0] < math.inf), key=lambda end: end[0])
+    low, high = 0, len(ends)
+    before_low, with_high = snapshot.copy(), None
+    while low < high:
+        # In a large cluster one of the first ends usually suffices, and freeing half of all gangs is slow.
+        middle = min((low + high) // 2, 4 * low + NEAR_ENDS)
+        trial = _released(before_low, ends[low : middle + 1])
+        if engine.fits(trial, head, scored, tiers):
+            high, with_high = middle, trial
+        else:
+            low, before_low = middle + 1, trial
+    if with_high is None:
+        return Shadow(head, math.inf, before_low)
+    return Shadow(head, ends[high][0], with_high)
+
+
+@dataclass(slots=True, eq=False)
+class Candidate:
+    """A cached backfill placement for gangs with identical requests, valid for one pass and one queue head.
+
+    `version` is the version of the snapshot that it was computed on, so any start invalidates it. `harmless` is whether
+    the head can start on time even if this gang is still running, or None until that is computed.
+    """
+
+    version: int
+    placement: placements.Placement
+    harmless: bool | None = None
+
+
+def admit(state: StateView, gang: gangs.Gang, candidate: Candidate, ahead: Shadow) -> bool:
+    """Return whether a gang can start without delaying the head of the queue, and count it in `ahead` if so."""
+    is_admitted = may_admit(state, gang, candidate, ahead)
+    if is_admitted and not _ends_before(state, gang, ahead):
+        bulk.take_all(ahead.at_start, candidate.placement.grants)
+    return is_admitted
+
+
+def may_admit(state: StateView, gang: gangs.Gang, candidate: Candidate, ahead: Shadow) -> bool:
+    if _ends_before(state, gang, ahead):
+        return True
+    if candidate.harmless is None:
+        candidate.harmless = beside(ahead, candidate.placement, state.scoring, state.tiers)
+    return candidate.harmless
+
+
+def _ends_before(state: StateView, gang: gangs.Gang, ahead: Shadow) -> bool:
+    return state.now + (gang.expected_s or math.inf) <= ahead.time
+
+
+def beside(ahead: Shadow, placement: placements.Placement, scored: scorings.Scoring, tiers: bandwidths.Tiers) -> bool:
+    """Return whether the head of the queue still fits at its expected start time if `placement` is allocated too."""
+    trial = ahead.at_start.copy()
+    bulk.take_all(trial, placement.grants)
+    return engine.fits(trial, ahead.head, scored, tiers)
+
+
+def _released(
+    snapshot: snapshots.Snapshot, ends: Sequence[tuple[float, Sequence[snapshots.Grant]]]
+) -> snapshots.Snapshot:
+    """Return a copy of the free-capacity snapshot in which the pod allocations listed in `ends` are freed."""
+    later = snapshot.copy()
+    bulk.release_all(later, [grant for _, grants in ends for grant in grants])
+    return later

@@ -1,0 +1,95 @@
+"""Whether the devices that an eviction frees would go to pods that wait in kube-scheduler's queue.
+
+Nothing reserves a device plugin's devices, and a gang is ungated only when all of its devices are free. So a pod without
+the gate always comes first.
+
+Some pending pods do not compete: those of a lower priority, unless they count against another tenant's quota; those of
+another scheduler's gang; and those that may stay pending beside free GPUs, for a volume, a claim or a rule between pods.
+A gang that has waited long enough reclaims its quota even so, if borrowers hold enough for it and for the pending pods.
+"""
+
+from collections.abc import Iterator, Sequence
+
+import numpy as np
+
+from scheduler.core.gang import state_views
+from scheduler.core.gang.parts import queues
+from scheduler.core.gang.parts.disruption_limits import Competitor
+from scheduler.core.model import gangs
+from scheduler.core.placement.feasibility import node_capacity
+from scheduler.core.snapshot import bulk, snapshots
+
+Grants = Sequence[snapshots.Grant]
+
+PATIENCE_S = 300.0
+"""How long a gang waits before it reclaims despite competitors. Otherwise one pending pod would void every guarantee."""
+
+SPARE_NODES = 32
+"""On how many further nodes such a gang looks for borrowers, in case that competitors take the first ones."""
+
+
+def of(state: state_views.StateView, gang: gangs.Gang) -> Iterator[tuple[Competitor, set[str]]]:
+    """Yield the competitors of a gang, each with the nodes on which both could run."""
+    fleet = state.scoring.topology
+    for each in _ahead_of(state, gang):
+        both = (_slots(state, node_capacity.empty_fleet(fleet), each) > 0) & state.usable(gang).nodes
+        if nodes := {fleet.nodes[row].name for row in np.flatnonzero(both & state.snapshot.up).tolist()}:
+            yield each, nodes
+
+
+def has_waited(state: state_views.StateView, entry: queues.Waiting | None) -> bool:
+    return bool(state.disruptions.competitors) and entry is not None and entry.since + PATIENCE_S <= state.now
+
+
+def wanted_nodes(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+    return {node for _, nodes in of(state, gang) for node in nodes}
+
+
+def lost_nodes(state: state_views.StateView, gang: gangs.Gang, freed: Grants, needed: Grants) -> set[str]:
+    """Return the nodes on which competitors would take what a gang has `needed`, once its victims have `freed` it.
+
+    There are none if the victims free enough for both, whichever nodes kube-scheduler chooses.
+    """
+    if not (freed and (ahead := _ahead_of(state, gang))):
+        return set()
+    after, rows = state.capacity.open_soon(gang, freed), {grant.node for grant in needed}
+    opened, contested, coming = rows.intersection(grant.node for grant in freed), set[int](), []
+    for each in ahead:
+        if own := opened.intersection(np.flatnonzero(_slots(state, after, each)).tolist()):
+            contested |= own
+            coming.append(each)
+    if not coming:
+        return set()
+    pods = sum(each.count for each in coming)
+    if (rest := _with(after, needed)) is not None:
+        beside = np.minimum.reduce([_slots(state, rest, each) for each in coming])
+        contested = {row for row in contested if beside[row] < pods}
+    gpus, usable = np.bitwise_count(after.free_mask), state.usable(gang).nodes & after.up
+    most = max([1, *(int(gpus[row]) for row in contested)])
+    spare = [row for row in {grant.node for grant in freed} - rows if usable[row] and gpus[row] >= most]
+    # A pod that is too large for the gang's nodes can still take a spare one.
+    pods += sum(each.count for each in ahead if each not in coming and _slots(state, after, each)[spare].any())
+    return set() if len(spare) >= pods else {after.topology.nodes[row].name for row in contested}
+
+
+def _ahead_of(state: state_views.StateView, gang: gangs.Gang) -> list[Competitor]:
+    """Leave out the gang's own pods, and those that kube-scheduler would preempt for it. A quota may protect them."""
+
+    def yields(each: Competitor) -> bool:
+        is_weaker = state.config.preempt and gang.preempts and each.priority < gang.kube_preempts_below
+        return is_weaker and (each.tenant in ("", gang.tenant) or not state.ledger.quotas)
+
+    return [each for each in state.disruptions.competitors if each.gang != gang.name and not yields(each)]
+
+
+def _slots(state: state_views.StateView, free: snapshots.Snapshot, competitor: Competitor) -> node_capacity.Counts:
+    return node_capacity.pods_at_most(free, competitor.request, state.scoring.demand)
+
+
+def _with(free: snapshots.Snapshot, grants: Grants) -> snapshots.Snapshot | None:
+    rest = free.copy()
+    try:
+        bulk.take_all(rest, grants)
+    except snapshots.InvariantError:
+        return None
+    return rest

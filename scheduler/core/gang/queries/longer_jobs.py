@@ -1,0 +1,146 @@
+"""Which resumable jobs yield to a waiting job because they have much longer to run.
+
+No order of the queue helps a short job while long ones hold the nodes. So, as its last kind of preemption, a job that
+has never been evicted may preempt resumable jobs of its priority or below that have had their undisturbed time, and
+that belong to its tenant or borrow. The victims have been evicted then, so they displace nobody in turn.
+They starve at once instead, so that jobs which could not have displaced them do not take the freed GPUs.
+"""
+
+import math
+from dataclasses import dataclass, field
+from functools import cached_property
+
+from scheduler.core.gang import state_views
+from scheduler.core.gang.parts import deadlines, holdings, queues
+from scheduler.core.gang.preemption import covered_gangs, kueue_policies
+from scheduler.core.gang.queries import added_nodes, gang_times, resumable_gangs
+from scheduler.core.model import gangs
+
+TIMES_AS_LONG = 3
+"""How many times the waiting job's run time a victim must have left.
+
+That run time is rounded up to a power of two, so that equal gangs share one search. The true factor is thus between
+three and six.
+"""
+
+UNDISTURBED_S = 3600.0
+"""How long a job runs after each start before it yields, so that its restarts cost it only a small part of its time."""
+
+TIMES_AS_LARGE = 8
+"""Up to how many times the waiting job's GPUs `UNDISTURBED_S` holds, as for one usual node against one GPU.
+
+Beyond that, the time grows in proportion to the victim's size, as does the work that its restart loses.
+"""
+
+
+@dataclass(eq=False)
+class LongerJobs:
+    """The running jobs that yield to waiting ones. Answers are computed on demand, and hold until the state changes."""
+
+    state: state_views.StateView
+    _longest_s: dict[str, float] = field(default_factory=dict)
+
+    def yields_to(self, gang: gangs.Gang, victim: holdings.Holding, at: float = -math.inf) -> bool:
+        """Return whether a running job yields to a waiting gang now, or will `at` a later time if nothing changes."""
+        state = self.state
+        if not victim.resumable or (entry := state.queue.waiting.get(gang.name)) is None:
+            return False
+        if not (may_displace(state, entry) and resumable_gangs.gives_way(state, victim.gang, entry.gang)):
+            return False
+        if max(at, state.now) < _undisturbed_until(victim, entry.gang.gpus):
+            return False
+        if self._left_s(victim, max(at, state.now)) < TIMES_AS_LONG * entry.shape.lasts_s:
+            return False
+        return self._is_open_to(gang.tenant, victim.gang) and not _awaits_nodes(state, entry)
+
+    def may_yield_to(self, entry: queues.Waiting) -> bool:
+        """Return False only if no job yields to a waiting gang, or to any gang with the same request and run time."""
+        if not (entry.shape.lasts_s and self._able):
+            return False
+        if (tenant := entry.gang.tenant) not in self._longest_s:
+            open_to_it = (left_s for left_s, gang in self._able if self._is_open_to(tenant, gang))
+            self._longest_s[tenant] = next(open_to_it, 0.0)
+        return self._longest_s[tenant] >= TIMES_AS_LONG * entry.shape.lasts_s
+
+    @cached_property
+    def _able(self) -> list[tuple[float, gangs.Gang]]:
+        """The jobs that may be restarted now, each after its remaining run time, the longest first."""
+        every = (self.state.held[name] for name in self.state.held.resumable)
+        able = ((left_s, each.gang) for each in every if (left_s := self._left_s(each, self.state.now)))
+        return sorted(able, key=lambda each: -each[0])
+
+    def _left_s(self, victim: holdings.Holding, at: float) -> float:
+        """Return a job's expected remaining run time at some time, or 0 if it may not be restarted then."""
+        state = self.state
+        if at < victim.started_at + UNDISTURBED_S or not resumable_gangs.may_restart(state, victim):
+            return 0.0
+        return gang_times.left_s(state, victim.gang, victim.ran_s(at))
+
+    def _is_open_to(self, tenant: str, victim: gangs.Gang) -> bool:
+        """Return whether a job is a tenant's own, or only has a loan. A nearly covered job would reclaim at once."""
+        ledger = self.state.ledger
+        if not ledger.quotas or victim.tenant == tenant:
+            return True
+        return ledger.is_borrowed(victim, tenant) and not self._cover.nearly_covered_pods(victim)
+
+    @cached_property
+    def _cover(self) -> covered_gangs.CoveredGangs:
+        return covered_gangs.CoveredGangs(self.state.held, self.state.ledger, self.state.records.hidden)
+
+
+def may_displace(state: state_views.StateView, entry: queues.Waiting) -> bool:
+    """Return whether a waiting gang is a job with an expected end that Muster has never evicted."""
+    gang = entry.gang
+    has_end = 0 < entry.shape.lasts_s < deadlines.NO_END_S and not (gang.serves or gang.resident)
+    return has_end and not (gang.keeps_order or state.records.of(gang.name).was_evicted)
+
+
+def yielding_times(state: state_views.StateView, gang: gangs.Gang) -> dict[str, float]:
+    """Return the jobs that yield to a waiting gang now or at the end of their undisturbed time, each with that time."""
+    entry, longer = state.queue.waiting.get(gang.name), LongerJobs(state)
+    if entry is None or not may_displace(state, entry):
+        return {}
+    gpus = entry.gang.gpus
+    times = {name: max(state.now, _undisturbed_until(state.held[name], gpus)) for name in state.held.resumable}
+    allowed = (name for name in times if kueue_policies.allows(gang, state.held[name].gang))
+    return {name: times[name] for name in allowed if longer.yields_to(gang, state.held[name], times[name])}
+
+
+def _undisturbed_until(job: holdings.Holding, gpus: int) -> float:
+    """Return from when a job yields to a gang of so many GPUs. An elastic job gives up its surplus pod by pod."""
+    least = job.gang.gpus * job.gang.minimum / job.gang.size
+    return job.started_at + UNDISTURBED_S * max(1.0, least / (TIMES_AS_LARGE * max(1, gpus)))
+
+
+def _awaits_nodes(state: state_views.StateView, entry: queues.Waiting) -> bool:
+    """Return whether an autoscaler may add nodes for a gang. Its victims would only request the same nodes."""
+    return state.supply.autoscaled and state.ledger.allows(entry.gang) and added_nodes.are_awaited(state, entry.gang)
+
+
+def next_review(state: state_views.StateView) -> float:
+    """Return the first time at which a job may come to yield although nothing has happened, or infinity."""
+    if not (state.config.preempt and state.held.resumable and state.config.rules.by_deadline):
+        return math.inf
+    shapes = [each for each in state.queue.shapes.values() if 0 < each.lasts_s < deadlines.NO_END_S]
+    needs_s = [float(TIMES_AS_LONG * lasts_s) for lasts_s in {each.lasts_s for each in shapes}]
+    sizes = {first.gang.gpus for each in shapes if (first := each.head())}
+    running = (state.held[name] for name in state.held.resumable) if needs_s else ()
+    return min((_next_review_of(state, each, needs_s, sizes) for each in running), default=math.inf)
+
+
+def _next_review_of(
+    state: state_views.StateView, job: holdings.Holding, needs_s: list[float], sizes: set[int]
+) -> float:
+    """Return when a job's undisturbed time ends for one of the waiting `sizes`, or its remaining time next grows.
+
+    It grows whenever the job outlasts one of the runs that predict it, and after the last of them it equals the time
+    that the job has run; see `RunTimes.expected_s`. A second is added against rounding errors.
+    """
+    ends = [_undisturbed_until(job, gpus) for gpus in sizes]
+    next_end = min((each for each in ends if each > state.now), default=math.inf)
+    if all(each > state.now for each in ends):
+        return next_end
+    ran_s = job.ran_s(state.now)
+    steps_s = [each for each in state.runs.nearest(job.gang) or () if each > ran_s] or needs_s
+    later_s = (each for each in (*steps_s, gang_times.endless_after_s(job.gang)) if each > ran_s)
+    return min(next_end, job.started_at + min(later_s, default=math.inf) + 1)

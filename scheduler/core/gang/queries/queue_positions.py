@@ -1,0 +1,88 @@
+"""Numbers the waiting gangs by walking the queue as a scheduling pass does.
+
+With quotas there is no fixed order: each start uses its tenant's quota and raises its share, which moves that tenant's
+other gangs back. A position therefore assumes that the gangs ahead start, at their minimum size and as far as their own
+limits allow.
+"""
+
+from collections import Counter, deque
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from scheduler.core.gang import state_views
+from scheduler.core.gang.parts import queues
+from scheduler.core.gang.queries import queue_order
+from scheduler.core.gang.tenants import quotas
+
+ROUNDS = 8
+"""The most rounds in which gangs are deferred. Hardly any queue needs more than two."""
+
+
+class Position(NamedTuple):
+    """A gang's position, counted from 1, and whether it has to borrow quota when its turn comes.
+
+    Of the gangs ahead, `higher` have a higher priority. If it borrows, `owners` of its priority do not, and `fairer`
+    borrow for other tenants and go first by fair share.
+    """
+
+    name: str
+    number: int
+    borrows: bool
+    higher: int
+    owners: int
+    fairer: int
+
+
+@dataclass(frozen=True, slots=True)
+class _Trial:
+    ledger: quotas.Ledger
+    now: float
+
+
+def of(state: state_views.StateView, now: float) -> Iterator[Position]:
+    """Return the positions, the first one first. The iterator works on copies, so another thread may read it."""
+    trial, entries = _Trial(state.ledger.copy(), max(now, state.now)), list(state.queue.in_order())
+    in_turn = _in_rounds if state.config.rules.is_strict else queue_order.in_turn
+    return _numbered(trial, in_turn(trial, entries))
+
+
+def _in_rounds(trial: _Trial, entries: list[queues.Waiting]) -> Iterator[queues.Waiting]:
+    """Walk as mode ``fifo`` does. Quota is reserved for each tenant's first gang, so later ones await the next round."""
+    for _ in range(ROUNDS):
+        lines: dict[str, deque[queues.Waiting]] = {}
+        for entry in entries:
+            lines.setdefault(entry.gang.tenant, deque()).append(entry)
+        for entry in queue_order.in_turn(trial, entries):
+            if entry is lines[entry.gang.tenant][0]:
+                yield lines[entry.gang.tenant].popleft()
+        deferred = {entry for line in lines.values() for entry in line}
+        entries = [entry for entry in entries if entry in deferred]
+    yield from queue_order.in_turn(trial, entries)
+
+
+def _numbered(trial: _Trial, in_turn: Iterator[queues.Waiting]) -> Iterator[Position]:
+    ahead, owners, borrowers = Counter[int](), Counter[int](), Counter[tuple[int, str]]()
+    for number, entry in enumerate(in_turn, 1):
+        gang, key, priority = entry.gang, entry.key, entry.gang.priority
+        higher = sum(count for other, count in ahead.items() if other > priority)
+        if queue_order.standing(trial, gang, key) > key:
+            others = ahead[priority] - owners[priority] - borrowers[priority, gang.tenant]
+            yield Position(
+                gang.name, number, True, higher, owners[priority], others if trial.ledger.tree.has_tenant_objects else 0
+            )
+            borrowers[priority, gang.tenant] += 1
+        else:
+            yield Position(gang.name, number, False, higher, 0, 0)
+            owners[priority] += 1
+        ahead[priority] += 1
+        _assume_start(trial, entry)
+
+
+def _assume_start(trial: _Trial, entry: queues.Waiting) -> None:
+    ledger, gang = trial.ledger, entry.gang
+    if not ledger.quotas:
+        return
+    if ledger.is_within_limits(gang):
+        model = ledger.dearest_model(gang) if ledger.tree.has_tenant_objects else ""
+        ledger.book(quotas.minimum(gang), +1, trial.now, ((model, 1),) if model else ())

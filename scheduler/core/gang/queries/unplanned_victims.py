@@ -1,0 +1,144 @@
+"""Which unplanned pods with a device plugin's devices a gang may be placed over, so that kube-scheduler preempts them.
+
+Muster chooses only the node. There, kube-scheduler removes all pods of a lower priority, and puts back those that still
+fit: first those that a disruption budget protects, then the others by descending priority (`SelectVictimsOnNode`). So a
+pod counts as a victim only if it comes after every pod that has to stay.
+"""
+
+import bisect
+import math
+from collections.abc import Callable, Collection, Iterable, Iterator, Set
+
+from scheduler.core.gang.capacity import foreign_pods
+from scheduler.core.gang.preemption import rights
+from scheduler.core.gang.queries.trials import Trial
+from scheduler.core.gang.state_views import StateView
+from scheduler.core.model import gangs
+from scheduler.core.placement import placements
+from scheduler.core.snapshot import node_masks, snapshots
+
+TRIALS = 32
+"""How many of a placement's victims are checked singly for whether the gang needs them."""
+
+
+def are_possible(state: StateView, gang: gangs.Gang) -> bool:
+    return state.config.preempt and gang.preempts and state.foreign.least_on_plugins < gang.kube_preempts_below
+
+
+def candidates(state: StateView, gang: gangs.Gang, evicted: Collection[snapshots.Grant] = ()) -> dict[str, int]:
+    """Return the possible victims with their priorities, once the planned pods with the grants `evicted` are gone.
+
+    Pods without devices on the same nodes are included, because the gang may need their CPUs too.
+    """
+    if not are_possible(state, gang):
+        return {}
+    foreign, fleet, below = state.foreign, state.scoring.topology, gang.kube_preempts_below
+    nodes = {foreign.node_of(holder) for holder, pod in foreign.on_plugins.items() if pod.priority < below}
+    usable, covered = node_masks.of_any_pod(fleet, gang).both, of_other_tenants(state, gang)
+    own = (node for node in sorted(nodes) if node in fleet.row and usable[fleet.row[node]])
+    return dict(each for node in own for each in _on_node(state, gang, node, covered, evicted))
+
+
+def unmanaged(state: StateView, gang: gangs.Gang) -> set[str]:
+    """Return the possible victims that belong to no hidden gang. A reservation can count on their devices."""
+    able = set(candidates(state, gang))
+    return able and able.difference(*(each.holders for each in state.records.hidden.values()))
+
+
+def of_other_tenants(state: StateView, gang: gangs.Gang) -> set[str]:
+    """Return the holders that count against other tenants, except for placeholders and what the gang may reclaim."""
+    ledger = state.ledger
+    if not (ledger.quotas and state.records.hidden):
+        return set()
+    own = rights.Rights(gang, state.eviction_context(state.now))
+    return {
+        holder for each in state.records.hidden.values() if not own.over_hidden(each.gang) for holder in each.holders
+    }
+
+
+def _on_node(
+    state: StateView, gang: gangs.Gang, node: str, covered: Set[str], evicted: Collection[snapshots.Grant]
+) -> Iterator[tuple[str, int]]:
+    foreign, row = state.foreign, state.scoring.topology.row[node]
+    staying = [
+        each.gang.kube_priority
+        for each in state.held.on_node(row)
+        if each.gang.name != gang.name
+        and any(grant.node == row and grant not in evicted for grant in each.placement.grants)
+    ]
+    able: list[tuple[str, foreign_pods.Preemptible, int]] = []
+    for holder, pod in foreign.running_on(node):
+        # The budgets of pods without devices are not tracked.
+        own = foreign.on_plugins.get(holder) if pod.yields is None else foreign_pods.Preemptible(pod.yields, True)
+        if own is None:
+            if pod.wanted.mask or pod.wanted.accelerators:
+                return  # It is stuck, or belongs to a gang that is not adopted yet.
+        elif holder in covered or foreign.members.get(holder, "") in state.held:
+            staying.append(own.priority)
+        elif own.priority < gang.kube_preempts_below:
+            able.append((holder, own, pod.wanted.mask.bit_count()))
+    lowest, beside = min(staying, default=math.inf), int(state.scoring.topology.gpus[row]) - _pod_gpus(gang)
+    is_safe = lowest >= max(gang.kube_priority, gang.top_priority or gang.kube_priority)
+    for holder, own, gpus in able:
+        # A pod that cannot share the node with one of the gang is never put back.
+        if is_safe or gpus > beside or (own.priority < lowest and not own.has_budget):
+            yield holder, own.priority
+
+
+def _pod_gpus(gang: gangs.Gang) -> int:
+    return min(pod.gpus for role in gang.roles for pod in (role.request, *role.request.alternatives))
+
+
+def fewest(
+    state: StateView, gang: gangs.Gang, attempt: Callable[[StateView], object], below: float = math.inf
+) -> frozenset[str]:
+    """Return as few pods of as low a priority as possible over which a gang fits, and the terminating pods.
+
+    `attempt` places it in a trial. The result is empty if victims `below` that priority do not help, or are not needed.
+    """
+    foreign = state.foreign
+    able = {holder: priority for holder, priority in candidates(state, gang).items() if priority < below}
+
+    def without(gone: Iterable[str], pods: int) -> placements.Placement | None:
+        answer = attempt(Trial(state, gone_pods=frozenset({*gone, *foreign.ending})).view)
+        return answer if isinstance(answer, placements.Placement) and len(answer.grants) >= pods else None
+
+    if not able or (best := without(able, 1)) is None or without((), pods := len(best.grants)):
+        return frozenset()
+
+    def needed_of(offered: list[str]) -> list[str]:
+        nodes = set(state.capacity.nodes_of((without(offered, pods) or best).grants))
+        there = [holder for holder in offered if foreign.node_of(holder) in nodes]
+        needed = there if without(there, pods) else offered  # Its followers may need other nodes.
+        for spared in needed[::-1][:TRIALS]:
+            if without(fewer := [holder for holder in needed if holder != spared], pods):
+                needed = fewer
+        return needed
+
+    order = list(costs := _cheapest_first(state, gang, able))
+    count = bisect.bisect(range(len(order)), False, lo=1, key=lambda count: bool(without(order[:count], pods)))
+    # Among victims of equal cost, the gang's preferences decide.
+    with_equals = bisect.bisect(order, costs[order[count - 1]], key=costs.__getitem__)
+    choices = (needed_of(order[:end]) for end in dict.fromkeys((with_equals, count)))
+    return frozenset(min(choices, key=lambda some: [costs[holder] for holder in some][::-1])) | foreign.ending
+
+
+def _cheapest_first(state: StateView, gang: gangs.Gang, able: dict[str, int]) -> dict[str, tuple[int, int, int]]:
+    """Sort victims by their cost: their priority, then how many pods and GPUs their node loses for one more pod of the gang."""
+    need, free = max(1, _pod_gpus(gang)), state.capacity.open_soon(gang)
+    keys: dict[str, tuple[int, int, int, str, int, str]] = {}
+    for node in set(map(state.foreign.node_of, able)):
+        sizes = {
+            holder: pod.wanted.mask.bit_count() for holder, pod in state.foreign.running_on(node) if holder in able
+        }
+        lacking = need - int(free.free_mask[free.topology.row[node]]).bit_count() % need
+        largest = max(1, *sizes.values())
+        cost = math.ceil(lacking / largest), largest, node
+        keys |= {holder: (able[holder], *cost, -gpus, holder) for holder, gpus in sizes.items()}
+    return {key[-1]: key[:3] for key in sorted(keys.values())}
+
+
+def in_the_way(state: StateView, gang: gangs.Gang, nodes: Iterable[str]) -> set[str]:
+    """Return the possible victims on those nodes of a placed gang where kube-scheduler has to preempt for it."""
+    full = set(filter(state.foreign.lacks_devices, nodes))
+    return {holder for holder in candidates(state, gang) if state.foreign.node_of(holder) in full} if full else set()

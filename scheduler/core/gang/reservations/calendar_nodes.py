@@ -1,0 +1,140 @@
+"""Chooses the nodes of an advance reservation, or finds why it can't have any.
+
+A booking of a number of GPUs prefers nodes on which it evicts nobody. Next it takes those of jobs, then those with the
+fewest replicas of services, then those of protected gangs, and last those with pods that Muster cannot evict.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import numpy as np
+
+from scheduler.core.gang.tenants import cluster_models
+from scheduler.core.model import node_constraints
+from scheduler.core.model.advance_reservations import AdvanceReservation
+from scheduler.core.model.causes import Cause
+from scheduler.core.model.machine_models import gpu_models
+from scheduler.core.snapshot import node_masks, snapshots, topologies, trees
+
+
+class Occupants(NamedTuple):
+    """What others still run on a node when a reservation starts. The earlier a field, the more a booking avoids it."""
+
+    unevictable: bool = False
+    protected: int = 0
+    replicas: int = 0
+    is_busy: bool = True
+
+
+IDLE = Occupants(is_busy=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Circumstances:
+    """The inputs, other than the snapshot, for choosing an advance reservation's nodes.
+
+    Attributes
+    ----------
+    taken : mapping of node to str
+        The nodes of conflicting reservations, each with the reservation's name.
+    own : set of str
+        The nodes that the reservation already has. They are chosen first.
+    busy : mapping of node index to Occupants
+        The nodes to choose last.
+    started : bool
+        Whether it is active. It then stays in its domain and takes no busy node, which would evict without notice.
+    """
+
+    taken: Mapping[str, str]
+    own: frozenset[str]
+    busy: Mapping[int, Occupants]
+    started: bool
+
+
+def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circumstances) -> tuple[str, ...] | Cause:
+    """Choose the nodes of an advance reservation; return their sorted names, or the cause why it cannot be booked."""
+    fleet = snapshot.topology
+    found = {name: _domains_called(name, fleet) for name in wanted.domains}
+    for name, paths in found.items():
+        if len(paths) > 1:
+            return Cause.of("DomainAmbiguous", domain=name, paths=paths)
+        if not paths and name not in given.own:
+            return Cause.of("DomainNotFound", domain=name)
+    if wanted.level and fleet.tree.level_index(wanted.level) is None:
+        return Cause.of("LevelNotFound", level=wanted.level, levels=fleet.tree.levels[1:])
+    gpus = _matching(wanted, fleet, [path for paths in found.values() for path in paths])
+    if not gpus:
+        return Cause("NoMatchingNodes")
+    free = {row: count for row, count in gpus.items() if fleet.nodes[row].name not in given.taken}
+    others = tuple(sorted({given.taken[fleet.nodes[row].name] for row in gpus.keys() - free.keys()}))
+    if not wanted.gpus:
+        return Cause.of("Overlap", reservations=others) if others else _names(fleet, list(gpus))
+
+    def is_usable(row: int) -> bool:
+        if fleet.nodes[row].name in given.own:
+            return bool(snapshot.up[row]) or not wanted.tenant  # Maintenance cordons and reboots its own nodes.
+        return bool(snapshot.up[row]) and not (given.started and row in given.busy)
+
+    domains = _by_domain(wanted, fleet, {row: count for row, count in free.items() if is_usable(row)})
+    if given.started and (used := [rows for rows in domains if not given.own.isdisjoint(_names(fleet, rows))]):
+        domains = used
+
+    def cost(row: int) -> tuple[int, ...]:
+        return (*IDLE, 0) if fleet.nodes[row].name in given.own else (*given.busy.get(row, IDLE), 1)
+
+    def total(rows: list[int]) -> int:
+        return sum(gpus[row] for row in rows)
+
+    choices = []
+    for rows in (rows for rows in domains if total(rows) >= wanted.gpus):
+        ranked = sorted(rows, key=cost)
+        chosen = ranked[: int(np.searchsorted(np.cumsum([gpus[row] for row in ranked]), wanted.gpus)) + 1]
+        costs = [sum(each) for each in zip(*map(cost, chosen), strict=True)]
+        choices.append((costs, total(rows), chosen))  # At equal cost, the smallest domain wins.
+    if choices:
+        return _names(fleet, min(choices)[-1])
+    most = max(map(total, domains), default=0)
+    if given.started:
+        return Cause.of("NoIdleNodes", wanted=wanted.gpus, available=most)
+    return Cause.of("TooFewGPUs", wanted=wanted.gpus, available=most, level=wanted.level, reservations=others)
+
+
+def _domains_called(name: str, fleet: topologies.Topology) -> tuple[str, ...]:
+    """Return the domain with exactly this name, or else all domains whose path ends with it."""
+    known = trees.vertices(fleet.tree)
+    return (name,) if name in known else tuple(path for path in known if path.endswith(f"/{name}"))
+
+
+def _matching(wanted: AdvanceReservation, fleet: topologies.Topology, domains: list[str]) -> dict[int, int]:
+    """Map the index of each node that a reservation selects to its number of GPUs of the requested model."""
+    mask = node_masks.admitted(fleet, node_constraints.NodeConstraints(wanted.selector)).selected
+    if wanted.domains:
+        inside = np.zeros_like(mask)
+        for rows in filter(None, (node_masks.rows_of(fleet, name) for name in domains)):
+            inside[rows] = True
+        mask &= inside
+    product = cluster_models.of(fleet).named(wanted.gpu_model) if wanted.gpu_model else None
+    by_shape = [
+        sum(
+            cluster_models.product(gpu.model.name) == product or gpu_models.is_called(gpu.model.name, wanted.gpu_model)
+            for gpu in shape.machine.gpus
+        )
+        for shape in fleet.shapes
+    ]
+    gpus = {row: by_shape[fleet.shape[row]] for row in np.flatnonzero(mask).tolist()}
+    return {row: count for row, count in gpus.items() if count or not (wanted.gpus or wanted.gpu_model)}
+
+
+def _by_domain(wanted: AdvanceReservation, fleet: topologies.Topology, rows: Mapping[int, int]) -> list[list[int]]:
+    """Group some nodes by the domains of the reservation's level."""
+    above = fleet.tree.ancestor[fleet.tree.level_index(wanted.level) or 0]
+    domains: dict[int, list[int]] = {}
+    for row in rows:
+        if above[row] >= 0:
+            domains.setdefault(int(above[row]), []).append(row)
+    return list(domains.values())
+
+
+def _names(fleet: topologies.Topology, rows: list[int]) -> tuple[str, ...]:
+    return tuple(sorted(fleet.nodes[row].name for row in rows))

@@ -1,0 +1,294 @@
+"""The calendar: books advance reservations, and evicts the gangs that are on their nodes at the start.
+
+A booking is a `Reservation` with `Purpose.CALENDAR`. It excludes gangs from the moment at which it is made, so evictions are
+only needed for gangs that were there before, or run longer than expected.
+"""
+
+import math
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
+
+from scheduler.core.gang import effects, events, machine_state, state_views
+from scheduler.core.gang.parts import holdings, reserved_capacity
+from scheduler.core.gang.parts.reserved_capacity import Entry, Purpose, Reservation
+from scheduler.core.gang.queries import gang_times
+from scheduler.core.gang.reservations import booked_quotas, calendar_nodes
+from scheduler.core.gang.reservations.calendar_nodes import Occupants
+from scheduler.core.model import gangs, requests
+from scheduler.core.model.advance_reservations import AdvanceReservation, Booking
+from scheduler.core.model.causes import Cause
+
+LIFTS_PROTECTION = events.Adopted | events.GangChanged | events.GangHangs | events.TenantsChanged
+"""Events after which there may be a gang to evict from the nodes of an advance reservation."""
+
+
+def update(state: machine_state.MachineState, wanted: tuple[AdvanceReservation, ...], epoch_s: float) -> None:
+    """Replace the calendar's advance reservations with `wanted` and book them, starting from their existing bookings.
+
+    `epoch_s` is the Unix time at which the scheduler's own clock reads 0.
+    """
+    before = state.calendar.entries
+    entries = {
+        each.name: Entry(each, before[each.name].booking if each.name in before else each.recorded) for each in wanted
+    }
+    state.calendar = reserved_capacity.Calendar(entries, epoch_s)
+    review(state, restored=entries.keys() - before.keys())
+
+
+def review(state: machine_state.MachineState, restored: Collection[str] = ()) -> None:
+    """Choose the nodes of every advance reservation again. One that cannot be booked keeps its previous nodes.
+
+    A new leader books the `restored` reservations before it has adopted the running gangs, so no node counts as idle
+    for them.
+    """
+    calendar, entries = state.calendar, dict(state.calendar.entries)
+    # Booked reservations go first, because they may free nodes.
+    for name in sorted(entries, key=lambda name: entries[name].booking is None):
+        entries |= _with_displaced(state, entries, name, calendar.epoch_s, restored)
+    state.calendar = replace(calendar, entries=entries, check_at=state.now if entries else math.inf)
+    made = (_reservation(state, entry, entry.booking) for entry in entries.values() if entry.booking)
+    state.reservations.reset(Purpose.CALENDAR, {each.owner.name: each for each in made if each.until > state.now})
+    state.ledger.set_booked(booked_quotas.active(state))
+    state.notices.check_all()
+    state.queue.follow_calendar(bool(state.reservations.of(Purpose.CALENDAR)))
+
+
+def try_out(state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float) -> Entry:
+    """Dry-run the booking of a new or edited advance reservation, and return the resulting calendar entry."""
+    before = state.calendar.entries.get(wanted.name)
+    entries = {**state.calendar.entries, wanted.name: Entry(wanted, before.booking if before else None)}
+    return _with_displaced(state, entries, wanted.name, epoch_s)[wanted.name]
+
+
+def _with_displaced(
+    state: state_views.StateView,
+    entries: Mapping[str, Entry],
+    name: str,
+    epoch_s: float,
+    restored: Collection[str] = (),
+) -> dict[str, Entry]:
+    """Book one reservation, and return the entries that change.
+
+    Maintenance may take nodes from tenants that have booked a number of GPUs, if all of them get other nodes.
+    """
+
+    def book(own: str, beside: Mapping[str, Entry]) -> Entry:
+        others = [each for other, each in beside.items() if other != own]
+        return _booked(state, entries[own], others, epoch_s, restored=own in restored)
+
+    entry = book(name, entries)
+    if entry.refusal is None or entry.wanted.tenant:
+        return {name: entry}
+    fixed = {other: each for other, each in entries.items() if not (each.wanted.tenant and each.wanted.gpus)}
+    changed = {name: book(name, fixed)}
+    window = changed[name].booking
+    for other, each in entries.items():
+        overlaps = each.booking and window and not set(each.booking.nodes).isdisjoint(window.nodes)
+        if (
+            other not in fixed
+            and overlaps
+            and each.booking
+            and _conflicts(entry.wanted, each.booking, state.now + epoch_s)
+        ):
+            changed[other] = book(other, {**entries, **changed})
+    return {name: entry} if any(each.refusal for each in changed.values()) else changed
+
+
+def _booked(
+    state: state_views.StateView, entry: Entry, others: list[Entry], epoch_s: float, restored: bool = False
+) -> Entry:
+    wanted, had, today = entry.wanted, entry.booking, state.now + epoch_s
+    if wanted.end <= today:
+        return Entry(wanted, had and Booking(wanted.start, wanted.end, wanted.tenant, had.nodes))
+    taken = {
+        node: other.wanted.name
+        for other in others
+        if other.booking and not (wanted.notice or other.wanted.notice) and _conflicts(wanted, other.booking, today)
+        for node in other.booking.nodes
+    }
+    started = had is not None and max(had.start, wanted.start) <= today < had.end
+    given = calendar_nodes.Circumstances(taken, frozenset(had.nodes if had else ()), {}, started)
+    nodes = calendar_nodes.choose(wanted, state.snapshot, given)
+    # Only scan the running gangs if new nodes are needed.
+    if wanted.gpus and not isinstance(nodes, Cause) and not given.own.issuperset(nodes):
+        rows = state.scoring.topology.row.values()
+        busy = dict.fromkeys(rows, Occupants()) if restored and had else _busy(state, wanted, epoch_s, rows)
+        nodes = calendar_nodes.choose(wanted, state.snapshot, replace(given, busy=busy))
+    if isinstance(nodes, Cause):
+        return Entry(wanted, had, nodes)
+    return Entry(wanted, Booking(wanted.start, wanted.end, wanted.tenant, nodes))
+
+
+def _conflicts(wanted: AdvanceReservation, other: Booking, today: float) -> bool:
+    """Return whether two reservations overlap in the future and cannot share nodes. Two maintenance windows can."""
+    return bool(wanted.tenant or other.tenant) and max(wanted.start, other.start, today) < min(wanted.end, other.end)
+
+
+def _busy(
+    state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float, rows: Iterable[int]
+) -> dict[int, Occupants]:
+    """Return those of some nodes that others will still use when a reservation starts."""
+    start, busy, running = wanted.start - epoch_s, {}, state.foreign.running_on_gpus()
+    for row in rows:
+        node = state.scoring.topology.nodes[row].name
+        others = (each for each in state.held.on_node(row) if wanted.tenant not in state.lineage(each.gang.tenant))
+        victims = [each for each in others if not _ends_by(state, each, start, state.now)]
+        if victims or state.foreign.gpus_on(node, in_use=True):
+            busy[row] = Occupants(
+                any(holder in running for holder, _ in state.foreign.with_gpus(node)),
+                sum(each.user_protected or each.gang.name in state.records.broken_budgets for each in victims),
+                sum(each.gang.serves for each in victims),
+            )
+    return busy
+
+
+def problems(state: state_views.StateView, entry: Entry, epoch_s: float) -> Iterator[Cause]:
+    """Yield a cause if a tenant's booking has nodes that it cannot empty, and one if it evicts more than plain jobs."""
+    if entry.booking is None or not entry.booking.tenant:
+        return
+    fleet, booking = state.scoring.topology, entry.booking
+    booked = replace(entry.wanted, start=booking.start, end=booking.end, tenant=booking.tenant)
+    busy = _busy(state, booked, epoch_s, (fleet.row[node] for node in booking.nodes if node in fleet.row))
+    if nodes := tuple(fleet.nodes[row].name for row, each in busy.items() if each.unevictable):
+        yield Cause.of("BookingHasOtherPods", nodes=nodes)
+    if nodes := tuple(fleet.nodes[row].name for row, each in busy.items() if each.protected or each.replicas):
+        yield Cause.of("BookingEvictsServices", nodes=nodes)
+
+
+def _ends_by(state: state_views.StateView, holding: holdings.Holding, time: float, now: float) -> bool:
+    ends = (gang_times.known_run_s(state, holding.gang), gang_times.limits(state, holding.gang).limit_s)
+    return any(now < holding.started_at + run_s <= time for run_s in ends)
+
+
+def _reservation(state: state_views.StateView, entry: Entry, booking: Booking) -> Reservation:
+    owner = gangs.single(entry.wanted.name, requests.PodRequest(), tenant=booking.tenant)
+    start, end = booking.start - state.calendar.epoch_s, booking.end - state.calendar.epoch_s
+    key, nodes = reserved_capacity.AHEAD_OF_ALL, frozenset(booking.nodes)
+    return Reservation(Purpose.CALENDAR, owner, key, nodes, needed_at=start, until=end, drain_s=entry.wanted.drain_s)
+
+
+def intruders(state: state_views.StateView, reserved: Reservation) -> Iterator[holdings.Holding]:
+    """Yield the gangs that run on a reservation's nodes but do not belong to its tenant, oldest first."""
+    if state.calendar.entries[reserved.owner.name].wanted.notice:
+        return
+    rows = state.scoring.topology.row
+    there = {each for node in reserved.nodes if node in rows for each in state.held.on_node(rows[node])}
+    for holding in sorted(there, key=lambda each: (each.decision, each.gang.name)):
+        if reserved.owner.tenant not in state.lineage(holding.gang.tenant):
+            yield holding
+
+
+def protection(state: state_views.StateView, holding: holdings.Holding) -> str:
+    """Return why a gang may not be evicted for a reservation, as a code; "" if it may. No user's setting counts."""
+    if holding.reclaimable:
+        return ""
+    return "MinRuntime" if holding.protected else "Terminating"
+
+
+def staying(state: state_views.StateView, reserved: Reservation, now: float) -> Iterator[tuple[str, str]]:
+    """Yield each unevictable gang on a reservation's nodes, now or at its start, by name and with a code for the reason."""
+    for holding in intruders(state, reserved):
+        why = protection(state, holding)
+        protected_until = holding.started_at + gang_times.limits(state, holding.gang).min_runtime_s
+        lasts = protected_until > reserved.needed_at and not _ends_by(state, holding, reserved.needed_at, now)
+        if why and (lasts or reserved.needed_at <= now):
+            yield holding.gang.name, why
+
+
+def in_use(state: state_views.StateView, nodes: Iterable[str]) -> list[str]:
+    """Return the `nodes` that run a gang, or whose GPUs are used by terminating or non-gang pods."""
+    rows = state.scoring.topology.row
+    there = (node for node in nodes if node in rows)
+    return [node for node in there if state.held.on_node(rows[node]) or state.foreign.gpus_on(node, in_use=True)]
+
+
+def _enforce(state: machine_state.MachineState, now: float) -> bool:
+    """Evict unprotected gangs of other tenants from active advance reservations; return whether any were evicted."""
+    booked, evicted = state.reservations.of(Purpose.CALENDAR).values(), False
+    for reserved in (each for each in booked if each.needed_at <= now):
+        for holding in intruders(state, reserved):
+            if not protection(state, holding):
+                by = effects.Claimant("", reserved.owner.tenant) if reserved.owner.tenant else None
+                state.evict(holding, effects.Eviction.RESERVED, now, detail=reserved.owner.name, by=by)
+                evicted = True
+    state.ledger.set_booked(booked_quotas.active(state))
+    starts = (each.needed_at for each in booked if each.needed_at > now)
+    state.calendar = replace(state.calendar, check_at=min(starts, default=math.inf))
+    return evicted
+
+
+def _check_again(state: machine_state.MachineState) -> None:
+    """If an advance reservation is active, make the next tick check its nodes for gangs to evict.
+
+    The check is deferred because a new leader learns only after adopting a gang whether its pods are stuck.
+    """
+    if any(each.needed_at <= state.now for each in state.reservations.of(Purpose.CALENDAR).values()):
+        state.calendar = replace(state.calendar, check_at=state.now)
+
+
+# What the machine tells the calendar. It does so whether or not anything is booked.
+
+
+def before_event(state: state_views.StateView) -> float:
+    """Return the free GPU count before an event, or infinity if there are no advance reservations.
+
+    If the event raises the count, reservations that lack idle nodes are tried again.
+    """
+    return state.snapshot.free_gpus if state.calendar.entries else math.inf
+
+
+def after_event(state: machine_state.MachineState, event: events.Event, free_gpus: float) -> None:
+    """Follow up on an event before the scheduling pass, so that reservations get newly idle nodes before any gang does."""
+    if not state.calendar.entries:
+        return
+    if isinstance(event, LIFTS_PROTECTION):
+        _check_again(state)
+    short = (each.refusal and each.refusal.reason == "NoIdleNodes" for each in state.calendar.entries.values())
+    if state.snapshot.free_gpus > free_gpus and any(short):
+        review(state)
+    # A booking can begin before its tick arrives, and new quotas come with a new ledger.
+    if state.calendar.check_at <= state.now or isinstance(event, events.QuotasChanged | events.TenantsChanged):
+        state.ledger.set_booked(booked_quotas.active(state))
+
+
+def next_check(state: state_views.StateView) -> float:
+    """Return when gangs may next have to be evicted for an advance reservation, or one ends; infinity if never."""
+    return min([state.calendar.check_at, *(each.until for each in state.reservations.of(Purpose.CALENDAR).values())])
+
+
+def on_tick(state: machine_state.MachineState, limits_reached: bool) -> bool:
+    """Evict other tenants' gangs from the nodes of active advance reservations; return whether any was evicted.
+
+    This runs only if a check is scheduled, or if a gang has reached its minimum runtime or a time limit.
+    """
+    return (limits_reached or state.calendar.check_at <= state.now) and _enforce(state, state.now)
+
+
+def expire_reservations(state: machine_state.MachineState) -> bool:
+    """End all expired reservations, and return whether there were any.
+
+    If an advance reservation is among them, the nodes of the other advance reservations are chosen again.
+    """
+    booked = len(state.reservations.of(Purpose.CALENDAR))
+    expired = state.reservations.expire(state.now)
+    if expired and len(state.reservations.of(Purpose.CALENDAR)) < booked:
+        review(state)
+    return expired
+
+
+def on_node_down(state: machine_state.MachineState, node: str) -> None:
+    """Choose another node for each advance reservation that requests a GPU count and includes the node that went down."""
+    entries = state.calendar.entries.values()
+    if any(each.wanted.gpus and each.booking and node in each.booking.nodes for each in entries):
+        review(state)
+
+
+def on_node_up(state: machine_state.MachineState) -> None:
+    """Retry the reservations that could not be booked."""
+    if any(each.refusal for each in state.calendar.entries.values()):
+        review(state)
+
+
+def on_topology_change(state: machine_state.MachineState) -> None:
+    if state.calendar.entries:
+        review(state)

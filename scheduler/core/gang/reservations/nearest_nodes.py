@@ -1,0 +1,263 @@
+"""Chooses for many waiting gangs at once the nodes that are nearest to being free for each.
+
+Free capacity comes first, then what can be reclaimed, what borrowing tenants hold, and last what tenants hold within
+their quotas. Within each stage, nodes with the least work left come first. The choice counts pods instead of searching
+for placements, because it is repeated for all waiting owners whenever a gang ends.
+"""
+
+import itertools
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.gang import state_views
+from scheduler.core.gang.constraints import one_model, separate_roles
+from scheduler.core.gang.parts import deadlines, holdings, queues
+from scheduler.core.gang.preemption import covered_gangs
+from scheduler.core.gang.queries import backfill, gang_times
+from scheduler.core.gang.reservations import endless_gangs, unlent_nodes
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import gangs
+from scheduler.core.placement import engine, placements
+from scheduler.core.placement.feasibility import node_capacity
+from scheduler.core.snapshot import snapshots
+
+Ints = NDArray[np.int64]
+Mask = NDArray[np.bool_]
+
+FREE, RECLAIMABLE, BORROWED, WITHIN_QUOTA = STAGES = range(4)
+
+MOST_WORK = 1 << 24
+"""The cap on the GPU-seconds that are counted for a node."""
+
+STAGE_COST = (0, 1, MOST_WORK, MOST_WORK << 10)
+TAKEN_COST = MOST_WORK << 20
+"""The cost of a pod in each stage, and on a node that another gang has been given."""
+
+
+class Slots(NamedTuple):
+    """Where the pods of a role can go: the node `rows[i]` takes `pods[i]` more of them at `cost[i]` each."""
+
+    rows: Ints
+    pods: Ints
+    cost: Ints
+
+    def among(self, which: Mask) -> "Slots":
+        return Slots(self.rows[which], self.pods[which], self.cost[which])
+
+    def cheapest(self, count: int, domains: Ints, taken: Mask) -> Ints:
+        """Return the cheapest nodes for `count` pods in one domain, or none. `domains` has each node's domain, or -1."""
+        cost = self.cost + TAKEN_COST * taken[self.rows]
+        order = np.lexsort((cost, domains[self.rows]))
+        rows, pods = self.rows[order], self.pods[order]
+        domain, before = domains[rows] + 1, np.cumsum(pods) - pods
+        used = np.minimum(pods, np.maximum(0, count - before + before[np.searchsorted(domain, domain)])) * (domain > 0)
+        able = np.flatnonzero(np.bincount(domain, used) >= count)
+        if not len(able):
+            return rows[:0]
+        best = able[np.bincount(domain, used * cost[order])[able].argmin()]
+        return np.asarray(rows[(domain == best) & (used > 0)])
+
+
+class Ranking(NamedTuple):
+    """The prospects of gangs with identical requests.
+
+    Attributes
+    ----------
+    slots : list of (Role, Slots)
+        The roles with GPUs, the largest first.
+    best : Mask
+        The nodes that such a gang would get if no other one waited.
+    is_at_hand : bool
+        Whether it fits on what is free or can be reclaimed.
+    start : float
+        The earliest time at which it is expected to fit anywhere, or -inf if that could be at any moment.
+    """
+
+    gang: gangs.Gang
+    slots: list[tuple[gangs.Role, Slots]]
+    best: Mask
+    is_at_hand: bool
+    start: float
+
+
+@dataclass(eq=False)
+class NearestNodes:
+    """One round of choices, valid while the state does not change."""
+
+    state: state_views.StateView
+    _taken: Mask = field(init=False)
+    _rankings: dict[object, Ranking | None] = field(default_factory=dict)
+    _free: dict[object, dict[int, snapshots.Snapshot]] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self._taken = np.zeros(len(self.state.scoring.topology.nodes), dtype=np.bool_)
+
+    def rank(self, gang: gangs.Gang, staying: frozenset[str]) -> Ranking | None:
+        """Rank the nodes for a gang, or return None if it would not fit after all but the `staying` gangs have ended."""
+        access = self.state.capacity.access(gang), staying
+        alike = access, gang.roles, gang.constraint, gang.within, gang.alike, gang.label_rules, gang.roles_apart
+        if alike not in self._rankings:
+            if access not in self._free:
+                self._free[access] = self._free_by_stage(gang, staying)
+            self._rankings[alike] = self._rank(gang, self._free[access])
+        return self._rankings[alike]
+
+    def rank_on_one_model(self, entry: queues.Waiting, gang: gangs.Gang, staying: frozenset[str]) -> Ranking | None:
+        """Like `rank`, but for the GPU model that the gang can have soonest, if it would decline a mix."""
+        if (first := self.rank(gang, staying)) is None:
+            return None
+        ways = one_model.instead_of(self.state.config, self.state.scoring, gang, np.flatnonzero(first.best))
+        staying = endless_gangs.outlasting(self.state, entry) if ways else staying
+        others = filter(None, (self.rank(way, staying) for way in ways))
+        return min(others, key=lambda each: (not each.is_at_hand, each.start), default=first)
+
+    def take(self, ranking: Ranking, copies: int) -> frozenset[str]:
+        """Return the nodes for some identical gangs: the best ones, and further ones as far as others have those."""
+        chosen = np.zeros_like(self._taken)
+        # Gangs that may spread over the cluster are counted together, so that they share nodes.
+        for together in [1] * copies if ranking.gang.constraint.required else [copies]:
+            chosen |= self._choose(ranking.gang, ranking.slots, self._taken | chosen, together)
+        self._taken |= chosen
+        return self._names(chosen | ranking.best)
+
+    def take_unlent(self, owners: Sequence[gangs.Gang], model: str, staying: frozenset[str]) -> frozenset[str]:
+        """Return further nodes, for the GPUs of a model that some owners have to leave free; see `unlent_nodes`."""
+        state = self.state
+        lacking = max(unlent_nodes.free_but_unlent(state, each, model) for each in owners)
+        able = unlent_nodes.with_model(state, model) & state.snapshot.up & ~self._taken
+        chosen = np.zeros_like(able)
+        for stage, free in self._free_by_stage(owners[0], staying).items():
+            milli = free.gpu_free.sum(axis=1, dtype=np.int64) * able
+            rows = np.lexsort((-milli, self._work[stage]))
+            rows = rows[(milli[rows] > 0) & ~chosen[rows]]
+            before = milli[chosen].sum() + np.cumsum(milli[rows]) - milli[rows]
+            chosen[rows[before < lacking]] = True
+        return self._names(chosen)
+
+    def is_at_hand(self, gang: gangs.Gang, ranking: Ranking) -> bool:
+        """Return whether a gang fits on what is free or can be reclaimed, beside the GPUs that are not lent."""
+        if not (ranking.is_at_hand and self.state.ledger.refusal_for_unlent(gang)):
+            return ranking.is_at_hand
+        trial = self.state.ledger.trial()
+        for each in self._running[RECLAIMABLE]:
+            trial.charge(each.counted(), -1)
+        return trial.allows(gang)
+
+    def _rank(self, gang: gangs.Gang, free: dict[int, snapshots.Snapshot]) -> Ranking | None:
+        state = self.state
+        first = next((stage for stage in free if engine.fits(free[stage], gang, state.scoring, state.tiers)), None)
+        if first is None:
+            return None
+        roles = sorted(filter(quotas.role_milli, gang.roles), key=quotas.role_milli, reverse=True)
+        slots = [(role, self._slots(role, free)) for role in roles]
+        best = self._choose(gang, slots, np.zeros_like(self._taken))
+        if not gangs.is_plain(gang):  # Counting may have missed one of its rules.
+            there = gang
+            for role in roles:
+                there = gangs.closed_to(there, self._names(~best), role.name)
+            tries = itertools.product((there, gang), dict.fromkeys((first, max(free))))
+            answers = (separate_roles.place_later(state.search.on(free[stage]), each) for each, stage in tries)
+            found = next((each for each in answers if isinstance(each, placements.Placement)), None)
+            if found is None:
+                return None
+            best[[grant.node for grant in found.grants if grant.gpu_milli]] = True
+        at_hand = first <= RECLAIMABLE
+        return Ranking(gang, slots, best, at_hand, -math.inf if at_hand else self._start(gang, free[FREE]))
+
+    def _slots(self, role: gangs.Role, free: dict[int, snapshots.Snapshot]) -> Slots:
+        ways = [self.state.scoring.demand(pod) for pod in (role.request, *role.request.alternatives)]
+        before, parts = np.zeros(len(self._taken), dtype=np.int64), []
+        for stage, snapshot in free.items():
+            pods = np.maximum(before, np.max([node_capacity.pods_that_fit(snapshot, way) for way in ways], axis=0))
+            rows = np.flatnonzero(pods > before)
+            parts.append((rows, (pods - before)[rows], STAGE_COST[stage] + self._work[stage][rows]))
+            before = pods
+        return Slots(*map(np.concatenate, zip(*parts, strict=True)))
+
+    def _choose(self, gang: gangs.Gang, slots: list[tuple[gangs.Role, Slots]], taken: Mask, copies: int = 1) -> Mask:
+        """Choose nodes role by role and segment by segment, in the required domain that suits the largest role best."""
+        chosen = np.zeros(len(taken), dtype=np.bool_)
+        if gang.constraint.required:
+            (role, own), domains = slots[0], self._domains(gang.constraint.required)
+            inside = domains == domains[own.cheapest(role.count, domains, taken)].max(initial=-2)
+            slots = [(role, own.among(inside[own.rows])) for role, own in slots]
+        for role, own in slots:
+            level = role.segment.level if role.segment else role.constraint.required
+            size = role.segment.size if role.segment else role.count if level else role.count * copies
+            for _ in range(role.count * copies // size):
+                chosen[own.cheapest(min(size, int(own.pods.sum())), self._domains(level), taken | chosen)] = True
+        return chosen
+
+    def _domains(self, level: str) -> Ints:
+        tree = self.state.scoring.topology.tree
+        return np.asarray(tree.ancestor[tree.level_index(level) or 0], dtype=np.int64)
+
+    def _names(self, mask: Mask) -> frozenset[str]:
+        nodes = self.state.scoring.topology.nodes
+        return frozenset(nodes[row].name for row in np.flatnonzero(mask).tolist())
+
+    # The running gangs.
+
+    @cached_property
+    def _running(self) -> list[list[holdings.Holding]]:
+        """The running gangs by the stage in which their capacity counts."""
+        state = self.state
+        stages: list[list[holdings.Holding]] = [[] for _ in STAGES]
+        borrowing = set(filter(state.ledger.borrows, state.ledger.used))
+        cover = covered_gangs.CoveredGangs(state.held, state.ledger, state.records.hidden)
+        for holding in state.held:
+            borrows = holding.gang.tenant in borrowing
+            may_lose = borrows and state.config.preempt and holding.reclaimable
+            at_hand = holding.ending or (may_lose and _has_borrowed_pods(cover, holding))
+            stages[RECLAIMABLE if at_hand else BORROWED if borrows else WITHIN_QUOTA].append(holding)
+        return stages
+
+    def _free_by_stage(self, gang: gangs.Gang, staying: frozenset[str]) -> dict[int, snapshots.Snapshot]:
+        free, grants = {}, list[snapshots.Grant]()
+        for stage, running in enumerate(self._running):
+            grants += (grant for each in running if each.gang.name not in staying for grant in each.placement.grants)
+            if running or stage == FREE:
+                free[stage] = self.state.capacity.open_soon(gang, grants)
+        return free
+
+    @cached_property
+    def _work(self) -> Ints:
+        """The GPU-seconds that are left on each node, by stage. An undeclared run is taken to be half over at most."""
+        work = [[0.0] * len(self._taken) for _ in STAGES]
+        for on_node, running in zip(work, self._running, strict=True):
+            for holding in running:
+                gang, ran_s = holding.gang, holding.ran_s(self.state.now)
+                left_s = gang.expected_s - ran_s if gang.expected_s > ran_s else max(deadlines.UNKNOWN_S, ran_s)
+                for grant in holding.placement.grants:
+                    on_node[grant.node] += MOST_WORK if gang.serves else left_s * grant.gpu_milli / quotas.WHOLE
+        return np.asarray(np.minimum(work, MOST_WORK), dtype=np.int64)
+
+    def _start(self, gang: gangs.Gang, free: snapshots.Snapshot) -> float:
+        state = self.state
+        time = backfill.shadow(free, gang, self._ends, state.scoring, state.tiers).time if self._ends else math.inf
+        return time if state.now < time < math.inf else -math.inf
+
+    @cached_property
+    def _ends(self) -> list[tuple[float, tuple[snapshots.Grant, ...]]]:
+        """When each running gang ends, which is now without a reliable estimate. Empty if no waiting gang can end sooner."""
+        state, ends = self.state, []
+        heads = filter(None, (shape.head() for shape in state.queue.shapes.values()))
+        distinct = {(each.gang.tenant, each.gang.time_limit_s): each.gang for each in heads}
+        shortest_s = min(gang_times.limits(state, gang).limit_s for gang in distinct.values())
+        for stage, running in enumerate(self._running) if shortest_s < math.inf else ():
+            for holding in running:
+                gang, run_s = holding.gang, 0.0
+                if stage != RECLAIMABLE and state.runs.can_estimate(gang):
+                    run_s = min(state.runs.expected_s(gang) or 0.0, gang_times.limits(state, gang).limit_s)
+                ends.append((holding.started_at + run_s, holding.placement.grants))
+        return ends if any(end >= state.now + shortest_s for end, _ in ends) else []
+
+
+def _has_borrowed_pods(cover: covered_gangs.CoveredGangs, holding: holdings.Holding) -> bool:
+    return cover.pods(holding.gang) < len(holding.placement.grants)

@@ -1,0 +1,90 @@
+"""Chooses the nodes that running gangs have to free for a waiting one."""
+
+import bisect
+import math
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+
+from scheduler.core.gang import state_views
+from scheduler.core.gang.constraints import label_values, mixed_gangs, separate_roles
+from scheduler.core.gang.queries import backfill
+from scheduler.core.model import gangs, reasons
+from scheduler.core.placement import engine, placements, searches
+from scheduler.core.placement.evictions import preemption, victim_search
+from scheduler.core.snapshot import bulk, snapshots
+
+End = tuple[float, Sequence[snapshots.Grant]]
+"""A running gang's expected end time and its grants."""
+
+TRIALS = 200
+"""The maximum number of fit checks in one search for nodes."""
+
+
+def running(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
+    """Yield each running gang with the resources that its end will free."""
+    yield from ((holding.gang, holding.placement.grants) for holding in state.held)
+    yield from hidden_grants(state)
+
+
+def hidden_grants(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
+    """Yield each running gang whose devices cannot be tracked yet, with the resources that its end will free, if any."""
+    counted: set[str] = set()
+    for gang, holders, _ in state.records.hidden.values():
+        taken = [state.foreign.taken(holder) for holder in holders if holder not in counted]
+        counted.update(holders)
+        if grants := tuple(grant for grant in taken if grant is not None):
+            yield gang, grants
+
+
+def earliest(
+    search: searches.Search, gang: gangs.Gang, ends: Sequence[End], now: float
+) -> tuple[frozenset[str], float]:
+    """Return the nodes on which a gang can start soonest, and that time; or no nodes and infinity."""
+    ends = [(now, ()), *ends]  # It may fit already.
+
+    def place(time: float) -> label_values.Answer:
+        free = search.snapshot.copy()
+        bulk.release_all(free, [grant for end, grants in ends if end <= time for grant in grants])
+        return separate_roles.place_later(search.on(free), gang)
+
+    if gang.label_rules or gang.roles_apart or gang.companions:  # The engine ignores the rules among a gang's pods.
+        times = [*sorted({end for end, _ in ends if end < math.inf}), math.inf]
+        first = bisect.bisect(times[:-1], False, key=lambda time: isinstance(place(time), placements.Placement))
+        time = times[first]
+        answer = place(time) if time < math.inf else None
+    else:
+        ahead = backfill.shadow(search.snapshot, gang, ends, search.score, search.tiers)
+        time = ahead.time
+        answer = engine.place(ahead.at_start, gang, search.score, search.tiers) if time < math.inf else None
+    return (_names(search, answer), time) if isinstance(answer, placements.Placement) else (frozenset(), math.inf)
+
+
+def least_used(
+    search: searches.Search, gang: gangs.Gang, running: Iterable[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]
+) -> frozenset[str]:
+    """Return the nodes on which a gang would fit after the fewest running GPUs are freed.
+
+    The result is empty if the gang would not fit even without any running gang.
+    """
+    lower = gang.priority - 1  # This makes every running gang a possible victim.
+    victims = [
+        victim_search.Running(replace(other, priority=lower, preemptible=True), grants, max(1, other.gpus))
+        for other, grants in running
+    ]
+    plan = preemption.preempt(search.snapshot, gang, search.score, victims, search.tiers, TRIALS)
+    if isinstance(plan, reasons.Rejection):
+        return frozenset()
+    answer: label_values.Answer = plan.placement
+    if label_values.is_broken(search.snapshot.topology, gang, plan.placement):
+        answer = label_values.place(search.on(victim_search.without(search.snapshot, victims)), gang)
+    if gang.roles_apart and isinstance(answer, placements.Placement):
+        answer = separate_roles.parted(search.on(victim_search.without(search.snapshot, victims)), gang, answer)
+    if gang.companions and isinstance(answer, placements.Placement):
+        emptied = victim_search.without(search.snapshot, victims)
+        if not mixed_gangs.leaves_nodes(emptied, gang, answer):
+            answer = separate_roles.place_later(search.on(emptied), gang)
+    return _names(search, answer) if isinstance(answer, placements.Placement) else frozenset()
+
+
+def _names(search: searches.Search, placement: placements.Placement) -> frozenset[str]:
+    return frozenset(search.snapshot.topology.nodes[node].name for node in placement.nodes)

@@ -1,0 +1,72 @@
+"""Lets gangs backfill on a starving gang's nodes after its predicted start has passed.
+
+Jobs often outlast their estimates by a day, and the other reserved nodes would be idle for all that time. A limit that
+simply followed the predictions would admit gangs that overrun in turn, for ever. So only the jobs that started before
+the first predicted start move the limit: they are finitely many, and the starving gang has to wait for them anyway.
+At worst, that delays it by the run time of one more job. If the gang has to borrow, so do the jobs that other tenants'
+quotas cover. They may overtake it in any case.
+"""
+
+import math
+from collections.abc import Iterator
+from dataclasses import replace
+
+from scheduler.core.gang import machine_state, state_views
+from scheduler.core.gang.parts.reserved_capacity import Reservation
+from scheduler.core.gang.preemption import covered_gangs
+from scheduler.core.gang.queries import gang_times, resumable_gangs
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import gangs
+
+
+def extend_backfill(state: machine_state.MachineState, reserved: Reservation) -> Reservation:
+    """Update until when gangs may backfill on a starving gang's nodes, and return its reservation."""
+    if (limit := backfill_limit(state, reserved)) == reserved.needed_at:
+        return reserved
+    if _admitted_steps(limit - state.now) > _admitted_steps(reserved.needed_at - state.now):
+        state.queue.unblock(state.snapshot.free_gpus)
+    state.reservations.add(extended := replace(reserved, needed_at=limit))
+    return extended
+
+
+def backfill_limit(state: state_views.StateView, reserved: Reservation) -> float:
+    """Return the time by which gangs that backfill on a starving gang's nodes must be expected to finish."""
+    if not (-math.inf < reserved.predicted_at <= state.now and gang_times.allows_backfill(state, reserved.owner)):
+        return reserved.predicted_at
+    return max(reserved.predicted_at, _earliest_start(state, reserved))
+
+
+def _admitted_steps(left_s: float) -> int:
+    """Return how many of the rounded run times, which are powers of two, fit in a time."""
+    return int(max(0.0, round(left_s, 3))).bit_length()
+
+
+def _earliest_start(state: state_views.StateView, reserved: Reservation) -> float:
+    """Return when the earlier jobs are expected to leave the starving gang enough GPUs, or -inf if they do already."""
+    fleet = state.scoring.topology
+    rows = {fleet.row[node] for node in reserved.nodes if node in fleet.row}
+    spare = sum(int(fleet.gpus[row]) for row in rows) - state.queue.waiting[reserved.owner.name].shape.whole_gpus
+    for end, gpus in sorted(_earlier_jobs(state, reserved, rows), reverse=True):
+        if (spare := spare - gpus) < 0:
+            return end
+    return -math.inf
+
+
+def _earlier_jobs(state: state_views.StateView, reserved: Reservation, rows: set[int]) -> Iterator[tuple[float, int]]:
+    """Yield the expected end of each job that may move the limit, with its whole GPUs on the reserved nodes."""
+    backfillers = resumable_gangs.backfillers(state, reserved.owner.name)
+    for job in {each for row in rows for each in state.held.on_node(row)}:
+        is_earlier = job.started_at < reserved.predicted_at or _may_overtake(state, job.gang, reserved.owner)
+        if not is_earlier or job.ending or job.gang.name in backfillers:
+            continue
+        whole = (each for each in job.placement.grants if each.milli == quotas.WHOLE and not each.partitions)
+        gpus = sum(each.mask.bit_count() for each in whole if each.node in rows)
+        if gpus and (end := gang_times.expected_end(state, job)) < math.inf:
+            yield end, gpus
+
+
+def _may_overtake(state: state_views.StateView, job: gangs.Gang, starving: gangs.Gang) -> bool:
+    """Return whether another tenant's quota covers a running job, while the starving gang has to borrow."""
+    if not state.ledger.quotas or job.tenant == starving.tenant or state.ledger.entitled(starving):
+        return False
+    return bool(covered_gangs.CoveredGangs(state.held, state.ledger, state.records.hidden).pods(job))

@@ -1,0 +1,41 @@
+"""Finds the nodes to reserve for the missing pods and the followers of running gangs."""
+
+import functools
+from collections.abc import Callable, Iterable
+
+from scheduler.core.gang.constraints import replacements
+from scheduler.core.model import gangs, reasons
+from scheduler.core.placement import placements, searches, transactions
+from scheduler.core.snapshot import snapshots
+
+Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.Kept], placements.Placement | reasons.Rejection]
+
+MISSING_PODS_S = 30.0
+"""How long nodes stay reserved for a gang's missing pods if the gang does not request them again."""
+
+LEADER_S = 600.0
+"""How long nodes stay reserved for followers. Some are created only once their leader has loaded a model and is ready."""
+
+
+def nodes_for(
+    search: searches.Search, short: Iterable[tuple[gangs.Gang, dict[int, snapshots.Grant]]], fill: Fill | None = None
+) -> list[frozenset[str]]:
+    """Return, for each gang in turn, the nodes on which its missing pods fit after those of the earlier gangs.
+
+    `short` pairs each gang with the grants of its running pods. `fill` defaults to `replacements.fill`. The snapshot is
+    left unchanged.
+    """
+    fill = fill or functools.partial(replacements.fill, score=search.score, tiers=search.tiers)
+    trial, names = transactions.Plan(search.snapshot), []
+    try:
+        for gang, kept in short:
+            answer = fill(search.snapshot, gang, kept)
+            new: list[snapshots.Grant] = []
+            if isinstance(answer, placements.Placement):
+                new = [grant for rank, grant in enumerate(answer.grants) if rank not in kept]
+            for grant in new:
+                trial.take(grant)
+            names.append(frozenset(search.snapshot.topology.nodes[grant.node].name for grant in new))
+    finally:
+        trial.rollback()
+    return names

@@ -1,0 +1,51 @@
+"""Finds out whether a waiting gang will start on the present nodes, and on what that depends."""
+
+import enum
+from collections.abc import Set
+
+from scheduler.core.gang import state_views
+from scheduler.core.gang.constraints import followed_gangs
+from scheduler.core.gang.queries import exclusions
+from scheduler.core.gang.reservations import endless_gangs, node_choice
+from scheduler.core.model import gangs
+from scheduler.core.snapshot import snapshots
+
+
+class Prospect(enum.Enum):
+    NONE = enum.auto()
+    """It needs nodes that are down or missing, or the capacity of gangs without an end."""
+    UNCERTAIN = enum.auto()
+    """It needs the GPUs of unmanaged pods, of whose ends nothing is known."""
+    CERTAIN = enum.auto()
+    """It fits once the running jobs have ended."""
+
+
+def of(state: state_views.StateView, name: str) -> Prospect:
+    """Return the prospect of the gang `name`. One that is not queued has none."""
+    if (entry := state.queue.waiting.get(name)) is None:
+        return Prospect.NONE
+    gang, staying = entry.gang, endless_gangs.EndlessGangs(state).staying(entry.gang)
+    freed = [grant for other, grants in node_choice.running(state) if other.name not in staying for grant in grants]
+    of_hidden = {holder for each in state.records.hidden.values() for holder in each.holders}
+
+    def fits_without(pods: Set[str]) -> bool:
+        return _fits(state, gang, state.capacity.open_without(gang, pods - of_hidden, freed))
+
+    if fits_without(state.foreign.ending):
+        return Prospect.CERTAIN
+    unmanaged = state.foreign.running_on_gpus()
+    return Prospect.UNCERTAIN if unmanaged and fits_without(state.foreign.ending | unmanaged) else Prospect.NONE
+
+
+def is_held_back(state: state_views.StateView, name: str) -> bool:
+    """Return whether the waiting gang `name` fits on free capacity, so that only the queue's own rules keep it waiting."""
+    if (entry := state.queue.waiting.get(name)) is None:
+        return False
+    gang = gangs.closed_to(entry.gang, exclusions.against(state, entry.gang).nodes)
+    return _fits(state, gang, state.capacity.open_to(gang))
+
+
+def _fits(state: state_views.StateView, gang: gangs.Gang, free: snapshots.Snapshot) -> bool:
+    if gang.minimum == gang.size:
+        gang = followed_gangs.with_followers(gang, state.scoring.topology)
+    return bool(node_choice.earliest(state.search.on(free), gang, (), 0.0)[0])

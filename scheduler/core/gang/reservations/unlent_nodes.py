@@ -1,0 +1,124 @@
+"""Widens the nodes that are reserved for a gang by the GPUs that other tenants do not lend.
+
+Unlent GPUs are a count, and any free ones serve. If only the gang's own nodes were drained, those would serve, other
+gangs would fill the rest of the cluster, and the gang would never start. So further nodes stand for the unlent GPUs, as
+if the cluster did not have them. `NearestNodes.take_unlent` does the same for owners.
+"""
+
+import math
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.gang import state_views
+from scheduler.core.gang.constraints import replacements
+from scheduler.core.gang.queries import exclusions, gang_times
+from scheduler.core.gang.tenant_specs import ANY
+from scheduler.core.gang.tenants import cluster_models, quotas
+from scheduler.core.model import gangs
+from scheduler.core.snapshot import node_masks, snapshots
+
+
+def widened(
+    state: state_views.StateView, gang: gangs.Gang, nodes: frozenset[str], start: float, staying: frozenset[str]
+) -> tuple[frozenset[str], float]:
+    """Return the nodes and the expected start of a gang that would start on `nodes` at `start` if all GPUs were lent."""
+    if not state.ledger.tree.withheld_models:
+        return nodes, start
+    fleet, ledger = state.scoring.topology, state.ledger
+    start = max(start, allowed_at(state, gang, staying)) if start > -math.inf else start
+    taken = exclusions.against(state, gang).nodes.union(
+        *(each.nodes for each in state.reservations.starving if not each.is_for(gang))
+    )
+    rows, usable = [fleet.row[node] for node in nodes], node_masks.of_any_pod(fleet, gang).lasting
+    at_once, soon, ever = (_free_milli(state, gang, staying, time) for time in (-math.inf, start, math.inf))
+    for model in sorted(ledger.tree.withheld_models, reverse=True):  # The nodes for a model count for `ANY` too.
+        suits = with_model(state, model)
+        if not suits[rows].any():
+            continue
+        lacking = ledger.least(gang) + free_but_unlent(state, gang, model) - int((ever * suits)[rows].sum())
+        for row in np.lexsort((at_once, ~usable, -ever, -soon)).tolist():
+            if lacking <= 0:
+                break
+            if suits[row] and ever[row] and row not in rows and fleet.nodes[row].name not in taken:
+                rows.append(row)
+                lacking -= int(ever[row])
+    return frozenset(fleet.nodes[row].name for row in rows), start
+
+
+def for_missing_pods(
+    state: state_views.StateView, gang: gangs.Gang, kept: replacements.Kept, nodes: frozenset[str]
+) -> frozenset[str]:
+    """Widen the free `nodes` that hold a running gang's missing pods, or return none if those need unlent GPUs."""
+    if not (nodes and state.ledger.tree.withheld_models):
+        return nodes
+    if not state.ledger.allows(gang, state.held[gang.name].counted()):
+        return frozenset()
+    missing, running = replacements.missing(state.scoring.topology, gang, kept), (each.gang.name for each in state.held)
+    return widened(state, missing, nodes, -math.inf, frozenset(running))[0]
+
+
+def free_but_unlent(state: state_views.StateView, gang: gangs.Gang, model: str = ANY) -> int:
+    """Return how many free milli-GPUs a gang has to leave. Those of nodes that are down count as unlent first."""
+    if model not in state.ledger.tree.withheld_models:
+        return 0
+    down = int(state.snapshot.gpu_free[~state.snapshot.up & with_model(state, model)].sum())
+    return max(0, state.ledger.use.unlent(gang.tenant, model, quotas.least_milli(gang)) - down)
+
+
+def least_useful(state: state_views.StateView, request: gangs.Gang) -> list[snapshots.Grant]:
+    """Choose free GPUs to stand for the unlent ones: first those that hold no pod of a request, then the scattered ones."""
+    free, grants = state.snapshot, list[snapshots.Grant]()
+    masks, usable = free.free_mask * free.up, node_masks.of_any_pod(free.topology, request).both
+    pod_gpus = max(1, quotas.largest_requested_milli(request) // quotas.WHOLE)
+    for model in sorted(state.ledger.tree.withheld_models, reverse=True):  # Those of a model count for `ANY` too.
+        count = free_but_unlent(state, request, model) // quotas.WHOLE - len(grants) * (model == ANY)
+        ranked = []
+        for row in np.flatnonzero(masks * with_model(state, model)).tolist():
+            gpus = snapshots.Grant(row, int(masks[row]), snapshots.FULL).gpus
+            useless = len(gpus) % pod_gpus if usable[row] else len(gpus)
+            ranked += [(turn >= useless, len(gpus), row, gpu) for turn, gpu in enumerate(gpus)]
+        for *_, row, gpu in sorted(ranked)[: max(0, count)]:
+            masks[row] ^= 1 << gpu
+            grants.append(snapshots.Grant(row, 1 << gpu, snapshots.FULL))
+    return grants
+
+
+def allowed_at(state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str]) -> float:
+    """Estimate when enough gangs will have ended that a gang needs no unlent GPUs; now if that is unknown."""
+    trial, time = state.ledger.trial(), state.now
+    for end, each in sorted(zip(gang_times.expected_ends(state), state.held, strict=True), key=lambda each: each[0]):
+        if end == math.inf or trial.allows(gang):
+            break
+        if each.gang.name not in staying:
+            trial.charge(each.counted(), -1)
+            time = end
+    return time if trial.allows(gang) else state.now
+
+
+def _free_milli(
+    state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], at: float
+) -> NDArray[np.int64]:
+    """Return what each node is expected to have free at some time, but for what its owner would not lend."""
+    free: NDArray[np.int64] = state.snapshot.gpu_free.sum(axis=1, dtype=np.int64)
+    tree, use = state.ledger.tree, state.ledger.use
+    keeping = {
+        tenant
+        for tenant in state.held.tenants()
+        if any(use.of(name) <= tree[name].limit().withheld for name in tree.sides(gang.tenant, tenant)[1])
+    }
+    for end, each in zip(gang_times.expected_ends(state), state.held, strict=True):
+        if end <= at and each.gang.name not in staying and each.gang.tenant not in keeping:
+            for grant in each.placement.grants:
+                free[grant.node] += grant.gpu_milli
+    return free * state.snapshot.up
+
+
+def with_model(state: state_views.StateView, model: str) -> NDArray[np.bool_]:
+    """Return the nodes that have GPUs of a model, or of `ANY`."""
+    fleet = state.scoring.topology
+    has = [
+        any(model in (ANY, cluster_models.product(gpu.model.name)) for gpu in each.machine.gpus)
+        for each in fleet.shapes
+    ]
+    return np.array(has, dtype=np.bool_)[fleet.shape]

@@ -1,0 +1,246 @@
+"""GPU usage and limit checks in the tenant tree. Each operation walks only one path to the root."""
+
+from collections import ChainMap
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple, Self, TypeVar
+
+from scheduler.core.gang.tenant_specs import ANY
+from scheduler.core.gang.tenants import tenant_trees
+from scheduler.core.gang.tenants.tenant_trees import FILE, ROOT
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+Table = MutableMapping[tuple[str, str], int]
+"""Milli-GPUs by tenant and GPU model."""
+
+
+class Overlay(ChainMap[K, V]):
+    """A copy-on-write layer over a mapping, with a fast `get`. `ChainMap.get` would dominate a victim search."""
+
+    def get(self, key: K, default: Any = None) -> Any:
+        own, base = self.maps
+        return own[key] if key in own else base.get(key, default)
+
+
+class Excess(NamedTuple):
+    """The largest amount in milli-GPUs by which a quota is exceeded, with the lowest such tenant and the GPU model."""
+
+    milli: int = 0
+    node: str = ROOT
+    model: str = ANY
+
+
+NONE = Excess()
+
+
+@dataclass(slots=True, eq=False)
+class Accounts:
+    """The GPU usage of every tenant in the tree, by model.
+
+    Attributes
+    ----------
+    used : Table
+        The usage of a tenant and its descendants.
+    load : Table
+        `used` plus the idle quota that descendants do not lend. Limits are checked against this.
+    within : Table
+        The part of `used` that is within the nominal quotas of the gangs' own tenants.
+    booked : Mapping of tenant to int
+        The milli-GPUs of each tenant's active advance reservations.
+    """
+
+    tree: tenant_trees.Tree
+    used: Table = field(default_factory=dict)
+    load: Table = field(default_factory=dict)
+    within: Table = field(default_factory=dict)
+    booked: Mapping[str, int] = field(default_factory=dict)
+    _borrowed: dict[str, dict[tuple[str, int], int]] = field(default_factory=dict, init=False)
+
+    def copy(self) -> "Accounts":
+        return Accounts(self.tree, dict(self.used), dict(self.load), dict(self.within), self.booked)
+
+    def trial(self) -> "Accounts":
+        """Return a cheap copy-on-write view for what-if changes. It is valid until these accounts change."""
+        return Accounts(
+            self.tree, Overlay({}, self.used), Overlay({}, self.load), Overlay({}, self.within), self.booked
+        )
+
+    def of(self, node: str, model: str = ANY) -> int:
+        """Return the milli-GPUs that a tenant and its descendants use."""
+        return self.used.get((node, model), 0)
+
+    def add(self, tenant: str, model: str, milli: int) -> None:
+        """Add `milli` milli-GPUs, which may be negative, to the usage of a tenant and its ancestors."""
+        tree, leaf, more = self.tree, self.tree[tenant], milli
+        had, nominal = self.of(tenant, model), leaf.limit(model).nominal
+        own = 0 if leaf.has_children else min(had + milli, nominal) - min(had, nominal)
+        for name in (*leaf.path, ROOT) if tree.has_tenant_objects else leaf.path:
+            key = name, model
+            self._borrowed.pop(name, None)
+            self.used[key] = self.used.get(key, 0) + milli
+            self.within[key] = self.within.get(key, 0) + own
+            before, withheld = self.load_of(key), tree[name].limit(model).withheld
+            self.load[key] = before + more
+            more = max(withheld, before + more) - max(withheld, before)
+
+    def set_aside(self, key: tuple[str, str], milli: int) -> None:
+        """Count GPUs against the limit of one (tenant, model), and not against those above or below it."""
+        self.load[key], self.used[key] = self.load_of(key) + milli, self.of(*key) + milli
+        self._borrowed.pop(key[0], None)
+
+    def load_of(self, key: tuple[str, str]) -> int:
+        load = self.load.get(key)
+        return self.tree.idle_load.get(key, 0) if load is None else load
+
+    def excess(self, tenant: str, model: str, milli: int) -> Excess:
+        """Return by how much `milli` more milli-GPUs would exceed the limits of a tenant or its ancestors, or `NONE`."""
+        tree, leaf, found, more = self.tree, self.tree[tenant], NONE, milli
+        if leaf.has_children and milli > 0:
+            return Excess(milli, tenant, model)
+        for name in (*leaf.path, ROOT) if tree.has_tenant_objects else leaf.path:
+            if more <= 0:
+                break
+            limit, before = tree[name].limit(model), self.load_of((name, model))
+            over = before + more - limit.ceiling
+            if over > 0 and name == FILE:  # Tenants of the quota file always get their nominal quota.
+                over = min(over, self.of(tenant) + milli - leaf.limit().nominal)
+            elif over > 0 and name == ROOT and before + more == self.of(ROOT, model) + milli:
+                over = 0  # No idle quota is withheld, so the cluster is just full. The engine explains that better.
+            elif over > 0 and name == ROOT and self.booked and self.is_own(tenant, model, milli):
+                over -= self._borrowed_by_booking(model)  # It cannot be reclaimed, so it must not block an owner.
+            if over > found.milli:
+                found = Excess(over, found.node if found.milli else name, model)
+            more = max(limit.withheld, before + more) - max(limit.withheld, before)
+        return found
+
+    def unlent(self, tenant: str, model: str, milli: int) -> int:
+        """Return the idle milli-GPUs that are not lent, once a tenant uses `milli` more."""
+        after = self.trial()
+        after.add(tenant, model, milli)
+        return after.load_of((ROOT, model)) - after.of(ROOT, model)
+
+    def withholders(self, tenant: str, model: str, top: str = ROOT) -> tuple[str, ...]:
+        """Return the tenants below `top` that have idle quota which they do not lend to `tenant`."""
+        tree, own = self.tree, self.tree[tenant].path
+        below = (name for name, node in tree.nodes.items() if name not in own and top in (*node.path, ROOT))
+        return tuple(
+            name
+            for name in below
+            if any(tree[name].limit(each).withheld > self.of(name, each) for each in {model, ANY})
+        )
+
+    def _borrowed_by_booking(self, model: str) -> int:
+        beyond = {name: self.of(name, model) - self.tree[name].limit(model).nominal for name in self.booked}
+        return sum(max(0, min(milli, beyond[name])) for name, milli in self.booked.items())
+
+    def highest_near(self, tenant: str, milli: int) -> str:
+        """Return the highest ancestor with a limit that `milli` more would exceed on any model, or else the tenant itself."""
+        found = tenant
+        for name, model in self.tree.bounds(tenant):
+            if self.load_of((name, model)) + milli > self.tree[name].limit(model).ceiling:
+                found = name
+        return found
+
+    def reaches(self, tenant: str, model: str, milli: int) -> bool:
+        """Return whether a tenant could use `milli` milli-GPUs if it ran nothing else and no other tenant borrowed."""
+        leaf = self.tree[tenant]
+        if Accounts(self.tree).excess(tenant, model, milli).milli:
+            return False
+        more = milli - self.within.get((tenant, model), 0)
+        fits = (self.within.get((name, model), 0) + more <= self.tree[name].limit(model).ceiling for name in leaf.path)
+        return milli <= leaf.limit(model).nominal or all(fits)
+
+    def is_own(self, tenant: str, model: str, milli: int) -> bool:
+        """Return whether `milli` more milli-GPUs of a model fit in a leaf tenant's nominal quota."""
+        return not self.tree[tenant].has_children and self.is_within(tenant, model, milli)
+
+    def is_within(self, name: str, model: str, milli: int) -> bool:
+        """Return whether `milli` more milli-GPUs of a model fit in the nominal quota of a leaf or a parent."""
+        node = self.tree[name]
+        if model == ANY:
+            return self.of(name) + milli <= node.limit().nominal
+        if self.tree.models.is_only_counted(model):
+            is_stated = model in node.stated or (node.has_children and node.limit(model).nominal > 0)
+            return not is_stated or self.of(name, model) + milli <= node.limit(model).nominal
+        if milli > 0 and node.limit(model) is tenant_trees.SHUT:
+            return False
+        stated = [each for each in (ANY, model) if each in node.stated] or [ANY]
+        return all(self.of(name, each) + milli <= node.limit(each).nominal for each in stated)
+
+    def has_unused_nominal(self, tenant: str) -> bool:
+        """Return whether a tenant or one of its ancestors uses less than one of its nominal quotas."""
+        path = (name for name in self.tree[tenant].path if name != FILE)
+        return any(self.is_within(name, model, 1) for name in path for model in self.tree[name].stated)
+
+    def is_over(self, name: str, model: str) -> bool:
+        """Return whether a tenant uses more of a GPU model than its nominal quota."""
+        return self.of(name, model) > self.tree[name].limit(model).nominal
+
+    def borrows(self, name: str, models: Iterable[str] | None = None) -> bool:
+        """Return whether a tenant exceeds its nominal quota in total or for one of `models`, by default for any model."""
+        stated = self.tree[name].stated
+        if len(stated) == 1 and ANY in stated:
+            return self.is_over(name, ANY)
+        among = stated if models is None else stated.intersection((ANY, *models))
+        return any(self.is_over(name, model) for model in among or (ANY,))
+
+    def borrowed(self, name: str, weighted: bool = False) -> int:
+        """Return the milli-GPUs that a tenant uses above its nominal quota. `weighted` applies the GPU models' weights."""
+        return self.borrowed_with(name, ANY, 0) if weighted else self._beyond_nominal(name, {}, {})
+
+    def borrowed_with(self, name: str, model: str, milli: int) -> int:
+        """Return a tenant's weighted borrowing if it used `milli` more milli-GPUs of a model, or fewer if negative.
+
+        Every pass asks this for all tenants, so the answers are cached until the tenant's usage changes.
+        """
+        answers = self._borrowed.setdefault(name, {})
+        if (model, milli) not in answers:
+            answers[model, milli] = self._beyond_nominal(name, self.tree[name].gpu_weights, {ANY: milli, model: milli})
+        return answers[model, milli]
+
+    def _beyond_nominal(self, name: str, weights: Mapping[str, float], more: Mapping[str, int]) -> int:
+        def use(model: str) -> int:
+            return self.used.get((name, model), 0) + more.get(model, 0)
+
+        node, used = self.tree[name], use(ANY)
+        if not used:
+            return 0
+        beyond = {model: max(0, use(model) - node.limit(model).nominal) for model in sorted(node.stated)}
+        worth = used + sum(use(model) * (weight - 1) for model, weight in weights.items())
+        in_all = beyond.pop(ANY, 0) * worth / used
+        return round(max(in_all, sum(milli * weights.get(model, 1) for model, milli in beyond.items())))
+
+
+class ByTenant(MutableMapping[str, int]):
+    """A mapping from tenant to the milli-GPUs of its own gangs, which also applies each change to its ancestors' usage."""
+
+    def __init__(self, use: Accounts, milli: MutableMapping[str, int]) -> None:
+        self._use, self._milli = use, milli
+
+    def __getitem__(self, tenant: str) -> int:
+        return self._milli[tenant]
+
+    def get(self, tenant: str, default: Any = None) -> Any:
+        return self._milli.get(tenant, default)
+
+    def __setitem__(self, tenant: str, milli: int) -> None:
+        self._use.add(tenant, ANY, milli - self._milli.get(tenant, 0))
+        self._milli[tenant] = milli
+
+    def __delitem__(self, tenant: str) -> None:
+        self._use.add(tenant, ANY, -self._milli.pop(tenant))
+
+    def __ior__(self, other: Mapping[str, int]) -> Self:
+        self.update(other)
+        return self
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._milli)
+
+    def __len__(self) -> int:
+        return len(self._milli)
+
+    def __repr__(self) -> str:
+        return repr(self._milli)

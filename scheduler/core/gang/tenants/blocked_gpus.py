@@ -1,0 +1,173 @@
+"""Counts the GPUs that a pod blocks with its requests for CPU and memory, so that its tenant's quota is charged for them.
+
+A GPU's share of a node is the node's allocatable CPU and memory, divided by its GPUs. A pod that requests more than the
+share of its GPUs leaves too little for the others. Its charge is that on the most generous node on which it could run,
+so it is known before the pod is placed, and does not depend on where Muster places it.
+
+The charge is stored in `PodRequest.blocked_milli`. Whatever is derived from a gang therefore costs the same, and the
+ledger takes back exactly what it has booked. `handlers.quota_charges` updates all gangs when the nodes change.
+"""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Literal, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import gangs, node_constraints, plugin_resources, requests
+from scheduler.core.snapshot import fleet_caches, node_masks, topologies
+
+REMEMBERED = 4096
+"""How many answers are cached for each topology."""
+
+
+class NodeSize(NamedTuple):
+    """A node's devices in milli-GPUs, as a quota counts them, and its allocatable CPU and memory."""
+
+    gpu_milli: int
+    cpu_milli: int
+    memory_mib: int
+
+
+class Blocked(NamedTuple):
+    """The milli-GPUs that a pod blocks on a node, and the resource with which it does so."""
+
+    milli: int
+    resource: Literal["cpu", "memory"]
+    node: NodeSize
+
+
+def charged(gang: gangs.Gang, fleet: topologies.Topology | None) -> gangs.Gang:
+    """Return a gang with its charges on a cluster, or without any for None. It is the same object if none has changed."""
+    roles = tuple(_charged_role(role, fleet) for role in gang.roles)
+    return gang if _are_same(roles, gang.roles) else replace(gang, roles=roles)
+
+
+def _are_same(new: tuple[object, ...], old: tuple[object, ...]) -> bool:
+    """Compare by identity, because requests that differ only in their charge are equal."""
+    return all(one is other for one, other in zip(new, old, strict=True))
+
+
+def _charged_role(role: gangs.Role, fleet: topologies.Topology | None) -> gangs.Role:
+    request, followers = _charged_pod(role.request, fleet), role.followers
+    if followers is not None:
+        asks = followers.asks and _charged_pod(followers.asks, fleet)
+        later = tuple(_charged_role(each, fleet) for each in followers.roles)
+        if not _are_same((asks, *later), (followers.asks, *followers.roles)):
+            followers = replace(followers, asks=asks, roles=later)
+    if request is role.request and followers is role.followers:
+        return role
+    return replace(role, request=request, followers=followers)
+
+
+def _charged_pod(pod: requests.PodRequest, fleet: topologies.Topology | None) -> requests.PodRequest:
+    found = of(pod, fleet) if fleet is not None else None
+    milli = found.milli if found else 0
+    alternatives = pod.alternatives and tuple(_charged_pod(each, fleet) for each in pod.alternatives)
+    if milli == pod.blocked_milli and (not alternatives or _are_same(alternatives, pod.alternatives)):
+        return pod
+    return replace(pod, blocked_milli=milli, alternatives=alternatives)
+
+
+def of(pod: requests.PodRequest, fleet: topologies.Topology) -> Blocked | None:
+    """Return what a pod blocks, or None if that is no more than it requests.
+
+    A pod without GPUs is not charged, and neither is one that fits on no node.
+    """
+    own = quotas.devices_milli(1, pod)
+    if _is_within_every_share(pod, own, fleet):
+        return None
+    sizes = _node_sizes(fleet, pod.gpus > 0, pod.gpu_models, pod.accelerators, _as_written(pod.nodes))
+    least = min(filter(None, (_on_node(pod, own, size) for size in sizes)), default=None)
+    return least if least and least.milli > own else None
+
+
+def where_it_runs(pod: requests.PodRequest, fleet: topologies.Topology, row: int) -> Blocked | None:
+    """Return what a pod blocks on its node, or None if that is no more than it requests. It may be charged less."""
+    own = quotas.devices_milli(1, pod)
+    if _is_within_every_share(pod, own, fleet):
+        return None
+    node = NodeSize(*(int(each[row]) for each in (_gpu_milli(fleet), fleet.cpu_milli, fleet.memory_mib)))
+    found = _on_node(pod, own, node)
+    return found if found and found.milli > own else None
+
+
+def _is_within_every_share(pod: requests.PodRequest, own: int, fleet: topologies.Topology) -> bool:
+    cpu_share, memory_share = _smallest_shares(fleet)
+    return not own or (pod.cpu_milli <= own * cpu_share and pod.memory_mib <= own * memory_share)
+
+
+def _on_node(pod: requests.PodRequest, own: int, node: NodeSize) -> Blocked | None:
+    """Return what a pod with `own` milli-GPUs blocks on a node, or None if it does not fit there."""
+    if own > node.gpu_milli or pod.cpu_milli > node.cpu_milli or pod.memory_mib > node.memory_mib:
+        return None
+    by_cpu = pod.cpu_milli * node.memory_mib > pod.memory_mib * node.cpu_milli
+    requested, allocatable = (pod.cpu_milli, node.cpu_milli) if by_cpu else (pod.memory_mib, node.memory_mib)
+    milli = node.gpu_milli * requested // max(1, allocatable)
+    # If fewer such pods fit than the GPUs would hold, a node is full with them, and they share the cost of all its GPUs.
+    if milli > own and (pods := allocatable // requested) < node.gpu_milli // own:
+        milli = node.gpu_milli // pods
+    return Blocked(milli, "cpu" if by_cpu else "memory", node)
+
+
+def _as_written(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
+    """Return the constraints of a pod's own spec. Those of its volumes and of other pods are unknown once it runs."""
+
+    def own(required: tuple[node_constraints.Requirement, ...]) -> tuple[node_constraints.Requirement, ...]:
+        return tuple(each for each in required if not (each.passing or each.volume))
+
+    terms = tuple(map(own, nodes.terms))
+    return node_constraints.NodeConstraints(own(nodes.selector), terms if all(terms) else (), nodes.tolerations)
+
+
+@fleet_caches.per_fleet(1)
+def _gpu_milli(fleet: topologies.Topology) -> NDArray[np.int64]:
+    """Return each node's devices in milli-GPUs, including time slices and the MIG partitions of a device plugin."""
+    milli = fleet.gpus.astype(np.int64) * quotas.WHOLE
+    for kind, counts in fleet.accelerators.items():
+        if plugin_resources.is_resource_name(kind):
+            part = plugin_resources.part_of_gpu(kind)
+            milli = milli + counts * quotas.WHOLE * part.numerator // part.denominator
+    return milli
+
+
+@fleet_caches.per_fleet(1)
+def _smallest_shares(fleet: topologies.Topology) -> tuple[float, float]:
+    """Return the least CPU and memory that a node has for a milli-GPU. Most pods are within both."""
+    milli = _gpu_milli(fleet)
+    cpu, memory = (
+        float((amounts[milli > 0] / milli[milli > 0]).min(initial=np.inf))
+        for amounts in (fleet.cpu_milli, fleet.memory_mib)
+    )
+    return cpu, memory
+
+
+@fleet_caches.per_fleet(REMEMBERED)
+def _node_sizes(
+    fleet: topologies.Topology,
+    needs_gpus: bool,
+    models: tuple[str, ...],
+    accelerators: tuple[tuple[str, int], ...],
+    nodes: node_constraints.NodeConstraints,
+) -> tuple[NodeSize, ...]:
+    """Return the sizes of the nodes that suit a pod, whether or not they are free, cordoned or healthy."""
+    has_model = [any(not models or gpu.model.name in models for gpu in shape.machine.gpus) for shape in fleet.shapes]
+    eligible = node_masks.admitted(fleet, nodes)
+    suits = eligible.selected & (np.array(has_model, dtype=np.bool_)[fleet.shape] | (not needs_gpus))
+    for kind, count in accelerators:
+        suits &= fleet.accelerators.get(kind, 0) >= count
+    if (suits & eligible.tolerated).any():  # Otherwise its nodes were tainted after it had started.
+        suits &= eligible.tolerated
+    columns = (each[suits].tolist() for each in (_gpu_milli(fleet), fleet.cpu_milli, fleet.memory_mib))
+    return tuple(_largest(set(map(NodeSize, *columns))))
+
+
+def _largest(sizes: set[NodeSize]) -> Iterator[NodeSize]:
+    """Leave out each node for which another has the same GPUs, and at least as much CPU and memory."""
+    most_memory: dict[int, int] = {}
+    for size in sorted(sizes, reverse=True):
+        if size.memory_mib > most_memory.get(size.gpu_milli, -1):
+            most_memory[size.gpu_milli] = size.memory_mib
+            yield size

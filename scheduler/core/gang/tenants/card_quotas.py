@@ -1,0 +1,71 @@
+"""What a gang's counted cards cost in quotas that name their product, in thousandths of a card.
+
+These are the cards beside a node's GPUs; see `accelerator_cards`. They cost nothing in the quota for all models.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+
+from scheduler.core.gang.tenants import cluster_models, tenant_trees
+from scheduler.core.gang.tenants.tenant_trees import WHOLE
+from scheduler.core.model import gangs
+from scheduler.core.snapshot import snapshots
+
+UNCHARGED = cluster_models.NO_MODEL
+"""Stands for the part of `in_all` that a running gang does not hold as counted cards, or pays for as GPUs."""
+
+
+def by_alternative(models: cluster_models.ClusterModels, role: gangs.Role) -> list[dict[str, int]]:
+    """Return what all pods of a role need of each product, for each alternative of its request."""
+    return [
+        {kind: role.count * count * WHOLE for kind, count in way.accelerators if kind in models.cards}
+        for way in (role.request, *role.request.alternatives)
+    ]
+
+
+def most(models: cluster_models.ClusterModels, roles: Iterable[gangs.Role]) -> Counter[str]:
+    """Return the most that some roles may need of each product, whichever alternatives they get."""
+    total = Counter[str]()
+    for role in roles if models.cards else ():
+        largest = Counter[str]()
+        for way in by_alternative(models, role):
+            largest |= Counter(way)
+        total += largest
+    return total
+
+
+def in_all(models: cluster_models.ClusterModels, gang: gangs.Gang) -> int:
+    """Return what a gang needs of all products together."""
+    return sum(max(sum(way.values()) for way in by_alternative(models, role)) for role in gang.roles)
+
+
+def held(models: cluster_models.ClusterModels, grants: Iterable[snapshots.Grant]) -> cluster_models.Held:
+    """Return the counted cards in `grants`, by product."""
+    milli = Counter[str]()
+    for grant in grants if models.cards else ():
+        milli.update({kind: count * WHOLE for kind, count in grant.accelerators if kind in models.cards})
+    return tuple(sorted(milli.items()))
+
+
+def charged(
+    models: cluster_models.ClusterModels, gang: gangs.Gang, cards: cluster_models.Held, prepaid: Counter[str]
+) -> cluster_models.Held:
+    """Return the proportions in which `in_all` is charged to products, for a gang that holds `cards`.
+
+    `prepaid` is what the gang's charge for GPUs includes of each product, beyond the whole devices that it holds.
+    """
+    least = sum(min(sum(way.values()) for way in by_alternative(models, role)) for role in gang.roles)
+    total, due = sum(milli for _, milli in cards), Counter(dict(cards)) - prepaid
+    uncharged = max(0, in_all(models, gang) - max(total, least)) + total - due.total()
+    return (*sorted(due.items()), *([(UNCHARGED, uncharged)] if uncharged else ()))
+
+
+def requirements(tree: tenant_trees.Tree, role: gangs.Role) -> list[frozenset[str]]:
+    """Return sets of GPU models and products. The role needs quota for one member of each set."""
+    gpus = tree.models.usable(role.request)
+    ways = [frozenset(way) for way in by_alternative(tree.models, role)]
+    always = frozenset.intersection(*ways)
+    others = frozenset.union(*ways) - always
+    are_besides_gpus = all(way - always for way in ways)
+    choices = [gpus, others] if are_besides_gpus else [gpus | others]
+    return [*filter(None, choices), *(frozenset({product}) for product in sorted(always))]

@@ -1,0 +1,49 @@
+"""Builds the causes that explain a quota rejection."""
+
+from scheduler.core.gang.tenant_specs import ANY
+from scheduler.core.gang.tenants import accounts
+from scheduler.core.gang.tenants.tenant_trees import FILE, WHOLE
+from scheduler.core.model.causes import Cause
+
+
+def of(use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, minimum: int) -> list[Cause]:
+    """Return the causes that explain why a tenant cannot get `need` more milli-GPUs, given the exceeded limit `found`.
+
+    `minimum` is an elastic gang's minimum pod count, and 0 for other gangs.
+    """
+    tree, node = use.tree, use.tree[tenant]
+    if node.path[-1] == FILE:
+        return _of_file(use, tenant, need, minimum)
+    if node.has_children:
+        return [Cause.of("TenantHasChildren", tenant=tenant)]
+    if not node.is_object and tenant in tree.problems:
+        return [tree.problems[tenant][0]]
+    nominal, ceiling, _ = tree[found.node].limit(found.model)
+    if not ceiling:
+        unknown = [each for each in tree.problems.get(found.node, ()) if each.reason == "UnknownGpuModel"]
+        return [Cause.of("NoQuota", tenant=found.node, model=found.model), *unknown]
+    used = use.of(found.node, found.model)
+    if used + need <= ceiling and found.node != tenant:
+        return [Cause.of("NotLent", model=found.model)]
+    most = ceiling if used + need > ceiling else nominal  # A guaranteed gang cannot borrow.
+    return [Cause.of("LimitReached", tenant=found.node, model=found.model, used=used, most=most // WHOLE, need=need)]
+
+
+def of_unlent(use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, ever: bool) -> list[Cause]:
+    """Return what the GPUs that others do not lend have to do with a shortage: they are all of it, or a part."""
+    tenants, unlent = use.withholders(tenant, found.model), use.unlent(tenant, found.model, need)
+    if not tenants:
+        return []
+    if found.milli > unlent:
+        return [Cause.of("FreeButNotLent", gpus=-(-unlent // WHOLE), tenants=tenants)]
+    left = max(0, need - found.milli)
+    return [Cause.of("NotLentBy", tenants=tenants, model=found.model, need=need, left=left, ever=ever)]
+
+
+def _of_file(use: accounts.Accounts, tenant: str, need: int, minimum: int) -> list[Cause]:
+    (nominal, ceiling, _), pool, used = use.tree[tenant].limit(ANY), use.tree[FILE].limit(ANY).nominal, use.of(tenant)
+    own, borrow = nominal // WHOLE, (ceiling - nominal) // WHOLE
+    causes = [Cause.of("QuotaUsed", used=used, nominal=own, borrow=borrow, need=need, minimum=minimum)]
+    if used + need <= ceiling:
+        causes.append(Cause.of("NothingToBorrow", gpus=pool // WHOLE) if pool < used + need else Cause("LendersBusy"))
+    return causes

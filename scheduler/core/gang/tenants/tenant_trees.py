@@ -1,0 +1,356 @@
+"""Resolves Tenant objects and the ``Quotas`` file into one tree, with limits in GPU milli.
+
+The tenants of the file are the children of one group, which has the sum of their quotas and borrows nothing.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from scheduler.core.gang import queue_config, tenant_specs
+from scheduler.core.gang.tenant_specs import ANY
+from scheduler.core.gang.tenants import cluster_models
+from scheduler.core.model import devices, time_limits
+from scheduler.core.model.causes import Cause
+from scheduler.core.model.machine_models import gpu_products
+
+WHOLE = devices.WHOLE_GPU_MILLI
+
+UNLIMITED = 10**15
+
+ROOT = ""
+FILE = "/quotas"
+"""The name of the synthetic parent of the quota file's tenants. It is not a valid label value, so it cannot collide."""
+
+HALF_LIFE_S = 86_400.0
+
+DEPTH = 16
+"""The maximum depth of the tenant tree."""
+
+
+class Limit(NamedTuple):
+    """A tenant's quota in milli-GPUs: the guaranteed amount, the maximum with borrowing, and the amount it never lends."""
+
+    nominal: int = 0
+    ceiling: int = UNLIMITED
+    withheld: int = 0
+
+
+OPEN = Limit()
+SHUT = Limit(ceiling=0)
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A tenant in the resolved quota tree.
+
+    Attributes
+    ----------
+    path : tuple of str
+        Its name, then its ancestors' names, without `ROOT`.
+    limits : Mapping of model to Limit
+        A missing model has the limit `OPEN`.
+    stated : frozenset of str
+        The GPU models, or `ANY`, for which usage above the nominal quota counts as borrowing.
+    is_object : bool
+        Whether it comes from a Tenant object with a valid chain of parents.
+    bounded : tuple of str
+        The GPU models, or `ANY`, that have a ceiling.
+    """
+
+    path: tuple[str, ...]
+    limits: Mapping[str, Limit] = field(default_factory=dict)
+    stated: frozenset[str] = frozenset({ANY})
+    weight: float = 1.0
+    half_life_s: float = HALF_LIFE_S
+    gpu_weights: Mapping[str, float] = field(default_factory=dict)
+    is_object: bool = False
+    has_children: bool = False
+    times: time_limits.TimeLimits = time_limits.NONE
+    resumable: bool = False
+    bounded: tuple[str, ...] = field(init=False)
+
+    def __post_init__(self) -> None:
+        bounded = tuple(model for model, limit in self.limits.items() if limit.ceiling < UNLIMITED)
+        object.__setattr__(self, "bounded", bounded)
+
+    @property
+    def parent(self) -> str:
+        return self.path[1] if len(self.path) > 1 else ROOT
+
+    def limit(self, model: str = ANY) -> Limit:
+        return self.limits.get(model, OPEN)
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Tree:
+    """The resolved hierarchy of all tenants and their quotas.
+
+    Attributes
+    ----------
+    has_tenant_objects : bool
+        Whether there are Tenant objects. Fair sharing applies only then.
+    by_model : bool
+        Whether any quota names a GPU model.
+    idle_load : Mapping of (tenant, model) to int
+        The quota that each tenant's children do not lend, even when nothing runs.
+    withheld_models : tuple of str
+        The GPU models, or `ANY`, for which some nominal quota is not lent, and no nodes can be added.
+    limited : bool
+        Whether any tenant has `bounds`.
+    """
+
+    nodes: Mapping[str, Node] = field(default_factory=dict)
+    models: cluster_models.ClusterModels = field(default_factory=cluster_models.ClusterModels)
+    has_tenant_objects: bool = False
+    by_model: bool = False
+    idle_load: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    problems: Mapping[str, tuple[Cause, ...]] = field(default_factory=dict)
+    children: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    withheld_models: tuple[str, ...] = ()
+    limited: bool = False
+
+    def __getitem__(self, tenant: str) -> Node:
+        """Return a tenant's entry in the quota tree.
+
+        An unlisted tenant gets no GPUs if there is a quota file, and otherwise only borrows.
+        """
+        node = self.nodes.get(tenant)
+        if node is not None:
+            return node
+        if FILE in self.nodes:
+            return Node((tenant, FILE), {ANY: SHUT}, gpu_weights=self.models.weights)
+        return Node((tenant,), gpu_weights=self.models.weights)
+
+    def names(self, tenant: str, model: str) -> bool:
+        """Return whether a quota of a tenant or of one of its ancestors names a model."""
+        return any(model in self[name].stated and self[name].limit(model) is not SHUT for name in self[tenant].path)
+
+    def has_ceiling(self, tenant: str) -> bool:
+        """Return whether a tenant or one of its ancestors has a limit on its own use."""
+        return any(self[name].bounded for name in self[tenant].path)
+
+    def bounds(self, tenant: str) -> list[tuple[str, str]]:
+        """Return the (tenant or ancestor, GPU model) pairs whose ceilings can block a tenant."""
+        return [(name, model) for name in self[tenant].path for model in self[name].bounded]
+
+    def is_same_for(self, tenants: Iterable[str], other: "Tree") -> bool:
+        """Return whether two trees of Tenant objects differ only in tenants without quota, apart from these and their parents."""
+        limited = (
+            name for tree in (self, other) for name, node in tree.nodes.items() if {*node.limits.values()} - {OPEN}
+        )
+        names = {*limited, *(name for tenant in tenants for name in self[tenant].path)}
+        return self.has_tenant_objects and other.has_tenant_objects and all(self[name] == other[name] for name in names)
+
+    def sides(self, one: str, other: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """Return the paths of two tenants below their lowest common ancestor."""
+        left, right = self[one].path, self[other].path
+        while left and right and left[-1] == right[-1]:
+            left, right = left[:-1], right[:-1]
+        return left, right
+
+    def quotas(self) -> dict[str, queue_config.Quota]:
+        """Return each tenant's quota across all GPU models. A tenant without a ceiling may borrow the rest of the cluster."""
+        found, cluster = {}, sum(self.models.gpus.values())
+        for name, node in self.nodes.items():
+            nominal, ceiling, _ = node.limit()
+            borrow = (ceiling - nominal) // WHOLE if ceiling < UNLIMITED else max(0, cluster - nominal // WHOLE)
+            if name not in (ROOT, FILE):
+                found[name] = queue_config.Quota(name, nominal // WHOLE, borrow)
+        return found
+
+
+def resolve(
+    quotas: Iterable[queue_config.Quota],
+    tenants: Sequence[tenant_specs.Tenant] = (),
+    models: cluster_models.ClusterModels | None = None,
+    bounded: Collection[str] | None = None,
+) -> Tree:
+    """Build the tenant tree from the quota file and the Tenant objects. An object overrides a file entry of its name.
+
+    With a node autoscaler, `bounded` has the GPU models, or `ANY`, whose present GPUs are all that the tenants share.
+    """
+    by_name = {tenant.name: tenant for tenant in tenants}
+    builder = _Builder(models or cluster_models.ClusterModels(), by_name, autoscaled=bounded is not None)
+    builder.add_objects()
+    builder.add_file(list(quotas))
+    nodes = builder.nodes
+    if tenants:
+        counts = {ANY: sum(builder.models.gpus.values()), **builder.models.every}
+        fixed = (model for model in counts if bounded is None or model in bounded)
+        nodes[ROOT] = Node((), {model: Limit(ceiling=counts[model] * WHOLE) for model in fixed})
+    by_model = any(quota.model for tenant in tenants for quota in tenant.quotas)
+    idle = _idle_load(nodes)
+    withheld = tuple(model for name, model in idle if name == ROOT and (bounded is None or model in bounded))
+    limited = any(node.bounded for node in nodes.values() if node.path)
+    problems, children = builder.problems, builder.children
+    return Tree(nodes, builder.models, bool(tenants), by_model, idle, problems, children, withheld, limited)
+
+
+def lineage(name: str, parents: Mapping[str, str]) -> tuple[str, ...] | Cause:
+    """Return a tenant and its ancestors, or a cause if the chain has a cycle, an unknown parent or too many levels."""
+    path = [name]
+    while parent := parents[path[-1]]:
+        if parent in path:
+            return Cause.of("ParentCycle", names=(*path, parent))
+        if parent not in parents:
+            return Cause.of("UnknownParent", tenant=path[-1], parent=parent)
+        if len(path) == DEPTH:
+            return Cause.of("TreeTooDeep", levels=DEPTH)
+        path.append(parent)
+    return tuple(path)
+
+
+@dataclass(slots=True)
+class _Builder:
+    models: cluster_models.ClusterModels
+    tenants: dict[str, tenant_specs.Tenant]
+    autoscaled: bool = False
+    nodes: dict[str, Node] = field(default_factory=dict)
+    problems: dict[str, tuple[Cause, ...]] = field(default_factory=dict)
+    children: dict[str, list[str]] = field(default_factory=dict)
+
+    def add_file(self, quotas: Sequence[queue_config.Quota]) -> None:
+        pool, weights = 0, self.models.weights
+        for quota in quotas:
+            if quota.tenant in self.tenants:
+                self._report(quota.tenant, Cause("AlsoInQuotasFile"))
+                continue
+            limit = Limit(quota.nominal * WHOLE, (quota.nominal + quota.borrow) * WHOLE)
+            self.nodes[quota.tenant] = Node((quota.tenant, FILE), {ANY: limit}, gpu_weights=weights)
+            pool += limit.nominal
+        if quotas:
+            self.nodes[FILE] = Node((FILE,), {ANY: Limit(pool, pool)}, gpu_weights=weights, has_children=True)
+
+    def add_objects(self) -> None:
+        parents, paths = {name: tenant.parent for name, tenant in self.tenants.items()}, []
+        for name in sorted(self.tenants):
+            path = lineage(name, parents)
+            if isinstance(path, Cause):
+                self._report(name, path)
+                self.nodes[name] = Node((name,), {ANY: SHUT}, gpu_weights=self.models.weights)
+            else:
+                paths.append(path)
+                self.children.setdefault(parents[name], []).append(name)
+        paths.sort(key=len)
+        for path in paths:
+            self.nodes[path[0]] = self._node(path)
+        for path in reversed(paths):
+            self._add_limits(path[0])
+            self._add_up(path[0])
+        for path in paths:
+            self._scale_children(path[0])
+
+    def _report(self, name: str, problem: Cause) -> None:
+        self.problems[name] = (*self.problems.get(name, ()), problem)
+
+    def _model(self, tenant: str, name: str) -> str | None:
+        model = self.models.named(name)
+        if model is None and not (self.autoscaled and gpu_products.model(name)):
+            self._report(tenant, Cause.of("UnknownGpuModel", model=name, known=tuple(self.models.every)))
+        return model
+
+    def _quota_model(self, tenant: str, name: str) -> str | None:
+        """Return the model of a quota. Where nodes can be added, a quota counts before its first node exists."""
+        if (model := self._model(tenant, name)) is not None or not self.autoscaled:
+            return model
+        known = gpu_products.model(name)
+        return known.name if known else name
+
+    def _node(self, path: tuple[str, ...]) -> Node:
+        tenant = self.tenants[path[0]]
+        above = self.nodes[path[1]] if path[1:] else Node((), gpu_weights=self.models.weights)
+        own = {model: weight for name, weight in tenant.gpu_weights if (model := self._model(tenant.name, name))}
+        return Node(
+            path,
+            weight=tenant.weight,
+            half_life_s=above.half_life_s if tenant.half_life_s is None else tenant.half_life_s,
+            gpu_weights={**above.gpu_weights, **own} if own else above.gpu_weights,
+            is_object=True,
+            has_children=tenant.name in self.children,
+            times=tenant.times.over(above.times),
+            resumable=above.resumable if tenant.resumable is None else tenant.resumable,
+        )
+
+    def _add_limits(self, name: str) -> None:
+        """Set a tenant's limits from its spec. Its children's limits must already be set."""
+        tenant = self.tenants[name]
+        limits = dict(self._limits(tenant))
+        if self.autoscaled and any(map(_is_limited_by_percent, tenant.quotas)):
+            self._report(name, Cause("PercentOfPresentNodes"))
+        if tenant.quotas and ANY not in limits:  # The tenant may use only the models that it lists.
+            # Counted cards are not borrowed from a quota that omits their product, although whole ones are barred.
+            stated = frozenset(limits).union(self.models.gpus.keys() - self.models.cards.keys())
+            limits = dict.fromkeys(self.models.gpus, SHUT) | limits
+            of_gpus = [limit for model, limit in limits.items() if not self.models.is_only_counted(model)]
+            nominal, ceiling, withheld = (sum(each[part] for each in of_gpus) for part in range(3))
+            limits[ANY] = Limit(nominal, min(ceiling, UNLIMITED), withheld)
+        else:
+            stated = frozenset({ANY, *limits})
+        self.nodes[name] = replace(self.nodes[name], limits=limits, stated=stated)
+
+    def _limits(self, tenant: tenant_specs.Tenant) -> Iterator[tuple[str, Limit]]:
+        for quota in tenant.quotas:
+            model = self._quota_model(tenant.name, quota.model) if quota.model else ANY
+            if model is None:
+                continue
+            there = self.models.every.get(model, 0) if model else sum(self.models.gpus.values())
+            nominal = self._promised(tenant.name, model) if quota.nominal is None else quota.nominal.gpus(there) * WHOLE
+            borrow, lend = (
+                UNLIMITED if limit is None else limit.gpus(there) * WHOLE
+                for limit in (quota.borrowing_limit, quota.lending_limit)
+            )
+            yield model, Limit(nominal, min(nominal + borrow, UNLIMITED), max(0, nominal - lend))
+
+    def _promised(self, name: str, model: str) -> int:
+        return sum(self.nodes[child].limit(model).nominal for child in self.children.get(name, ()))
+
+    def _add_up(self, name: str) -> None:
+        """For each GPU model that a parent has no limit for, set its nominal quota to the sum of its children's."""
+        if name not in self.children:
+            return
+        node = self.nodes[name]
+        sums = {model: Limit(self._promised(name, model)) for model in (ANY, *self.models.every)}
+        by_model = not self.tenants[name].quotas and all(ANY not in self.nodes[c].stated for c in self.children[name])
+        of_gpus = (model for model in self.models.gpus if model not in self.models.cards or sums[model].nominal)
+        stated = frozenset(of_gpus) if by_model else node.stated
+        self.nodes[name] = replace(node, limits={**sums, **node.limits}, stated=stated)
+
+    def _scale_children(self, name: str) -> None:
+        """Scale down the children's nominal quotas, and record a problem, if they add up to more than the parent's."""
+        for model in (*self.models.every, ANY) if name in self.children else ():
+            has, promised = self.nodes[name].limit(model).nominal, self._promised(name, model)
+            if promised <= has:
+                continue
+            problem = Cause.of("OverPromised", parent=name, model=model, has=has // WHOLE, promised=promised // WHOLE)
+            self._report(name, problem)
+            for child in self.children[name]:
+                if nominal := self.nodes[child].limit(model).nominal:
+                    lower = nominal * has // promised // WHOLE * WHOLE
+                    self.nodes[child] = _lowered(self.nodes[child], model, lower, self.models.is_only_counted(model))
+                    self._report(child, problem)
+
+
+def _is_limited_by_percent(quota: tenant_specs.GpuQuota) -> bool:
+    return quota.borrowing_limit is not None and any(
+        amount and amount.percent and amount.value for amount in (quota.nominal, quota.borrowing_limit)
+    )
+
+
+def _lowered(node: Node, model: str, nominal: int, keeps_total: bool) -> Node:
+    """Return a tenant with its nominal quota for `model` lowered, and its total too if that is derived from the models."""
+    less = node.limit(model).nominal - nominal
+    limits = dict(node.limits)
+    for each in {model} if keeps_total or ANY in node.stated else {model, ANY}:
+        before = node.limit(each)
+        limits[each] = Limit(before.nominal - less, before.ceiling, min(before.withheld, before.nominal - less))
+    return replace(node, limits=limits, stated=node.stated if model else node.stated | {ANY})
+
+
+def _idle_load(nodes: Mapping[str, Node]) -> dict[tuple[str, str], int]:
+    load: dict[tuple[str, str], int] = {}
+    for name, node in sorted(nodes.items(), key=lambda each: -len(each[1].path)):
+        for model, limit in node.limits.items() if name != ROOT else ():
+            if claim := max(limit.withheld, load.get((name, model), 0)):
+                load[node.parent, model] = load.get((node.parent, model), 0) + claim
+    return load

@@ -1,0 +1,57 @@
+"""Turns a draft into a proposal. A search for victims or moves makes the draft, and only shows that everybody fits."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from scheduler.core.gang.constraints import one_model
+from scheduler.core.gang.queries import placing
+from scheduler.core.gang.queries.demands import Demand
+from scheduler.core.gang.queries.trials import Trial
+from scheduler.core.gang.state_views import StateView
+from scheduler.core.gang.ways import checks
+from scheduler.core.gang.ways.checks import Objection
+from scheduler.core.gang.ways.proposals import Proposal
+from scheduler.core.model import gangs, reasons
+
+Result = Proposal | Objection | None
+"""What a search ends with: a checked proposal, why its draft has failed, or None without a draft."""
+
+
+def finish(state: StateView, draft: Proposal) -> Proposal | Objection:
+    """Place the gang and the moved ones in the draft's trial. The search's nodes stay only if others fail the check."""
+    trial, everybody = draft.trial(state), range(1 + len(draft.moves))
+    if preferred := _placed_again(trial, draft, everybody):
+        return preferred
+    if objection := checks.check(trial, draft):
+        return objection
+    for turn in everybody if draft.moves else ():  # What one gang prefers, another may need.
+        draft = _placed_again(trial, draft, [turn]) or draft
+    return draft
+
+
+def _placed_again(trial: Trial, draft: Proposal, turns: Sequence[int]) -> Proposal | None:
+    """Place some of a draft's gangs again beside the others, and check the result. Turn 0 is the demand's."""
+    before = [draft.placement, *(each.placement for each in draft.moves)]
+    placed = {turn: each for turn, each in enumerate(before) if turn not in turns}
+    for turn in turns:
+        request = before[turn].gang if turn else draft.request
+        taken = [grant for each in placed.values() for grant in each.grants]
+        view = replace(trial, taken=taken).view if taken else trial.view
+        answer = placing.place(view, Demand(request) if turn else draft.demand, request)
+        if isinstance(answer, reasons.Rejection) or (turn and len(answer.grants) < len(before[turn].grants)):
+            return None
+        placed[turn] = answer
+    moves = [replace(each, placement=placed[turn]) for turn, each in enumerate(draft.moves, 1)]
+    proposal = replace(draft, placement=placed[0], moves=moves)
+    return None if checks.check(trial, proposal) else proposal
+
+
+def on_accepted_models(state: StateView, request: gangs.Gang, search: Callable[[gangs.Gang], Result]) -> list[Proposal]:
+    """Return the proposal of a search, or one for each GPU model if the gang declines a mix."""
+    if isinstance(first := search(request), Proposal):
+        return [first]
+    # While a mix is free, a search for any models sees no need for evictions.
+    refusal = entry.shape.refusal if (entry := state.queue.waiting.get(request.name)) else None
+    if not ((first and first.rule == checks.ONE_MODEL) or (refusal and refusal.fact("OneModel", "models"))):
+        return []
+    return [each for each in map(search, one_model.ways(state.scoring, request)) if isinstance(each, Proposal)]

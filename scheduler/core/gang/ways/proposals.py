@@ -1,0 +1,74 @@
+"""A decision that is not carried out yet. An offer or a what-if is a proposal that is never committed."""
+
+import enum
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from scheduler.core.gang import effects
+from scheduler.core.gang.queries.demands import Demand
+from scheduler.core.gang.queries.trials import Trial
+from scheduler.core.gang.state_views import StateView
+from scheduler.core.model import gangs
+from scheduler.core.placement import placements
+from scheduler.core.placement.evictions import defragmentation, victim_search
+from scheduler.core.snapshot import snapshots
+
+
+class Way(enum.Enum):
+    """How a demand gets its devices. ``tests/core/gang/test_every_way.py`` fails for a way that is not in its table."""
+
+    START = "a waiting gang takes free capacity in its turn"
+    BACKFILL = "a resumable gang takes nodes that are reserved for a starving one"
+    HANDOVER = "a gang starts ahead of the queue, because capacity was set aside for it"
+    REPAIR = "a running gang takes free capacity for new pods"
+    TERMINATING = "a waiting gang takes what terminating pods will free"
+    UNPLANNED = "kube-scheduler preempts unplanned pods with devices"
+    PREEMPTION = "running gangs are evicted or shrunk"
+    MOVE = "running gangs restart elsewhere"
+    REPLICA_MOVE = "replicas restart elsewhere, one of each service at a time"
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Proposal:
+    """A placement for a demand, and all that has to give way to it. Valid while the state does not change.
+
+    Attributes
+    ----------
+    request, placement
+        The gang as it was placed, and where. Both may include followers, which get no devices yet.
+    gone_pods : frozenset of str
+        The non-gang pods that count as gone: they terminate, go with a victim, or kube-scheduler preempts them.
+    victims, reason, candidates
+        The gangs that lose pods, why, and all gangs among which they were chosen.
+    insists : bool
+        Whether the gang evicts although pending pods may take the freed devices; see `competing_pods`.
+    later_moves : tuple of str, or None
+        Set if only the `moves` happen now, and the gang keeps waiting. It names the replicas that are to follow.
+    """
+
+    way: Way
+    demand: Demand
+    request: gangs.Gang
+    placement: placements.Placement
+    gone_pods: frozenset[str] = frozenset()
+    victims: Sequence[victim_search.Running] = ()
+    reason: effects.Eviction = effects.Eviction.MOVED
+    candidates: Sequence[victim_search.Running] = ()
+    moves: Sequence[defragmentation.Move] = ()
+    insists: bool = False
+    later_moves: tuple[str, ...] | None = None
+
+    @property
+    def evicted(self) -> list[victim_search.Running]:
+        """The victims and the moved gangs."""
+        return [*self.victims, *(each.running for each in self.moves)]
+
+    @property
+    def needed(self) -> list[snapshots.Grant]:
+        """The grants that the gang's new pods and the moved gangs take."""
+        own = (grant for rank, grant in enumerate(self.placement.grants) if rank not in self.demand.kept)
+        return [*own, *(grant for each in self.moves for grant in each.placement.grants)]
+
+    def trial(self, state: StateView) -> Trial:
+        """Return the cluster after the evictions, before anything is placed."""
+        return Trial(state, self.evicted, self.gone_pods)

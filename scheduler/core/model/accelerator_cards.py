@@ -1,0 +1,65 @@
+"""How the scheduler plans the cards of ``accelerator.muster.dev``: AMD GPUs, TPUs, NPUs and FPGAs.
+
+The cards of a node's main kind are its whole devices, like the GPUs of another vendor's DRA driver. They are in
+`NodeTopology.gpus`, and their model is their product.
+
+All other cards, such as an FPGA beside GPUs, are only *counted* by product, in `NodeTopology.accelerators`. They cannot
+be in `gpus` too. A grant has one mask of at most `nodes.MAX_GPUS` bits, and holds the same fraction of every device in
+it, so it could not describe a MIG partition or a share together with a whole card. Bandwidth, fragmentation and the
+quota for all models also take every bit of that mask for a GPU.
+"""
+
+from dataclasses import replace
+
+from scheduler.core.model import devices, nodes
+
+RANKS = {"gpu-amd": 0, "tpu": 1, "npu": 2, "fpga": 4}
+"""The kind with the lowest rank is a node's main kind. It does not depend on counts, which change when a card fails."""
+
+OTHER_RANK = 3
+
+
+def as_scheduled(machine: nodes.NodeTopology) -> nodes.NodeTopology:
+    """Return a node of Muster's driver with its cards as whole devices or, where that is impossible, counted by product."""
+    if not machine.accelerators:
+        return machine
+    cards = [replace(card, model=_product(card, machine)) for card in machine.accelerators]
+    main = min({card.kind for card in cards}, key=lambda kind: (RANKS.get(kind, OTHER_RANK), kind))
+    whole = [card for card in cards if card.kind == main]
+    if machine.gpus or len(whole) > nodes.MAX_GPUS:
+        whole = []
+    counted = tuple(
+        replace(card, index=index, kind=card.model, kept_name=card.device_name)
+        for index, card in enumerate(card for card in cards if card not in whole)
+    )
+    if not whole:
+        return replace(machine, accelerators=counted)
+    gpus = tuple(_as_gpu(card, index) for index, card in enumerate(whole))
+    return replace(machine, gpus=gpus, accelerators=counted, links=nodes.Links.UNKNOWN)
+
+
+def is_counted_by_product(card: devices.Accelerator) -> bool:
+    """Return False for a device plugin's slices, and for the cards in logs up to 0.6.0, which are counted by kind."""
+    return card.kind == card.model
+
+
+def _product(card: devices.Accelerator, machine: nodes.NodeTopology) -> str:
+    """Return the name of a card's product, followed by its kind if an administrator's mapping has the name for two kinds.
+
+    With a slash, the name would be taken for the resource of a device plugin.
+    """
+    is_ambiguous = any(other.model == card.model and other.kind != card.kind for other in machine.accelerators)
+    return (f"{card.model}-{card.kind}" if is_ambiguous else card.model or card.kind).replace("/", "-")
+
+
+def _as_gpu(card: devices.Accelerator, index: int) -> devices.Gpu:
+    return devices.Gpu(
+        index,
+        devices.GpuModel(card.model, "Unknown", 0),
+        pci_bus_id=card.pci_bus_id,
+        pcie_switch=card.pcie_switch,
+        pcie_root=card.pcie_root,
+        numa=card.numa,
+        shareable=False,
+        device_name=card.device_name,
+    )

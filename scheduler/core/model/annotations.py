@@ -1,0 +1,433 @@
+"""Parses and validates the annotations with which users describe a gang.
+
+The webhook reads a pod's own annotations, to reject contradictions at ``kubectl apply``. The scheduler reads the merged
+annotations of the pod and its owner.
+"""
+
+import difflib
+import itertools
+import math
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+
+from scheduler.common import bad_input
+from scheduler.core.model import gangs, names, time_limits
+
+MAX_PODS = 100_000
+"""The largest accepted pod count. It is far above any real gang, and only catches typos."""
+
+MAX_S = 10 * 365 * 86_400.0
+"""Longest run time that may be declared: ten years."""
+
+GANG_NAME_LENGTH = 58
+"""The maximum length of a gang name, so that ``gang-<name>`` fits in a 63-character label value."""
+
+LABEL_LENGTH = 63
+
+DECISION_LENGTH = 64
+
+MAX_SLIPS = 8
+
+WORKLOAD_TYPES = {"service": True, "job": False}
+"""The values of `names.WORKLOAD_TYPE`, and whether the pods then serve."""
+
+READ = (
+    names.GANG_NAME,
+    names.GANG_SIZE,
+    names.MIN_MEMBER,
+    names.ROLE,
+    names.RANK,
+    names.REQUIRED_LEVEL,
+    names.PREFERRED_LEVEL,
+    names.SEGMENT_SIZE,
+    names.SEGMENT_LEVEL,
+    names.SPREAD_LEVEL,
+    names.SPREAD_MAX,
+    names.EXPECTED_S,
+    names.TIME_LIMIT,
+    names.SOFT_TIME_LIMIT,
+    names.PREEMPTIBLE,
+    names.MAY_BORROW,
+    names.RESUMABLE,
+    names.DECISION,
+    names.CHECKPOINT,
+    names.HOLD,
+    names.REPLACE_UNHEALTHY,
+    names.NOTICE_PERIOD,
+    names.ALIKE,
+    names.SEPARATE_GPUS,
+    names.COMMUNICATES,
+    names.MIXED_MODELS,
+    names.WORKLOAD_TYPE,
+    names.SCORING_POLICY,
+)
+"""The annotations that Muster reads. Any other under its prefix is written by Muster or is a typo."""
+
+HINTS = (
+    names.EXPECTED_S,
+    names.PREFERRED_LEVEL,
+    names.COMMUNICATES,
+    names.MIXED_MODELS,
+    names.SEPARATE_GPUS,
+    names.SCORING_POLICY,
+    names.RESUMABLE,
+)
+"""The annotations without which a gang still runs correctly. One that cannot be read gives a warning, and no error."""
+
+LABELS = (names.GANG_NAME, names.TENANT, names.ONLY_TENANT, names.GANG)
+"""The labels that Muster reads."""
+
+LEVELS = (names.RACK, names.BLOCK)
+"""Topology labels of nodes. On a pod, the user probably meant the required-level annotation."""
+
+WRITTEN = (
+    names.PLANNED_RANK,
+    names.PLANNED_DEVICES,
+    names.PLANNED_SIZE,
+    names.PLANNED_START,
+    names.FIRST_START,
+    names.BACKFILLS_FOR,
+    names.SUSPENDED_FOR,
+    names.REPLACEMENT_DELAYED,
+    names.QUEUED_AT,
+    names.PLANNED_NODE,
+    names.PLANNED_GROUP,
+    names.ADDED_DO_NOT_DISRUPT,
+    names.ADDED_DELETION_COST,
+    names.ORIGINAL_AFFINITY,
+    names.EVICTION_TIME,
+    names.DOMAIN,
+    names.LATE_POD,
+    names.TRACEPARENT,
+    names.GANG,
+    names.TERM,
+)
+
+PLACING = (
+    names.REQUIRED_LEVEL,
+    names.PREFERRED_LEVEL,
+    names.SEGMENT_SIZE,
+    names.SPREAD_LEVEL,
+    names.MIN_MEMBER,
+    names.ALIKE,
+    names.SEPARATE_GPUS,
+    names.SCORING_POLICY,
+)
+"""The annotations that take effect only if Muster places the pod."""
+
+_OPT_OUTS = (names.PREEMPTIBLE, names.MAY_BORROW, names.RESUMABLE)
+"""An invalid value of these counts as "false", so that a typo exposes no gang to eviction."""
+
+_SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*", re.ASCII)
+_LABEL = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?", re.ASCII)
+_LEVEL = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9_./]*[A-Za-z0-9])?", re.ASCII)
+_ID = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9._:]*[A-Za-z0-9])?", re.ASCII)
+_WHOLE = re.compile(r"[0-9]{1,9}", re.ASCII)
+_SECONDS = re.compile(r"[0-9]{1,12}(\.[0-9]{1,9})?", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True)
+class GangAnnotations:
+    """The parsed gang annotations of an object. An absent annotation gives 0, "" or None.
+
+    Attributes
+    ----------
+    gang_size, min_member, segment_size, spread_max : int
+        Numbers of pods.
+    rank : int or None
+        The pod's index in its gang, from 0.
+    expected_s : float
+        The declared run time.
+    decision_id : str
+        A correlation ID from the client that requested the gang, such as a gateway.
+    """
+
+    gang_name: str = ""
+    gang_size: int = 0
+    min_member: int = 0
+    role: str = ""
+    rank: int | None = None
+    required: str = ""
+    preferred: str = ""
+    segment_size: int = 0
+    segment_level: str = ""
+    spread_level: str = ""
+    spread_max: int = 0
+    expected_s: float = 0.0
+    preemptible: bool | None = None
+    decision_id: str = ""
+    alike: tuple[str, ...] = ()
+    separate_gpus: bool = False
+    policy: str = ""
+    time_limit_s: float = 0.0
+    soft_limit_s: float = 0.0
+    notice_s: float = 0.0
+    resumable: bool | None = None
+    communicates: bool | None = None
+    mixes_models: bool = False
+
+
+class Contradiction(ValueError):
+    """Raised for invalid or contradictory annotations. `faults` has the object, field and remedy of each error."""
+
+    def __init__(self, faults: tuple[bad_input.BadInput, ...]) -> None:
+        super().__init__("; ".join(str(fault) for fault in faults))
+        self.faults = faults
+
+
+def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> GangAnnotations:
+    """Parse an object's gang annotations, or raise `Contradiction` with all invalid and conflicting values.
+
+    `where` names the object in messages, as in ``pod ml/w-0``. Pass ``whole=False`` for a pod without its owner: a
+    missing companion annotation is then accepted, because the owner may have it.
+    """
+    if not any(key.startswith(names.PREFIX) for key in annotations):
+        return GangAnnotations()
+    reader = _Reader(annotations, where)
+    wishes = _parse(reader)
+    reader.faults += _contradictions(wishes, annotations, where)
+    if whole:
+        reader.faults += _absences(annotations, where)
+    if reader.faults:
+        raise Contradiction(tuple(reader.faults))
+    return wishes
+
+
+def readable(annotations: Mapping[str, str]) -> GangAnnotations:
+    """Parse the annotations of a gang that runs already, and so cannot be refused.
+
+    An invalid value counts as absent, but a gang is not preemptible if that very annotation is invalid.
+    """
+    return _parse(_Reader(annotations, ""))
+
+
+def is_invalid_duration(annotations: Mapping[str, str], key: str) -> bool:
+    """Return whether the annotation `key` is present, and is not a duration."""
+    reader = _Reader(annotations, "")
+    reader.duration_s(key)
+    return bool(reader.faults)
+
+
+def forbid_preemption(annotations: Mapping[str, str]) -> bool:
+    """Return whether a running pod's annotations protect it from preemption. As in `readable`, an invalid value does."""
+    return _preemptible(_Reader(annotations, "")) is False
+
+
+def forbid_borrowing(annotations: Mapping[str, str]) -> bool:
+    """Return whether `names.MAY_BORROW` confines a gang to its tenant's nominal quota."""
+    return names.MAY_BORROW in annotations and _Reader(annotations, "").truth(names.MAY_BORROW) is False
+
+
+def _preemptible(reader: "_Reader") -> bool | None:
+    """A gang declines to borrow in order not to be preempted, and the quotas rely on it that such a gang stays."""
+    stated = reader.truth(names.PREEMPTIBLE)
+    return False if reader.truth(names.MAY_BORROW) is False else stated
+
+
+def resumable(declared: Iterable[bool | None]) -> bool | None:
+    """Combine the values of `names.RESUMABLE` on a workload and its pods. One that opts out decides."""
+    return min((each for each in declared if each is not None), default=None)
+
+
+def _parse(reader: "_Reader") -> GangAnnotations:
+    reader.choice(names.WORKLOAD_TYPE, WORKLOAD_TYPES)  # `services` reads it from each pod.
+    return GangAnnotations(
+        gang_name=reader.name(names.GANG_NAME, _SUBDOMAIN, GANG_NAME_LENGTH, "a name of lower-case letters, digits, -"),
+        gang_size=reader.count(names.GANG_SIZE),
+        min_member=reader.count(names.MIN_MEMBER),
+        role=reader.name(names.ROLE, _LABEL, LABEL_LENGTH, "a name of letters, digits, -, _ and ."),
+        rank=reader.rank(),
+        required=reader.level(names.REQUIRED_LEVEL),
+        preferred=reader.level(names.PREFERRED_LEVEL),
+        segment_size=reader.count(names.SEGMENT_SIZE),
+        segment_level=reader.level(names.SEGMENT_LEVEL),
+        spread_level=reader.level(names.SPREAD_LEVEL),
+        spread_max=reader.count(names.SPREAD_MAX),
+        expected_s=reader.seconds(),
+        preemptible=_preemptible(reader),
+        decision_id=reader.name(names.DECISION, _ID, DECISION_LENGTH, "an id of letters, digits, -, _, . and :"),
+        alike=reader.attributes(),
+        separate_gpus=bool(reader.truth(names.SEPARATE_GPUS)),
+        communicates=reader.truth(names.COMMUNICATES),
+        mixes_models=bool(reader.truth(names.MIXED_MODELS)),
+        policy=reader.name(names.SCORING_POLICY, _SUBDOMAIN, LABEL_LENGTH, "the name of a ScoringPolicy"),
+        time_limit_s=reader.duration_s(names.TIME_LIMIT),
+        soft_limit_s=reader.duration_s(names.SOFT_TIME_LIMIT),
+        notice_s=reader.duration_s(names.NOTICE_PERIOD),
+        resumable=reader.truth(names.RESUMABLE),
+    )
+
+
+def unread(annotations: Mapping[str, str]) -> tuple[str, ...]:
+    """Return warnings about unreadable hints, and about up to `MAX_SLIPS` unrecognized ``muster.dev/`` annotations."""
+    reader = _Reader(annotations, "")
+    if any(key in annotations for key in HINTS):
+        _parse(reader)
+    strange = (f"annotation {key[:80]} is not read by Muster{_meant(key)}" for key in _strange(annotations))
+    return *reader.warnings, *strange
+
+
+def misspelt(annotations: Mapping[str, str], labels: Mapping[str, str], where: str) -> tuple[bad_input.BadInput, ...]:
+    """Return an error for each annotation or label that looks like a misspelling of one that Muster reads.
+
+    Other keys under Muster's prefix are accepted, because they may be users' notes or belong to a later version.
+    """
+    strange = (key for key in _strange(annotations) if _nearest(key, READ) not in HINTS)  # `unread` warns of hints.
+    meant = [(f"metadata.annotations[{key}]", _meant(key)) for key in strange]
+    meant += [(f"metadata.labels[{key}]", _meant_by_label(key)) for key in sorted(labels)]
+    faults = (
+        bad_input.BadInput("is not read by Muster", file=where, field=field, remedy=remedy.removeprefix("; "))
+        for field, remedy in meant
+        if remedy
+    )
+    return tuple(itertools.islice(faults, MAX_SLIPS))
+
+
+def _strange(annotations: Mapping[str, str]) -> list[str]:
+    known = (*READ, *WRITTEN, names.POOL, names.WANTED_REPLICAS)  # These two describe services, not gangs.
+    return sorted(key for key in annotations if key.startswith(names.PREFIX) and key not in known)[:MAX_SLIPS]
+
+
+def _meant(key: str) -> str:
+    """Return a "; did you mean ...?" suffix for an unrecognized annotation key, or "" if nothing is close."""
+    if key in LABELS:
+        return f"; did you mean the label {key}?"
+    if key in LEVELS:
+        return f"; did you mean {names.REQUIRED_LEVEL}: {key.removeprefix(names.PREFIX)}?"
+    near = _nearest(key, READ)
+    return f"; did you mean {near}?" if near else ""
+
+
+def _meant_by_label(key: str) -> str:
+    if key in LABELS or key in LEVELS or not key.startswith(names.PREFIX):
+        return ""
+    near = key if key in READ else _nearest(key, (*LABELS, *READ))
+    kind = "label" if near in LABELS else "annotation"
+    return f"; did you mean the {kind} {near}?" if near else ""
+
+
+def _nearest(key: str, known: Iterable[str]) -> str:
+    """Return the valid key that is spelled most like `key`, ignoring their common prefix, or "" if none is close."""
+    words = [word.removeprefix(names.PREFIX) for word in known]
+    near = difflib.get_close_matches(key.removeprefix(names.PREFIX)[:80].lower(), words, 1, 0.7)
+    return f"{names.PREFIX}{near[0]}" if near else ""
+
+
+class _Reader:
+    """Parses typed annotation values, collecting errors in `faults` instead of raising them."""
+
+    def __init__(self, annotations: Mapping[str, str], where: str) -> None:
+        self.annotations, self.where = annotations, where
+        self.faults: list[bad_input.BadInput] = []
+        self.warnings: list[str] = []
+
+    def count(self, key: str) -> int:
+        """Parse an annotation as a positive pod count; return 0 if it is absent or invalid."""
+        return self._whole(key, 1, f"a whole number from 1 to {MAX_PODS}") or 0
+
+    def rank(self) -> int | None:
+        return self._whole(names.RANK, 0, f"a whole number from 0 to {MAX_PODS - 1}")
+
+    def name(self, key: str, form: re.Pattern[str], longest: int, words: str) -> str:
+        text = self.annotations.get(key)
+        if text is None:
+            return ""
+        if len(text) > longest or not form.fullmatch(text):
+            self._fault(key, text, f"write {words}, at most {longest} characters")
+            return ""
+        return text
+
+    def choice(self, key: str, values: Collection[str]) -> None:
+        if key in self.annotations and self.annotations[key] not in values:
+            self._fault(key, self.annotations[key], f"write {' or '.join(values)}")
+
+    def level(self, key: str) -> str:
+        return self.name(key, _LEVEL, 253, "the name of a topology level or its node label")
+
+    def seconds(self) -> float:
+        text = self.annotations.get(names.EXPECTED_S)
+        if text is None:
+            return 0.0
+        try:
+            value = float(text) if _SECONDS.fullmatch(text) else time_limits.duration_s(text)
+        except ValueError:
+            value = math.inf
+        if value > MAX_S:
+            self._fault(names.EXPECTED_S, text, "write a number of seconds or a duration such as 2h, at most 3650d")
+            return 0.0
+        return value
+
+    def duration_s(self, key: str) -> float:
+        text = self.annotations.get(key)
+        try:
+            return 0.0 if text is None else time_limits.duration_s(text)
+        except ValueError as remedy:
+            self._fault(key, (text or "")[:80], str(remedy))
+            return 0.0
+
+    def attributes(self) -> tuple[str, ...]:
+        """Parse the list of attributes on which a gang's devices must agree, dropping any driver prefix."""
+        text = self.annotations.get(names.ALIKE)
+        if text is None:
+            return ()
+        asked = tuple(dict.fromkeys(part.strip().rpartition("/")[2] for part in text.split(",")))
+        if not set(asked) <= set(gangs.ATTRIBUTES):
+            self._fault(names.ALIKE, text[:200], f"write one or more of {', '.join(gangs.ATTRIBUTES)}")
+            return ()
+        return asked
+
+    def truth(self, key: str) -> bool | None:
+        text = self.annotations.get(key)
+        if text not in (None, "true", "false"):
+            self._fault(key, text, 'write "true" or "false"')
+            return False if key in _OPT_OUTS else None
+        return None if text is None else text == "true"
+
+    def _whole(self, key: str, least: int, words: str) -> int | None:
+        text = self.annotations.get(key)
+        if text is None:
+            return None
+        value = int(text) if _WHOLE.fullmatch(text) else -1
+        if not least <= value < MAX_PODS + least:
+            self._fault(key, text, f"write {words}")
+            return None
+        return value
+
+    def _fault(self, key: str, text: str, remedy: str) -> None:
+        if key in HINTS:
+            effect = 'counts as "false"' if key in _OPT_OUTS else "is ignored"
+            self.warnings.append(f"annotation {key} {text[:40]!r} is not valid and {effect}: {remedy}")
+        else:
+            self.faults.append(_fault(self.where, key, "is not valid", remedy, text or "(empty)"))
+
+
+def _fault(where: str, key: str, problem: str, remedy: str, text: str = "") -> bad_input.BadInput:
+    return bad_input.BadInput(problem, file=where, field=f"metadata.annotations[{key}]", value=text, remedy=remedy)
+
+
+def _contradictions(gang: GangAnnotations, annotations: Mapping[str, str], where: str) -> Iterator[bad_input.BadInput]:
+    """Yield an error for each minimum, segment size or rank that exceeds the gang size. Invalid values are skipped."""
+    size = gang.gang_size
+    for key, pods in ((names.MIN_MEMBER, gang.min_member), (names.SEGMENT_SIZE, gang.segment_size)):
+        if size and pods > size:
+            remedy = f"write at most {size}, or raise {names.GANG_SIZE}"
+            yield _fault(where, key, f"is more than {names.GANG_SIZE} {size}", remedy, annotations[key])
+    if size and gang.rank is not None and gang.rank >= size:
+        remedy = f"write a rank from 0 to {size - 1}, or raise {names.GANG_SIZE}"
+        yield _fault(where, names.RANK, f"is outside a gang of {size} pods", remedy, annotations[names.RANK])
+
+
+def _absences(annotations: Mapping[str, str], where: str) -> Iterator[bad_input.BadInput]:
+    """Yield an error for each annotation whose required companion is missing, such as a gang name without a size."""
+    pairs = (
+        (names.GANG_NAME, names.GANG_SIZE),
+        (names.GANG_SIZE, names.GANG_NAME),
+        (names.SEGMENT_SIZE, names.SEGMENT_LEVEL),
+        (names.SEGMENT_LEVEL, names.SEGMENT_SIZE),
+        (names.SPREAD_MAX, names.SPREAD_LEVEL),
+        (names.SPREAD_LEVEL, names.SPREAD_MAX),
+    )
+    for key, other in pairs:
+        if key in annotations and other not in annotations:
+            yield _fault(where, other, f"is missing, but {key} is set", f"add {other}, or remove {key}")

@@ -1,0 +1,122 @@
+"""Maps the GPU product names of NVML, GPU feature discovery, Slurm and clouds to the catalog's GPU models."""
+
+import functools
+import re
+from collections.abc import Iterable
+
+from scheduler.core.model import devices
+from scheduler.core.model.machine_models import catalog, gpu_models
+
+ADDITIONS = re.compile(r"-(shared|mig-.*|vgpu.*)$")
+"""The suffixes that GPU feature discovery adds to the product name of shared or partitioned GPUs."""
+
+REPORTED = re.compile(r"^(nvidia|tesla)[-_\s]", re.I)
+
+VENDOR = frozenset({"nvidia", "tesla", "geforce", "gpu"})
+
+OTHER_SPELLINGS = {
+    "v100": gpu_models.V100_SXM2_32,
+    "a100": gpu_models.A100_SXM4_80,
+    "a100 40gb": gpu_models.A100_SXM4_40,
+    "a100 80gb": gpu_models.A100_SXM4_80,
+    "h100": gpu_models.H100_SXM5_80,
+    "h100 80gb": gpu_models.H100_SXM5_80,
+    "h100 sxm5": gpu_models.H100_SXM5_80,
+    "h100 sxm": gpu_models.H100_SXM5_80,
+    "h100 mega 80gb": gpu_models.H100_SXM5_80,
+    "a100 pcie": gpu_models.A100_PCIE_80,
+    "a100 sxm4": gpu_models.A100_SXM4_80,
+    "a100 sxm": gpu_models.A100_SXM4_80,
+    "h200 141gb": gpu_models.H200_SXM_141,
+    "h200 sxm": gpu_models.H200_SXM_141,
+}
+"""Short names, as Slurm's GRES and GKE's ``cloud.google.com/gke-accelerator`` have them."""
+
+
+def _plain(name: str) -> str:
+    """Normalize a GPU product name to lower-case words, without vendor, punctuation and sharing suffixes."""
+    words = re.split(r"[-_/\s]+", ADDITIONS.sub("", name.strip().lower().replace("_", "-")))
+    return " ".join(word for word in words if word and word not in VENDOR)
+
+
+@functools.cache
+def _known() -> dict[str, devices.GpuModel]:
+    names = gpu_models.PRODUCTS | gpu_models.MODELS
+    return OTHER_SPELLINGS | {_plain(name): model for name, model in names.items()}
+
+
+@functools.cache
+def model(name: str) -> devices.GpuModel | None:
+    r"""Look up a GPU model by any common spelling of its name, or return None if it is not in the catalog.
+
+    Examples
+    --------
+    >>> model("NVIDIA-H100-80GB-HBM3").name, model("nvidia-tesla-t4").name, model("a100").name
+    ('H100-SXM5-80GB', 'T4', 'A100-SXM4-80GB')
+    >>> model("NVIDIA\N{NO-BREAK SPACE}H100\N{NO-BREAK SPACE}80GB HBM3").name
+    'H100-SXM5-80GB'
+    >>> model("NVIDIA-RTX-A6000") is None
+    True
+    """
+    return _known().get(_plain(name))
+
+
+def model_name(name: str) -> str:
+    """Translate a vendor-prefixed GPU product name to its catalog name, and return any other name unchanged.
+
+    Short names are not translated, because a `Fleet` may define its own GPUs with such names.
+
+    Examples
+    --------
+    >>> model_name("NVIDIA-H100-80GB-HBM3"), model_name("H100")
+    ('H100-SXM5-80GB', 'H100')
+    """
+    known = model(name) if REPORTED.match(name) else None
+    return name if known is None else known.name
+
+
+@functools.cache
+def called(name: str) -> tuple[str, ...]:
+    """Return all GPU model names that a requested name may mean. ``a100`` matches every A100, and ``a100`` itself.
+
+    Examples
+    --------
+    >>> called("t4"), called("nvidia_h100_80gb_hbm3"), called("a6000")
+    (('T4', 't4'), ('H100-SXM5-80GB',), ('a6000',))
+    >>> called("a100_80gb")
+    ('A100-PCIE-80GB', 'A100-SXM4-80GB', 'a100_80gb')
+    """
+    words = set(_plain(name).split())
+    meant = {each for each in gpu_models.MODELS if words and words <= set(_plain(each).split())}
+    return tuple(sorted({model_name(name), *meant}))
+
+
+def best_match(gpu: str, names: Iterable[str]) -> str:
+    """Return the most specific of `names` that means the GPU model `gpu`, or "" if none does.
+
+    Examples
+    --------
+    >>> best_match("H100-PCIE-80GB", ["h100", "NVIDIA-H100-PCIe"]), best_match("GB200-186GB", ["B200"])
+    ('NVIDIA-H100-PCIe', '')
+    """
+    product = gpu.rpartition(":")[2]  # The models of a device plugin have a prefix.
+    own, known = set(_plain(product).split()), model(product)
+    words = {name: set(_plain(name).split()) for name in sorted(names)}
+    meant = [
+        name for name, its in words.items() if name == gpu or (its and its <= own) or (known and model(name) is known)
+    ]
+    return max(meant, key=lambda name: (words[name] == own, len(words[name])), default="")
+
+
+@functools.cache
+def machine(gpu: devices.GpuModel, count: int) -> str:
+    """Return the name of the machine model with `count` such GPUs, or "" if there is none or the wiring is ambiguous.
+
+    Examples
+    --------
+    >>> machine(model("NVIDIA-H100-80GB-HBM3"), 8), machine(model("a100"), 8), machine(model("H100"), 3)
+    ('hgx-h100', 'dgx-a100', '')
+    """
+    twins = {kind: make(kind, "twin") for kind, make in catalog.KINDS.items()}
+    twins = {kind: twin for kind, twin in twins.items() if [each.model for each in twin.gpus] == [gpu] * count}
+    return next(iter(twins)) if len({twin.nvlinks for twin in twins.values()}) == 1 else ""

@@ -1,0 +1,51 @@
+"""Who may get a GPU that stays in MIG mode as a whole GPU. The scheduler and the driver both follow this rule.
+
+Such a GPU is really its largest partition. NCCL and peer access do not work on it, and before branch 570 of the GPU
+driver CUDA then sees no other GPU.
+"""
+
+from dataclasses import replace
+
+from scheduler.core.model import devices, gangs, nodes, requests
+
+
+def suits(gpus: int) -> bool:
+    """Return whether such a GPU can be one of `gpus` that work together."""
+    return gpus == 1
+
+
+def can_be_whole(gpu: devices.Gpu) -> bool:
+    """Return False if a GPU stays in MIG mode and offers no full-size partition, as with static instances."""
+    largest = max((profile.compute for profile in gpu.model.mig), default=0)
+    return not gpu.stays_in_mig_mode or largest >= gpu.model.compute_slices
+
+
+def is_excluded_for(pod: requests.PodRequest) -> bool:
+    """Return whether a pod's request for whole GPUs rules such GPUs out."""
+    return pod.kind is requests.RequestKind.WHOLE and (pod.no_mig_mode or not suits(pod.gpus))
+
+
+def restricted(gang: gangs.Gang) -> gangs.Gang:
+    """Return a gang whose pods get no such GPU if it has several GPUs, counting those of its leaders and followers."""
+    gpus = sum(role.count * role.request.gpus + (role.followers.count if role.followers else 0) for role in gang.roles)
+    return gang if suits(gpus) and not gang.parents else replace(gang, roles=tuple(map(_role, gang.roles)))
+
+
+def _role(role: gangs.Role) -> gangs.Role:
+    later = role.followers
+    if later is not None:
+        later = replace(later, asks=later.asks and _request(later.asks), roles=tuple(map(_role, later.roles)))
+    return replace(role, request=_request(role.request), followers=later)
+
+
+def _request(pod: requests.PodRequest) -> requests.PodRequest:
+    whole = pod.kind is requests.RequestKind.WHOLE
+    return replace(pod, no_mig_mode=whole, alternatives=tuple(map(_request, pod.alternatives)))
+
+
+def with_usable_links(machine: nodes.NodeTopology) -> nodes.NodeTopology:
+    """Return a node without the NVLinks of such GPUs."""
+    unlinked = {gpu.index for gpu in machine.gpus if gpu.stays_in_mig_mode}
+    if not unlinked:
+        return machine
+    return replace(machine, nvlinks=tuple(link for link in machine.nvlinks if unlinked.isdisjoint((link.a, link.b))))

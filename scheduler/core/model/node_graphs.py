@@ -1,0 +1,200 @@
+"""The inside of a node as a networkx graph, and the distances and bandwidths that follow from it.
+
+``scheduler.core.snapshot.wiring`` compiles the graph once for each machine shape. Placement reads only the resulting tables.
+"""
+
+from collections.abc import Iterable, Iterator
+from itertools import combinations, pairwise
+
+from scheduler.common import lazy_imports
+from scheduler.core.model import distances, nodes, rails
+
+with lazy_imports.deferred():
+    import networkx as nx
+
+HOST = "host"
+"""Vertex above devices whose NUMA node is unknown."""
+
+PCIE_MBPS = {"Kepler": 12_000, "Maxwell": 12_000, "Pascal": 12_000, "Volta": 12_000, "Turing": 12_000}
+PCIE_MBPS |= {"Ampere": 24_000, "Ada Lovelace": 24_000, "Hopper": 48_000, "Blackwell": 48_000, "Rubin": 96_000}
+"""Usable MB/s of the GPU's x16 slot. NCCL takes 12 GB/s for generation 3 (PCI_BW in its topo.h); each generation
+doubles it. Ampere and Ada are generation 4, Hopper and Blackwell 5."""
+
+UNKNOWN_PCIE_MBPS = 12_000
+"""Architectures missing from `PCIE_MBPS` are assumed to have the slowest slot."""
+
+EDGE_PERCENT = {
+    distances.Distance.PIX: 100,
+    distances.Distance.PXB: 95,
+    distances.Distance.PHB: 80,
+    distances.Distance.NODE: 70,
+    distances.Distance.SYS: 50,
+}
+"""The percentage of the PCIe slot bandwidth available between two GPUs, by their distance.
+
+The figures are assumptions, with two exceptions. SYS matches the socket links in NCCL's topo.h (6-10 GB/s with PCIe 3,
+22 GB/s on Sapphire Rapids with PCIe 5), and PHB matches NCCL's 20% overhead for peer traffic through an Intel host
+bridge. GPU selection depends only on the order. The figures affect the predicted bandwidth of machines without NVLink.
+"""
+
+MAX_DIRECT_NVLINKS = 18
+"""No GPU has more direct NVLinks. If those to its peers add up to more, they go through switches, as in an NVL72 rack."""
+
+
+def graph(machine: nodes.NodeTopology) -> "nx.Graph[str]":
+    """Return the wiring of a node as a graph.
+
+    Returns
+    -------
+    networkx.Graph
+        Vertices have an attribute ``kind``: ``gpu``, ``nic``, ``accelerator``, ``pcie-switch``, ``pcie-root``,
+        ``numa``, ``nvswitch`` or ``host``. Devices have their ``numa`` node. Edges have an attribute ``kind``:
+
+        * ``nvlink``, with ``links``, the ``gbps`` of one link, and the ``mb_s`` of all;
+        * ``pcie``, with a ``cost``: the least `Distance` of two devices whose route takes it. The edge of a device
+          also has the ``mb_s`` that collectives get from it;
+        * ``numa``, with the SLIT ``distance``.
+
+        The graph is ``switched`` if a GPU reaches all its peers over the same NVLinks.
+
+    Notes
+    -----
+    Behind NVSwitches each GPU is joined to the switches and not to its peers. Where there are more switches than
+    links per GPU, as in DGX-2, the GPUs and switches fall into boards whose switches are joined one to one. If the
+    switches are outside the node, or do not explain the links of every pair, each pair has an edge of its own.
+    """
+    switched = bool(machine.nvswitches) or any(sum(row) > MAX_DIRECT_NVLINKS for row in machine.link_counts())
+    wires: nx.Graph[str] = nx.Graph(name=machine.name, switched=switched)
+    for numa, row in enumerate(machine.numa_distances):
+        wires.add_node(f"numa-{numa}", kind="numa")
+        wires.add_edges_from((f"numa-{numa}", f"numa-{b}", {"kind": "numa", "distance": row[b]}) for b in range(numa))
+    for vertex, kind, place, mb_s in _devices(machine):
+        wires.add_node(vertex, kind=kind, numa=place.numa)
+        _plug(wires, vertex, place, mb_s)
+    if ports := _switch_ports(machine):
+        _join_switches(wires, machine, ports)
+    else:
+        for link in machine.nvlinks:
+            _link(wires, _gpu(link.a), _gpu(link.b), link.links, link.gbps)
+    return wires
+
+
+class Routes:
+    """The distances and bandwidths between the devices of a node's `graph`, which are given as its vertices."""
+
+    def __init__(self, wires: "nx.Graph[str]") -> None:
+        self.switched: bool = wires.graph["switched"]
+        self._wires = wires
+        edges = list(wires.edges(data=True))
+        self._nvlinks: nx.Graph[str] = nx.Graph()
+        self._nvlinks.add_edges_from((a, b, edge) for a, b, edge in edges if edge["kind"] == "nvlink")
+        self._nvlink_group = _components(self._nvlinks.edges)
+        self._switch_mb_s = dict(self._nvlinks.degree(weight="mb_s")) if self.devices("nvswitch") else {}
+        self._within = {
+            limit: _components((a, b) for a, b, edge in edges if edge["kind"] == "pcie" and edge["cost"] <= limit)
+            for limit in distances.Distance
+            if limit < distances.Distance.NODE
+        }
+
+    def devices(self, kind: str) -> list[str]:
+        """Return the vertices of a kind, in the order of their indices."""
+        return [vertex for vertex, own in self._wires.nodes(data=True) if own["kind"] == kind]
+
+    def numa(self, device: str) -> int:
+        return int(self._wires.nodes[device]["numa"])
+
+    def distance(self, a: str, b: str) -> distances.Distance:
+        """Return the highest cost on the cheapest PCIe route between two devices.
+
+        Beyond a host bridge their own NUMA nodes decide, because one bridge can have devices in several.
+        """
+        for limit, component in self._within.items():
+            if b in component.get(a, ()):
+                return limit
+        return distances.Distance.NODE if self.numa(a) == self.numa(b) else distances.Distance.SYS
+
+    def slot_mb_s(self, device: str) -> int:
+        """Return the bandwidth of a device's PCIe edge."""
+        return next(int(edge["mb_s"]) for edge in self._wires[device].values() if edge["kind"] == "pcie")
+
+    def nvlink_mb_s(self, a: str, b: str) -> int:
+        """Return the NVLink bandwidth between two GPUs. Switches forward without blocking, and GPUs do not forward."""
+        if a == b or b not in self._nvlink_group.get(a, ()):
+            return 0
+        if self._switch_mb_s:
+            return int(min(self._switch_mb_s[a], self._switch_mb_s[b]))
+        return int(self._nvlinks.edges[a, b]["mb_s"]) if self._nvlinks.has_edge(a, b) else 0
+
+    def mb_s(self, a: str, b: str) -> int:
+        """Return the bandwidth between two GPUs, over NVLink or else over PCIe; 0 from a GPU to itself."""
+        if a == b:
+            return 0
+        slot = min(self.slot_mb_s(a), self.slot_mb_s(b))
+        return self.nvlink_mb_s(a, b) or slot * EDGE_PERCENT[self.distance(a, b)] // 100
+
+
+def _components(edges: Iterable[tuple[str, str]]) -> dict[str, set[str]]:
+    """Map each end of some edges to the vertices that it reaches over them."""
+    return {vertex: group for group in nx.connected_components(nx.from_edgelist(edges)) for vertex in group}
+
+
+def _gpu(index: int) -> str:
+    return f"gpu-{index}"
+
+
+def _devices(machine: nodes.NodeTopology) -> Iterator[tuple[str, str, distances.Position, int]]:
+    """Yield the vertex, kind, position and MB/s for collectives of each GPU, NIC and accelerator of a node."""
+    slots = {} if machine.links is nodes.Links.UNKNOWN else PCIE_MBPS  # Only distances distinguish unknown machines.
+    for gpu in machine.gpus:
+        yield _gpu(gpu.index), "gpu", gpu, slots.get(gpu.model.architecture, UNKNOWN_PCIE_MBPS)
+    nics = machine.nics
+    used = rails.rails(nics) if machine.has_rails else [nic for nic in nics if nic.rdma] or nics
+    for nic in nics:
+        yield f"nic-{nic.index}", "nic", nic, nic.gbps * 125 if nic in used else 0
+    for accelerator in machine.accelerators:
+        yield f"accelerator-{accelerator.index}", "accelerator", accelerator, 0
+
+
+def _plug(wires: "nx.Graph[str]", vertex: str, place: distances.Position, mb_s: int) -> None:
+    """Add the edges from a device through its PCIe switches and host bridge to its NUMA node."""
+    chain = [(vertex, "")]
+    parts = place.pcie_switch.split("/") if place.pcie_switch else []
+    for depth in range(len(parts), 0, -1):
+        chain.append((f"switch {place.pcie_root} {'/'.join(parts[:depth])}", "pcie-switch"))
+    if place.pcie_root:
+        chain.append((f"root {place.pcie_root}", "pcie-root"))
+    chain.append((f"numa-{place.numa}", "numa") if place.numa >= 0 else (HOST, "host"))
+    costs = {"pcie-switch": distances.Distance.PIX, "pcie-root": distances.Distance.PHB}
+    for (below, lower), (above, kind) in pairwise(chain):
+        cost = distances.Distance.PXB if lower == kind else costs.get(kind, distances.Distance.NODE)
+        wires.add_node(above, kind=kind)
+        wires.add_edge(below, above, kind="pcie", cost=cost)
+    wires.edges[vertex, chain[1][0]]["mb_s"] = mb_s
+
+
+def _link(wires: "nx.Graph[str]", a: str, b: str, links: int, gbps: float) -> None:
+    wires.add_edge(a, b, kind="nvlink", links=links, gbps=gbps, mb_s=round(links * gbps * 1000))
+
+
+def _switch_ports(machine: nodes.NodeTopology) -> dict[int, int]:
+    """Return each linked GPU's number of links to the node's switches, or {} if those do not explain every pair."""
+    if not machine.nvswitches or len({link.gbps for link in machine.nvlinks}) != 1:
+        return {}
+    counts = machine.link_counts()
+    ports = {gpu: max(row) for gpu, row in enumerate(counts) if any(row)}
+    return ports if all(counts[a][b] == min(ports[a], ports[b]) for a, b in combinations(ports, 2)) else {}
+
+
+def _join_switches(wires: "nx.Graph[str]", machine: nodes.NodeTopology, ports: dict[int, int]) -> None:
+    """Add the NVSwitches to the graph, spreading each GPU's links evenly over its board, and connect the boards."""
+    gbps = machine.nvlinks[0].gbps
+    boards = max(1, machine.nvswitches // max(ports.values()))
+    per_board = machine.nvswitches // boards
+    for switch in range(machine.nvswitches):
+        wires.add_node(f"nvswitch-{switch}", kind="nvswitch")
+    for position, (gpu, own) in enumerate(ports.items()):
+        board = position * boards // len(ports)
+        for i in range(min(own, per_board)):
+            _link(wires, _gpu(gpu), f"nvswitch-{board * per_board + i}", own // per_board + (i < own % per_board), gbps)
+    for switch in range(per_board, boards * per_board):
+        _link(wires, f"nvswitch-{switch - per_board}", f"nvswitch-{switch}", len(ports) // boards, gbps)

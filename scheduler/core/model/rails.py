@@ -1,0 +1,61 @@
+"""Which NICs of a node carry collectives, and which of them belong to each GPU.
+
+The rails are the fastest RDMA NICs that have a link. A GPU gets the nearest ones. A virtual machine hides the PCIe
+switches, so several GPUs are equally near to several rails; those are paired in the order of their PCI addresses, as
+the topology files of Azure (``ndv5-topo.xml``) and AWS (``p4d-24xl-topo.xml``, ``p5.48xl-topo.xml``) pair them.
+"""
+
+from collections import Counter
+from collections.abc import Sequence
+
+from scheduler.core.model import devices, distances
+
+
+def grade(nic: devices.Nic) -> tuple[bool, bool, int]:
+    """Return a key that sorts the NICs best first: with a link, with RDMA, fastest."""
+    return nic.link_down, not nic.rdma, -nic.gbps
+
+
+def address_order(device: devices.Gpu | devices.Nic) -> tuple[int, str, int]:
+    """Return a key that sorts devices by PCI address; a domain may have more than four digits."""
+    return len(device.pci_bus_id), device.pci_bus_id, device.index
+
+
+def rails(nics: Sequence[devices.Nic]) -> list[devices.Nic]:
+    """Return the NICs for collective traffic, by PCI address: the fastest ones with a link, preferring RDMA."""
+    best = min(map(grade, nics), default=None)
+    return sorted((nic for nic in nics if grade(nic) == best and not nic.link_down), key=address_order)
+
+
+def paired(gpu: devices.Gpu, gpus: Sequence[devices.Gpu], nics: Sequence[devices.Nic]) -> list[devices.Nic]:
+    """Return the NICs that `gpu` should use, by PCI address, given all the node's `gpus` and `nics`.
+
+    The nearest fast NICs are divided evenly among equally near GPUs. The result is empty only if no NIC has a link.
+    """
+    every = rails(nics)
+    if not every:
+        return []
+    [(fabric, _)] = Counter(nic.link_layer for nic in every).most_common(1)
+    near = _nearest(gpu, every, fabric)
+    distance = distances.between(gpu, near[0])
+    peers = [
+        other
+        for other in sorted(gpus, key=address_order)
+        if distances.between(other, near[0]) == distance and _nearest(other, every, fabric) == near
+    ]
+    # A NIC that lost its link or speed keeps its slot, so that the other GPUs keep their NICs.
+    alike = [nic for nic in nics if (nic.rdma, nic.link_layer) == (near[0].rdma, near[0].link_layer)]
+    alike = sorted((nic for nic in alike if distances.between(gpu, nic) == distance), key=address_order)
+    keeps_turns = len(near) % len(peers) != 0 and (len(alike) % len(peers) == 0 or len(peers) % len(alike) == 0)
+    dealt = alike if keeps_turns else near
+    turn = [other.index for other in peers].index(gpu.index)
+    first = turn * len(dealt) // len(peers)
+    own = dealt[first : max(first + 1, (turn + 1) * len(dealt) // len(peers))]
+    return [nic for nic in own if nic in near] or [near[turn % len(near)]]
+
+
+def _nearest(gpu: devices.Gpu, every: Sequence[devices.Nic], fabric: str) -> list[devices.Nic]:
+    """Return the NICs nearest to a GPU. At equal distance, those on the link layer `fabric` beat front-end NICs."""
+    keys = [(distances.between(gpu, nic), nic.link_layer != fabric) for nic in every]
+    best = min(keys)
+    return [nic for nic, key in zip(every, keys, strict=True) if key == best]

@@ -1,0 +1,373 @@
+"""Rejections and their reason codes, shared by Events, metrics and HTTP responses, and helpers to format amounts."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from enum import Enum
+from typing import Any
+
+from scheduler.core.model import devices, gangs, requests
+from scheduler.core.model.causes import SOON, Cause, Source, walk
+from scheduler.core.model.requests import ResourceKind
+
+PARTITION_SETS = " partition sets"
+"""The suffix of `Rejection.resource` for several MIG partitions that must be on one GPU."""
+
+CALLED = {
+    ResourceKind.ADDRESSES: "a free ",
+    ResourceKind.DISK_USES: "the use of disk ",
+    ResourceKind.CAPACITY: "the ",
+    ResourceKind.PARTS: "",
+}
+"""The words that `called` puts before each kind of resource."""
+
+
+class Reason(Enum):
+    """The constraint that blocks a gang. The value is the reason in its status and the label in metrics."""
+
+    TOO_LARGE = "GangLargerThanCluster"
+    """The gang requests more GPUs, CPU, memory or another resource than the nodes that it may use have in total. It
+    would not fit even if they were empty.
+
+    Remedy: Request fewer pods or devices, or add nodes. If the pods do not all have to start together, set the
+        annotation `muster.dev/min-member`.
+    """
+
+    POD_TOO_LARGE = "PodLargerThanNode"
+    """One pod requests more of a resource than the largest node has, for example 16 GPUs where every node has 8.
+
+    Remedy: Split the work into more pods with smaller requests, or add a larger node.
+    """
+
+    NO_SUCH_DEVICE = "NoSuchDevice"
+    """No node has the kind of device that a pod requests: the GPU model, the MIG profile, or an attribute on which the
+    gang's devices must agree.
+
+    Remedy: Check the DeviceClass and the selectors of the claim, and the annotation `muster.dev/match-attribute`. If
+        the devices exist, check that their driver or device plugin runs: `kubectl muster doctor` reports that.
+    """
+
+    NO_SUCH_LEVEL = "NoSuchLevel"
+    """The level that the gang requests is neither a topology level nor a label of any node. The message lists the
+    levels that exist.
+
+    Remedy: Use one of those levels or the full key of a node label, or label the nodes. `kubectl muster topology` shows
+        the levels.
+    """
+
+    NO_SUCH_NODE = "NoNodeMatchesSelector"
+    """No node with the requested devices matches the pod's `nodeSelector` or required node affinity.
+
+    Remedy: Correct the selector or label the nodes. The message quotes the selector.
+    """
+
+    TAINTS = "TaintsNotTolerated"
+    """The nodes on which the gang would fit have taints that its pods do not tolerate.
+
+    Remedy: Add tolerations for the taints that the message names, or remove the taints from the nodes.
+    """
+
+    CLOSED = "NodesClosed"
+    """The nodes on which the gang would fit are excluded for it at the moment. They may be unschedulable, reserved for
+    another gang or by a Reservation, or ruled out by pod affinity or by the location of a volume.
+
+    Remedy: The message names the nodes and why they are excluded. Uncordon or repair them, relax that rule, or wait
+        until the reservation ends. `kubectl muster calendar` lists the Reservations.
+    """
+
+    GPUS = "InsufficientGPUs"
+    """Too few GPUs are free on the nodes that the gang may use. The message says how many more it needs. GPUs that
+    another tenant does not lend do not count as free.
+
+    Remedy: Wait for running gangs to finish; `kubectl muster explain` shows the estimated start. To start sooner,
+        request fewer GPUs, set `muster.dev/min-member`, or have an administrator run `kubectl muster priority`. To
+        preempt, recreate the workload with a higher `priorityClassName`. That needs `--preempt execute`, and with
+        quotas it preempts only gangs of the same tenant.
+    """
+
+    SHAPE = "GPUsTooScattered"
+    """Enough GPUs are free in total, but they are spread over the nodes so that the pods do not fit. For example, a pod
+    needs 8 GPUs and no node has more than 4 free. For a pod that requests a fraction of a GPU, no single GPU has that
+    much free. For a claim with `matchAttribute` or `distinctAttribute`, the free devices of a node do not meet that
+    constraint.
+
+    Remedy: Wait, use more pods with fewer GPUs each, or relax the claim's constraint. If this is frequent, use the
+        scoring preset `packing`, or let the scheduler move running gangs with `--defragment execute`.
+    """
+
+    CPU = "InsufficientCPU"
+    """The nodes that have free GPUs for the gang have too little unrequested CPU.
+
+    Remedy: Lower the pods' CPU requests, or keep CPU-only pods off the GPU nodes, for example with a taint.
+    """
+
+    MEMORY = "InsufficientMemory"
+    """The nodes that have free GPUs for the gang have too little unrequested memory. This is the memory of the node,
+    not of the GPU.
+
+    Remedy: Lower the pods' memory requests, or move other pods off the GPU nodes.
+    """
+
+    NICS = "InsufficientNICs"
+    """Too few of the NICs that the pods claim are free on the nodes that the gang may use.
+
+    Remedy: Wait, or request fewer NICs. Check the ResourceSlices for NICs with the taint `gpu.muster.dev/link-down`.
+    """
+
+    ACCELERATORS = "InsufficientAccelerators"
+    """Too few accelerators of the requested kind are free. This reason is for accelerators other than GPUs.
+
+    Remedy: Wait for running gangs to finish, request fewer devices, or add nodes.
+    """
+
+    PODS = "InsufficientPodSlots"
+    """The nodes that would fit the gang already run as many pods as their kubelets allow.
+
+    Remedy: Move small pods off those nodes, or raise `maxPods` in the kubelet's configuration.
+    """
+
+    RESOURCE = "InsufficientResource"
+    """There is too little of another resource that the pods need, such as an extended resource, huge pages, ephemeral
+    storage, a host port, a volume attachment or a device of another DRA driver.
+
+    Remedy: The message names the resource and the missing amount. Lower that request, or free or add the resource.
+    """
+
+    PARTITION = "NoMIGPlacement"
+    """No GPU can hold the MIG partitions that the pods request. A MIG profile fits only at certain positions of a GPU,
+    so a GPU with enough free memory may still be unable to hold it.
+
+    Remedy: Wait until other partitions are released, request a smaller profile, or enable MIG mode on more GPUs.
+    """
+
+    DOMAIN = "NoDomainLargeEnough"
+    """The gang must run inside one topology domain, such as one rack, and no domain of that level has enough free
+    capacity. The message names the domain that comes closest to fitting, and what it lacks.
+
+    Remedy: Wait, require a larger level, or use `muster.dev/preferred-level` instead of `muster.dev/required-level`. If
+        the gang would not fit into an empty domain either, waiting does not help.
+    """
+
+    SEGMENT = "SegmentDoesNotFit"
+    """The gang is divided into segments, each of which must run inside one domain, and the domains cannot hold enough
+    whole segments.
+
+    Remedy: Wait, lower `muster.dev/segment-size`, or choose a larger `muster.dev/segment-level`.
+    """
+
+    SPREAD = "SpreadLimit"
+    """The gang would fit, but a rule that keeps its pods apart or spreads them evenly cannot be met. The rule is
+    `muster.dev/spread-max-pods`, a topology spread constraint, or pod affinity or anti-affinity within the gang.
+
+    Remedy: Relax the rule that the message names, or free capacity in more domains.
+    """
+
+    QUOTA = "TenantQuotaExceeded"
+    """The gang would take its tenant, or a parent of that tenant, beyond its GPU quota and what it can borrow. A gang
+    within its tenant's nominal quota never has this reason.
+
+    Remedy: Wait for the tenant's other gangs to finish, or raise its `nominal` quota or `borrowingLimit`. If the
+        message names a tenant that does not lend, raise that tenant's `lendingLimit`. `kubectl muster top` shows the
+        quotas and their use.
+    """
+
+    QUEUED = "BehindInQueue"
+    """Another gang is ahead in the queue and this one may not overtake it, or the free capacity or quota is reserved
+    for that gang. GPUs can be idle while the gang is waiting.
+
+    Remedy: Look at why the gang that the message names is waiting. An administrator can change the order with
+        `kubectl muster priority`. With `--queue quick` or `easy`, a short job can start earlier if it declares
+        `muster.dev/expected-seconds`.
+    """
+
+    SEARCH_LIMIT = "SearchLimitReached"
+    """Each role of the gang fits by itself, but the scheduler stopped searching before it found a placement for all
+    roles together. A placement may exist.
+
+    Remedy: Wait: the scheduler searches again when capacity changes. Fewer different pod templates and fewer
+        constraints between the roles make the search easier.
+    """
+
+    SLOW = "WaitsForBetterPlace"
+    """The gang could start now, but would run more slowly: it would get slow links or GPUs, cross a topology level that
+    slows it down, or get a mix of GPU models. A better placement is expected to become free.
+
+    Remedy: None is needed. A workload with `muster.dev/communicates: "false"` takes whatever is free. To make all gangs
+        do that, set the scheduler's `--least-bandwidth` to 0.
+    """
+
+
+SCARCE = frozenset({Reason.GPUS, Reason.CPU, Reason.MEMORY, Reason.NICS, Reason.PODS, Reason.RESOURCE})
+"""The reasons that report a shortage of a plain countable resource."""
+
+SHORTAGES = SCARCE | {Reason.SHAPE, Reason.PARTITION, Reason.ACCELERATORS}
+"""All reasons that report too little free capacity."""
+
+
+@dataclass(frozen=True, slots=True)
+class Rejection:
+    """The reason why a gang cannot be placed, with the closest domain and its shortage. `refusal_messages` formats it.
+
+    Attributes
+    ----------
+    gang : str
+        The gang's name, or "" until `of` sets it.
+    level : str
+        The level at which a domain was needed, or "" for the whole cluster.
+    nearest : str
+        The domain that comes closest to fitting, or "" if no domain has the device.
+    missing : int
+        How many units of `resource` that domain lacks.
+    resource : str
+        The unit of `missing`, such as ``"pods"``, ``"GPUs"`` or ``"milli-CPU"``.
+    permanent : bool
+        Whether the gang would not fit in an empty cluster either, so that waiting does not help.
+    causes : tuple of Cause
+        Further details, in the order in which they are shown.
+    confined : bool
+        Whether only preassigned domains were searched, so that the cluster may have capacity elsewhere.
+    """
+
+    gang: str
+    reason: Reason
+    level: str = ""
+    nearest: str = ""
+    missing: int = 0
+    resource: str = "pods"
+    permanent: bool = False
+    causes: tuple[Cause, ...] = ()
+    confined: bool = False
+
+    def of(self, gang: gangs.Gang, permanent: bool = False) -> "Rejection":
+        """Return a copy with the name of `gang` and the given `permanent` flag."""
+        return Rejection(
+            gang.name, self.reason, self.level, self.nearest, self.missing, self.resource, permanent, self.causes
+        )
+
+    def lacking_as(self, other: "Rejection") -> "Rejection":
+        """Return a copy of this rejection with the domain closest to fitting, and what it lacks, taken from `other`."""
+        return replace(self, nearest=other.nearest, missing=other.missing, resource=other.resource)
+
+    def preceded_by(self, *causes: Cause) -> "Rejection":
+        """Return a copy with `causes` prepended."""
+        return replace(self, causes=causes + self.causes) if causes else self
+
+    def followed_by(self, *causes: Cause) -> "Rejection":
+        """Return a copy with `causes` appended."""
+        return replace(self, causes=self.causes + causes) if causes else self
+
+    def replacing(self, old: Cause, *new: Cause) -> "Rejection":
+        """Return a copy in which the cause `old`, if present, is replaced by `new`."""
+        return replace(self, causes=tuple(each for own in self.causes for each in (new if own == old else (own,))))
+
+    def without(self, *causes: Cause) -> "Rejection":
+        """Return a copy with `causes` removed."""
+        return replace(self, causes=tuple(own for own in self.causes if own not in causes))
+
+    def fact(self, reason: str, name: str) -> Any:
+        """Return the message argument `name` of this rejection's first cause whose code is `reason`, or None."""
+        return next((cause.fact(name) for cause in self.causes if cause.reason == reason), None)
+
+    def comes_from(self, source: Source) -> bool:
+        """Return whether any cause, including nested ones, has the given constraint source."""
+        return any(cause.source is source for cause in walk(self.causes))
+
+    @property
+    def ends_soon(self) -> bool:
+        """Whether a cause shows that enough capacity is about to become free, for example from terminating pods."""
+        return any(cause in SOON for cause in self.causes)
+
+
+def amount(number: int, resource: str) -> str:
+    """Format an amount of a `Rejection.resource` for users. Extended resource names are not changed.
+
+    >>> amount(1, "GPUs"), amount(1, "pod slots"), amount(1, "example.com/nics")
+    ('1 GPU', '1 pod slot', '1 example.com/nics')
+    >>> amount(1, "ephemeral-storage"), amount(1, "a node's port 80/TCP"), amount(2, "a node's port 80/TCP")
+    ('1 MiB of ephemeral-storage', 'port 80/TCP on 1 node', 'port 80/TCP on 2 nodes')
+    >>> amount(1000, "milli-CPU"), amount(1500, "milli-CPU"), amount(462848, "MiB of memory")
+    ('1 CPU', '1.5 CPUs', '452 GiB of memory')
+    """
+    if resource == "milli-CPU":
+        return f"{number / 1000:.12g} CPU{'s' * (number != 1000)}"
+    if resource == "GPU milli":
+        return f"{number / 1000:.12g} GPU{'s' * (number != 1000)}"
+    if resource == "MiB of memory":
+        return f"{memory(number)} of memory"
+    if resource.endswith(PARTITION_SETS):
+        return f"capacity for {counted(number, 'set')} of {_partitions(resource)} on one GPU"
+    what = requests.decoded(resource)
+    match what.kind:
+        case ResourceKind.HUGE_PAGES | ResourceKind.STORAGE:
+            return f"{memory(number)} of {resource}"
+        case ResourceKind.HOST_PORT:
+            return f"port {what.subject} on {counted(number, 'node')}"
+        case ResourceKind.OWN_NODE:
+            return f"{counted(number, 'node')} without another pod of the same gang"
+        case ResourceKind.ADDRESSES | ResourceKind.DISK_USES:
+            return called(resource)  # These counts only model sharing, and mean nothing to users.
+        case ResourceKind.CAPACITY:
+            return f"{max(0.1, round(100 * number / requests.DEVICE_PARTS, 1)):g} % of {called(resource)}"
+        case ResourceKind.PARTS:
+            return f"a share of {called(resource)}"
+        case ResourceKind.SETS:
+            return f"{counted(number, 'set')} of {what.subject}"
+        case ResourceKind.DEVICES:
+            return f"{counted(number, 'device')} of class {what.subject}{what.limit}"
+        case ResourceKind.VOLUMES:
+            return f"{counted(number, 'volume')} of {what.subject}"
+    own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions", "cards")
+    return counted(number, resource.removesuffix("s") if own else str(what), str(what))
+
+
+def memory(mib: int) -> str:
+    """Format an amount of memory or storage. It is never rounded, so that amounts which differ also read differently.
+
+    >>> memory(512), memory(1536), memory(462848), memory(1025)
+    ('512 MiB', '1.5 GiB', '452 GiB', '1025 MiB')
+    """
+    return f"{mib / 1024:.12g} GiB" if mib >= 1024 and not mib % 256 else f"{mib} MiB"
+
+
+def called(resource: str) -> str:
+    """Return the user-facing name of a `Rejection.resource`, without an amount.
+
+    >>> called("addresses for port 80/TCP"), called("milli-CPU"), called("1g.10gb,4g.40gb partition sets")
+    ('a free port 80/TCP', 'CPU', 'GPUs with capacity for the partitions 1g.10gb + 4g.40gb')
+    """
+    if plain := {"milli-CPU": "CPU", "MiB of memory": "memory", "GPU milli": "GPU capacity"}.get(resource):
+        return plain
+    what = requests.decoded(resource)
+    if what.kind in CALLED:
+        return CALLED[what.kind] + what.subject
+    return f"GPUs with capacity for {_partitions(resource)}" if resource.endswith(PARTITION_SETS) else str(what)
+
+
+def _partitions(resource: str) -> str:
+    return f"the partitions {resource.removesuffix(PARTITION_SETS).replace(devices.BESIDE, ' + ')}"
+
+
+def first(names: Sequence[str], most: int) -> str:
+    """Join the first `most` names, and add "..." if there are more.
+
+    >>> first(["a", "b", "c"], 2), first(["a", "b"], 2)
+    ('a, b, ...', 'a, b')
+    """
+    return ", ".join([*names[:most], *["..."] * (len(names) > most)])
+
+
+def some(names: Sequence[str], most: int) -> str:
+    """Join the first `most` names, and add the number of the others.
+
+    >>> some(["a", "b", "c"], 2), some(["a", "b"], 2)
+    ('a, b and 1 more', 'a, b')
+    """
+    return ", ".join(names[:most]) + (f" and {len(names) - most} more" if len(names) > most else "")
+
+
+def counted(number: int, singular: str, plural: str = "") -> str:
+    """Format a number with a singular or plural phrase. The default plural adds an "s".
+
+    >>> counted(1, "pod"), counted(0, "pod"), counted(2, "pod runs", "pods run")
+    ('1 pod', '0 pods', '2 pods run')
+    """
+    return f"{number} {singular if number == 1 else plural or f'{singular}s'}"

@@ -1,0 +1,345 @@
+"""A pod's resource and device requests, and synthetic resources that model ports, volumes and other node limits."""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field, replace
+from enum import Enum
+from functools import lru_cache
+
+from scheduler.core.model import devices, node_constraints
+
+
+class RequestKind(Enum):
+    """Whether a pod requests no GPU, a fraction of one, whole GPUs or MIG partitions."""
+
+    CPU = "cpu"
+    SHARE = "share"
+    WHOLE = "whole"
+    MIG = "mig"
+
+
+DEVICE_ATTRIBUTES = ("gpu", "model", "numa", "pcie_root")
+"""Attributes by which a constraint compares devices: physical GPU (of partitions), GPU model, NUMA node, PCIe root."""
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class DeviceConstraint:
+    """A DRA ``matchAttribute`` or ``distinctAttribute`` constraint. A device without the attribute never matches.
+
+    Attributes
+    ----------
+    attribute : str
+        One of `DEVICE_ATTRIBUTES`.
+    distinct : bool
+        Whether all values must differ instead of being equal.
+    gpus, nics : bool
+        The kinds of device that it applies to.
+    sets : int
+        The number of equal groups within which devices must match. Four GPUs and four NICs in four sets are four pairs.
+    """
+
+    attribute: str
+    distinct: bool = False
+    gpus: bool = True
+    nics: bool = True
+    sets: int = 1
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class GpuPart:
+    """A number of a pod's GPUs that have the same selection criteria.
+
+    `shared` requires shareable GPUs, even if the pod's shares fill them. `models` are the accepted GPU models, sorted,
+    or empty for any. `closed` lists excluded GPUs in the format of `node_constraints.gpus_of`.
+    """
+
+    count: int
+    shared: bool = False
+    models: tuple[str, ...] = ()
+    closed: tuple[str, ...] = ()
+
+
+MAX_PARTS = 8
+"""The maximum number of `GpuPart` entries in a pod. The fit check enumerates all their subsets."""
+
+ONE_PER_NODE = "a node's "
+"""The prefix of synthetic resources of which every node implicitly has one."""
+
+OWN_NODE = f"{ONE_PER_NODE}pod of "
+"""The prefix, followed by a gang's key, of the resource that keeps the gang's pods on separate nodes."""
+
+
+def one_per_node(name: str) -> str:
+    """Return the name of a synthetic resource with one unit per node, so that pods which request it cannot share a node."""
+    return f"{ONE_PER_NODE}{name}"
+
+
+VOLUMES = "volumes of "
+"""The prefix of volume attachment resources, which are unlimited unless a node declares a limit."""
+
+UNBOUNDED = 1 << 30
+
+
+def volumes(driver: str) -> str:
+    """Return the name of the synthetic resource for a storage driver's volume attachments on a node."""
+    return f"{VOLUMES}{driver}"
+
+
+ADDRESSES = "addresses for "
+"""The prefix of host port address resources. A node has `MOST_ADDRESSES` per port, and a pod takes one or all."""
+
+MOST_ADDRESSES = 64
+
+
+ALIKE = ", of which each node has "
+"""The separator in a synthetic resource name before the amount that every node implicitly has."""
+
+
+def devices_of_class(name: str, each: int) -> str:
+    """Return the name of the synthetic resource for another driver's DeviceClass, with `each` devices per node."""
+    return f"devices of class {name}{ALIKE}{each}"
+
+
+PARTS = "parts of "
+"""The prefix of resources for the capacity of shared devices, scaled so that the largest device has `DEVICE_PARTS`."""
+
+DEVICE_PARTS = 1_000_000
+
+
+def parts_of(what: str, each: int) -> str:
+    """Return the name of the synthetic resource for shares of another driver's device or capacity, with `each` per node."""
+    return f"{PARTS}{what}{ALIKE}{each}"
+
+
+DISK_USES = "uses of disk "
+
+READERS = 1024
+"""How many pods on one node may mount a disk read-only. It is more than any node can run."""
+
+
+def disk_use(disk: str, shared: bool) -> tuple[str, int]:
+    """Return the synthetic resource request for an inline disk volume: one unit if `shared`, or all to exclude other pods."""
+    return f"{DISK_USES}{disk}{ALIKE}{READERS}", 1 if shared else READERS
+
+
+class ResourceKind(Enum):
+    """The kinds of node resource, each with its name prefix as the value. Longer prefixes come first, for matching."""
+
+    HOST_PORT = f"{ONE_PER_NODE}port "
+    OWN_NODE = OWN_NODE
+    ONE_PER_NODE = ONE_PER_NODE
+    ADDRESSES = ADDRESSES
+    VOLUMES = VOLUMES
+    DISK_USES = DISK_USES
+    CAPACITY = f"{PARTS}the "
+    PARTS = PARTS
+    DEVICES = "devices of class "
+    SETS = "sets of "
+    HUGE_PAGES = "hugepages-"
+    STORAGE = "ephemeral-storage"
+    OTHER = ""
+
+
+SINGLE = frozenset({ResourceKind.HOST_PORT, ResourceKind.OWN_NODE, ResourceKind.ONE_PER_NODE})
+"""Kinds of which every node has one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Resource:
+    """A parsed resource name. `per_node` is the amount on every node, if the name encodes one."""
+
+    kind: ResourceKind
+    subject: str
+    per_node: int | None = None
+
+    @property
+    def limit(self) -> str:
+        """A message suffix that states how much of the resource a node has, or "" if its name does not encode that.
+
+        It reads "at most", because placement assumes the largest count on all nodes.
+        """
+        return "" if self.per_node is None else f", of which a node has at most {self.per_node}"
+
+    def __str__(self) -> str:
+        return f"{self.kind.value}{self.subject}{self.limit}"
+
+
+@lru_cache(maxsize=1024)
+def decoded(name: str) -> Resource:
+    """Decode the name of a resource. Names are keys in snapshots and in stored decision logs, so their form is fixed.
+
+    >>> what = decoded(devices_of_class("nic", 2))
+    >>> what.kind.name, what.subject, what.per_node
+    ('DEVICES', 'nic', 2)
+    """
+    base, _, each = name.partition(ALIKE)
+    kind = next(kind for kind in ResourceKind if base.startswith(kind.value))
+    return Resource(kind, base.removeprefix(kind.value), int(each) if each else None)
+
+
+def canonical(name: str) -> str:
+    """Map a host port resource to the name of its address resource, so both compare equal. Other names are unchanged."""
+    what = decoded(name)
+    return f"{ADDRESSES}port {what.subject}" if what.kind is ResourceKind.HOST_PORT else name
+
+
+def unstated(resource: str) -> int:
+    """Return the default amount of a resource on a node that does not declare it."""
+    what = decoded(resource)
+    by_kind = {ResourceKind.ADDRESSES: MOST_ADDRESSES, ResourceKind.VOLUMES: UNBOUNDED}
+    return by_kind.get(what.kind, int(what.kind in SINGLE)) if what.per_node is None else what.per_node
+
+
+def host_port(port: int, protocol: str = "TCP") -> str:
+    """Return the name of the synthetic one-per-node resource for a host port."""
+    return one_per_node(f"port {port}/{protocol}")
+
+
+def listening(port: int, protocol: str = "TCP", address: str = "") -> tuple[tuple[str, int], ...]:
+    """Return the synthetic resource requests that model a host port, bound to one address or to all."""
+    addresses = f"{ADDRESSES}port {port}/{protocol}"
+    if address in ("", "0.0.0.0"):
+        return (host_port(port, protocol), 1), (addresses, MOST_ADDRESSES)
+    return (f"{host_port(port, protocol)} on {address}", 1), (addresses, 1)
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class PodRequest:
+    """The resources, devices and node constraints that one pod requests.
+
+    Attributes
+    ----------
+    gpus : int
+        The number of GPUs, or of MIG partitions if `mig` is set.
+    gpu_milli : int
+        The thousandths of each GPU. Below 1000 requires ``gpus == 1`` or `gpu_parts`, and no `mig`.
+    mig : str
+        A MIG profile, or "". Several profiles joined by `devices.BESIDE` share one GPU and count as one in `gpus`.
+    nics : int
+        The number of exclusive NICs, which are chosen nearest to the GPUs.
+    gpu_models : tuple of str
+        The accepted GPU models, sorted, or empty for any. Duplicates change nothing but are preserved, because the
+        published measure of request popularity compares pods as they are written.
+    accelerators : tuple of (str, int)
+        Other accelerators by kind and count, sorted by kind.
+    nodes : NodeConstraints
+        The node constraints.
+    resources : tuple of (str, int)
+        Other resources in the nodes' units, sorted by name: ephemeral storage, huge pages, extended resources and host
+        ports.
+    caps : tuple of (str, int)
+        By level, sorted, the maximum number of the role's pods in one domain.
+    device_tolerations : tuple of Toleration
+        The tolerated device taints.
+    alternatives : tuple of PodRequest
+        Fallback requests in order of preference, for when this one does not fit.
+    mixes : bool
+        Whether free capacity decides how many pods get each alternative. Otherwise only a fixed list of combinations is
+        tried, as older decision logs need.
+    gpu_parts : tuple of GpuPart
+        A breakdown of all `gpus` into distinct GPUs, if the pod has shares of several or they have different criteria.
+    sharing : str
+        The sharing mode of its shares, or "" for default time slices. Only shares of one mode can be on a GPU.
+    no_mig_mode : bool
+        Whether even a single whole GPU must not stay in MIG mode; see `mig_modes`.
+    blocked_milli : int
+        The milli-GPUs that a quota charges because of its CPU and memory, or 0 if it charges only the pod's devices.
+        The decision machine derives it from the nodes, so it is not compared.
+
+    Raises
+    ------
+    ValueError
+        The fields are inconsistent. The message names the field.
+    """
+
+    cpu_milli: int = 0
+    memory_mib: int = 0
+    gpus: int = 0
+    gpu_milli: int = devices.WHOLE_GPU_MILLI
+    mig: str = ""
+    nics: int = 0
+    gpu_models: tuple[str, ...] = ()
+    accelerators: tuple[tuple[str, int], ...] = ()
+    nodes: node_constraints.NodeConstraints = node_constraints.NodeConstraints()
+    resources: tuple[tuple[str, int], ...] = ()
+    caps: tuple[tuple[str, int], ...] = ()
+    device_constraints: tuple[DeviceConstraint, ...] = ()
+    device_tolerations: tuple[node_constraints.Toleration, ...] = ()
+    alternatives: "tuple[PodRequest, ...]" = ()
+    mixes: bool = False
+    gpu_parts: tuple[GpuPart, ...] = ()
+    sharing: str = ""
+    no_mig_mode: bool = False
+    blocked_milli: int = field(default=0, compare=False, repr=False)
+
+    def __post_init__(self) -> None:
+        for name in ("cpu_milli", "memory_mib", "gpus", "nics"):
+            if getattr(self, name) < 0:
+                raise ValueError(f"{name} must not be negative, got {getattr(self, name)}")
+        if not 0 < self.gpu_milli <= devices.WHOLE_GPU_MILLI:
+            raise ValueError(f"gpu_milli must be 1..{devices.WHOLE_GPU_MILLI}, got {self.gpu_milli}")
+        if self.gpu_milli < devices.WHOLE_GPU_MILLI and ((self.gpus != 1 and not self.gpu_parts) or self.mig):
+            raise ValueError("gpu_milli below 1000 needs gpus == 1 and no mig profile, or gpu_parts")
+        counts = [part.count for part in self.gpu_parts]
+        if counts and (self.mig or min(counts) < 1 or sum(counts) != self.gpus or len(counts) > MAX_PARTS):
+            raise ValueError(f"gpu_parts must be at most {MAX_PARTS}, add up to gpus, and have no mig profile")
+        if self.mig and not self.gpus:
+            raise ValueError("mig needs gpus >= 1 (the number of partitions)")
+        if tuple(sorted(self.gpu_models)) != self.gpu_models:
+            raise ValueError("gpu_models must be sorted")
+        for listed in ("accelerators", "resources", "caps"):
+            amounts = getattr(self, listed)
+            if any(count < 1 for _, count in amounts):
+                raise ValueError(f"{listed} must have counts of at least 1")
+            names = tuple(name for name, _ in amounts)
+            if tuple(sorted(set(names))) != names:
+                raise ValueError(f"{listed} must be sorted and without duplicates")
+        if any(other.alternatives for other in self.alternatives):
+            raise ValueError("alternatives must have no alternatives of their own")
+        for problem in _constraint_problems(self):
+            raise ValueError(f"device_constraints: {problem}")
+
+    @property
+    def kind(self) -> RequestKind:
+        if not self.gpus:
+            return RequestKind.CPU
+        if self.mig:
+            return RequestKind.MIG
+        return RequestKind.WHOLE if self.gpu_milli == devices.WHOLE_GPU_MILLI else RequestKind.SHARE
+
+    @property
+    def total_gpu_milli(self) -> int:
+        """The total requested milli-GPUs, or 0 for MIG and CPU-only requests."""
+        if self.mig or not self.gpus:
+            return 0
+        return self.gpus * self.gpu_milli
+
+    def with_nodes(
+        self, change: Callable[[node_constraints.NodeConstraints], node_constraints.NodeConstraints]
+    ) -> "PodRequest":
+        """Return a copy with `change` applied to the node constraints of this request and of all its alternatives."""
+        alternatives = tuple(each.with_nodes(change) for each in self.alternatives)
+        return replace(self, nodes=change(self.nodes), alternatives=alternatives)
+
+
+def _constraint_problems(pod: PodRequest) -> Iterator[str]:
+    """Yield a message for each invalid or unsupported device constraint of a pod."""
+    matching = [rule for rule in pod.device_constraints if not rule.distinct]
+    for rule in pod.device_constraints:
+        if rule.attribute not in DEVICE_ATTRIBUTES:
+            yield f"attribute {rule.attribute!r} is unknown; known are {', '.join(DEVICE_ATTRIBUTES)}"
+        if not ((rule.gpus and pod.gpus) or (rule.nics and pod.nics)):
+            yield f"{rule.attribute} is about no device of the pod"
+        if rule.sets < 1 or (rule.gpus and pod.gpus % rule.sets) or (rule.nics and pod.nics % rule.sets):
+            yield f"{pod.gpus} GPUs and {pod.nics} NICs can't be dealt to {rule.sets} equal sets"
+        if rule.sets > 1 and (rule.distinct or pod.kind is not RequestKind.WHOLE):
+            yield "sets are of whole GPUs that agree in an attribute"
+        if rule.distinct and len(pod.device_constraints) > 1:
+            yield "distinct values are planned only without another constraint: select a value in each request instead"
+        if rule.distinct and rule.gpus and rule.nics and not (pod.gpus and pod.nics):
+            yield "distinct values of GPUs and NICs together need a pod with both"
+        if rule.distinct and rule.gpus and pod.kind is not RequestKind.WHOLE:
+            yield "distinct values are planned for whole GPUs"
+        if pod.gpu_parts and rule.gpus and (rule.distinct or rule.sets > 1):
+            yield "several shares, or requests for different GPUs, are planned to agree in an attribute all together"
+    if len({(rule.gpus, rule.nics, rule.sets) for rule in matching}) > 1:
+        yield "all of them must be about the same devices"

@@ -1,0 +1,275 @@
+"""Builds the ResourceSlice entries that Muster's driver publishes, with one function for each kind of device.
+
+Attributes without a domain belong to the driver. GPU exporters read ``type``, ``uuid``, ``parentUUID`` and ``profile``.
+Attributes that NVIDIA's driver also publishes have the same name and type, so its selectors only need another domain.
+In addition to the attributes that ``decode`` needs, users can match on ``nvlinkIsland`` and ``nvlinkPair`` (GPUs joined
+by NVLink), ``nvlinkDomain`` (a rack) and ``rail`` (a GPU and its NIC).
+
+References
+----------
+KEP-4381 and KEP-6072 for ``pcieRoot``, ``pciBusID`` and ``numaNode``; KEP-4815 for counters; KEP-5075 for capacity.
+"""
+
+import re
+from dataclasses import dataclass
+from typing import Any
+
+from scheduler.core.model import claims, devices, mig_modes, nodes, quantities
+from scheduler.core.model.resource_slices import device_order, fields, nvlink_peers
+
+PCI_BUS_ID = re.compile(r"[0-9a-f]{4}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f]")
+LONG_BUS_ID = re.compile(r"[1-9a-f][0-9a-f]{4,7}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-9a-f]")
+"""A PCI address with a domain of over four digits, as with Intel VMD and some VMs. It is published as `LONG_ADDRESS`."""
+LONG_ADDRESS = "pciAddress"
+
+LINK_DOWN = {"key": "gpu.muster.dev/link-down", "effect": "NoSchedule"}
+"""Marks a NIC that has no active port.
+
+Kind: device taint
+Object: devices in a ResourceSlice
+Set by: Muster
+Values: none; the effect is `NoSchedule`
+"""
+
+NO_FULL_INSTANCE = {"key": "gpu.muster.dev/no-full-instance", "effect": "NoSchedule"}
+"""Marks a GPU in MIG mode that can't be used whole: it has no full-size instance, and dynamic MIG is off.
+
+Kind: device taint
+Object: devices in a ResourceSlice
+Set by: Muster
+Values: none; the effect is `NoSchedule`
+"""
+
+MAX_TEXT = 64
+"""The maximum size of a string attribute in bytes (DeviceAttributeMaxValueLength)."""
+
+ENGINES = {
+    "multiprocessors": "multiprocessors",
+    "copyEngines": "copy",
+    "decoders": "decoders",
+    "encoders": "encoders",
+    "jpegEngines": "jpeg",
+    "ofaEngines": "ofa",
+}
+"""Maps the capacity names of NVIDIA's driver to the fields of `devices.Engines`."""
+
+Entry = dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """The node-wide context for building ResourceSlice device entries.
+
+    `island` and `pair` map a GPU to the lowest GPU of its NVLink island and NVLink pair, if it has one. `lists` and
+    `shares` are whether the API server supports list attributes and consumable capacity.
+    """
+
+    machine: nodes.NodeTopology
+    island: dict[int, int]
+    pair: dict[int, int]
+    lists: bool
+    shares: bool
+
+
+def facts(machine: nodes.NodeTopology, *, lists: bool, shares: bool) -> Facts:
+    """Compute a node's NVLink islands and pairs, as the context for building its device entries."""
+    machine = mig_modes.with_usable_links(machine)
+    island = {gpu: members[0] for members in machine.islands() for gpu in members}
+    pair = {gpu: members[0] for members in device_order.pairs(machine) for gpu in members}
+    return Facts(machine, island, pair, lists, shares)
+
+
+def fitted(text: str) -> str:
+    r"""Sanitize and truncate text for a device attribute: valid UTF-8 of at most `MAX_TEXT` bytes.
+
+    Examples
+    --------
+    >>> fitted("ib\udcff0"), len(fitted("é" * 40))
+    ('ib?0', 32)
+    """
+    return text.encode(errors="replace")[:MAX_TEXT].decode(errors="ignore")
+
+
+def gpu_entry(known: Facts, gpu: devices.Gpu) -> Entry:
+    """Build the ResourceSlice entry of a whole GPU, with consumable capacity if it can be shared."""
+    attributes = _gpu_attributes(known, gpu) | {
+        "type": _text("gpu"),
+        "uuid": _text(gpu.uuid),
+        "shareable": {"bool": gpu.shareable},
+        "migEnabled": {"bool": gpu.stays_in_mig_mode},
+        "nvlinkDomain": _text("" if gpu.stays_in_mig_mode else gpu.fabric_id),
+        "nvlinkIsland": _number(known.island.get(gpu.index, -1)),
+        "nvlinkPair": _number(known.pair.get(gpu.index, -1)),
+        **{
+            nvlink_peers.attribute(i): _text(text)
+            for i, text in enumerate(nvlink_peers.texts(known.machine, gpu.index))
+        },
+    }
+    entry = _entry(gpu.name, attributes, _capacity(gpu.model.memory_mib, _most(gpu.model)))
+    if gpu.divisible and known.shares:
+        entry["allowMultipleAllocations"] = True
+        _divide(entry)
+    return entry
+
+
+def partition_entry(known: Facts, part: claims.Partition) -> Entry:
+    """Build the ResourceSlice entry of a MIG partition, which consumes its GPU's shared counters and has no NVLink."""
+    attributes = _gpu_attributes(known, part.gpu) | {
+        "type": _text("mig"),
+        "parentUUID": _text(part.gpu.uuid),
+        "profile": _text(part.profile.name),
+        "profileId": _number(part.profile.profile_id),
+        "start": _number(part.start),
+        "computeSlices": _number(part.profile.compute),
+        "memorySlices": _number(part.profile.memory_slices),
+    }
+    entry = _entry(part.name, attributes, _capacity(part.profile.memory_mib, part.profile.engines))
+    entry["consumesCounters"] = [
+        {"counterSet": counter_set(part.gpu), "counters": _counters(part.gpu.model, part.slices)}
+    ]
+    return entry
+
+
+def nic_entry(known: Facts, nic: devices.Nic) -> Entry:
+    """Build the ResourceSlice entry of a NIC."""
+    attributes = _position(known, nic) | {
+        "type": _text("nic"),
+        "index": _number(nic.index),
+        "interface": _text(nic.name),
+        "gbps": _number(nic.gbps),
+        "rdma": {"bool": nic.rdma},
+        "linkLayer": _text(nic.link_layer),
+        "linkUp": {"bool": not nic.link_down},
+        "rail": _number(nic.index),
+    }
+    return _entry(nic.device_name, attributes)
+
+
+def accelerator_entry(known: Facts, accelerator: devices.Accelerator) -> Entry:
+    """Build the ResourceSlice entry of a non-GPU accelerator."""
+    attributes = _position(known, accelerator) | {
+        "type": _text("accelerator"),
+        "index": _number(accelerator.index),
+        "kind": _text(accelerator.kind),
+        "productName": _text(accelerator.model),
+    }
+    return _entry(accelerator.device_name, attributes)
+
+
+def counter_set(gpu: devices.Gpu) -> str:
+    """Return the name of the shared counter set for a GPU's MIG partitions."""
+    return f"{gpu.name}-counters"
+
+
+def all_counters(gpu: devices.Gpu) -> dict[str, Any]:
+    """Return all shared counters that a GPU's MIG partitions can consume. The whole GPU consumes them all."""
+    taken = 0
+    for part in claims.partitions_of(gpu):
+        taken |= part.slices
+    return _counters(gpu.model, taken)
+
+
+def _counters(model: devices.GpuModel, slices: int) -> dict[str, Any]:
+    """Convert a MIG slice mask to DRA counters, with value 1 for each memory slice and media engine."""
+    shift = devices.ENGINES_SHIFT if model.has_engine_per_slice else 8
+    names = [f"memory-slice-{i}" if i < shift else f"media-{i - shift}" for i in range(8) if slices >> i & 1]
+    names += ["media"] * bool(slices & devices.MEDIA_BIT)
+    return {name: {"value": "1"} for name in names}
+
+
+def _gpu_attributes(known: Facts, gpu: devices.Gpu) -> Entry:
+    """Return the device attributes that a GPU and its MIG partitions have in common."""
+    nic = known.machine.nearest_nic(gpu.index)
+    return _position(known, gpu) | {
+        "index": _number(gpu.index),
+        "productName": _text(gpu.model.name),
+        "brand": _text(gpu.model.brand),
+        "architecture": _text(gpu.model.architecture),
+        "cudaComputeCapability": _version(gpu.model.compute_capability),
+        "driverVersion": _version(known.machine.driver_version),
+        "cudaDriverVersion": _version(known.machine.cuda_version),
+        "addressingMode": _text(gpu.addressing_mode),
+        "rail": _number(-1 if nic is None else nic),
+        "nicDistance": _text("" if nic is None else known.machine.gpu_nic_distance(gpu.index, nic).name),
+    }
+
+
+def _position(known: Facts, place: devices.Gpu | devices.Nic | devices.Accelerator) -> Entry:
+    """Return a device's PCIe and NUMA attributes, or raise `SliceError` for a malformed bus ID."""
+    bus = place.pci_bus_id
+    long = LONG_BUS_ID.fullmatch(bus)
+    if bus and not (long or PCI_BUS_ID.fullmatch(bus)):
+        raise fields.SliceError(f"node {known.machine.name}: pci_bus_id {bus!r} is not of the form dddd:bb:dd.f")
+    return {
+        LONG_ADDRESS if long else f"{fields.STANDARD}/pciBusID": _text(bus),
+        f"{fields.STANDARD}/pcieRoot": _text(place.pcie_root),
+        f"{fields.STANDARD}/numaNode": _numa(known, place.numa),
+        "pcieSwitch": _text(place.pcie_switch),
+    }
+
+
+def _numa(known: Facts, numa: int) -> Entry | None:
+    """Return the ``numaNode`` attribute, as a list with its nearest same-socket neighbours if supported (KEP-6072)."""
+    if numa < 0 or not known.lists:
+        return _number(numa)
+    count = max(len(known.machine.numa_distances), len(known.machine.sockets))
+    return {"ints": [numa, *(n for n in range(count) if n != numa and _beside(known.machine, numa, n))]}
+
+
+def _beside(machine: nodes.NodeTopology, a: int, b: int) -> bool:
+    """Return whether NUMA node b is on the socket of a and at the least distance from it."""
+    if a >= len(machine.numa_distances):
+        return False
+    row = machine.numa_distances[a]
+    nearest = min((far for n, far in enumerate(row) if n != a), default=0)
+    same_socket = not machine.sockets or machine.sockets[a] == machine.sockets[b]
+    return same_socket and row[b] == nearest
+
+
+def _divide(entry: Entry) -> None:
+    """Add consumable capacity to a device entry, so that it can be requested in thousandths. The default is all of it."""
+    whole = str(devices.WHOLE_GPU_MILLI)
+    capacity = entry.setdefault("capacity", {})
+    milli = {"min": "1", "max": whole, "step": "1"}
+    capacity[claims.MILLI] = {"value": whole, "requestPolicy": {"default": whole, "validRange": milli}}
+    for name, amount in capacity.items():
+        # Other capacities default to 0. Without a policy, the first share would consume them entirely.
+        if name != claims.MILLI and amount["value"] != "0":
+            step = "1Mi" if name == "memory" else "1"
+            amount["requestPolicy"] = {"default": "0", "validRange": {"min": "0", "step": step}}
+
+
+def _most(model: devices.GpuModel) -> devices.Engines:
+    """Return a whole GPU's engine counts, which it does not report itself, as the maximum over its MIG profiles."""
+    rows = [[getattr(profile.engines, name) for name in ENGINES.values()] for profile in model.mig]
+    return devices.Engines(*(max(column) for column in zip(*rows, strict=True)))
+
+
+def _capacity(memory_mib: int, engines: devices.Engines) -> Entry:
+    capacity = {"memory": quantities.of_mib(memory_mib)} if memory_mib else {}
+    if engines != devices.Engines():
+        capacity |= {name: str(getattr(engines, field)) for name, field in ENGINES.items()}
+    return {name: {"value": value} for name, value in capacity.items()}
+
+
+def _text(value: str) -> Entry | None:
+    return {"string": value} if value else None
+
+
+def _version(value: str) -> Entry | None:
+    return {"version": value} if value else None
+
+
+def _number(value: int) -> Entry | None:
+    return {"int": value} if value >= 0 else None
+
+
+def _entry(name: str, attributes: dict[str, Entry | None], capacity: Entry | None = None) -> Entry:
+    """Assemble a ResourceSlice device entry, omitting unset attributes; raise `SliceError` if a string is too long."""
+    entry: Entry = {"name": name, "attributes": {key: value for key, value in attributes.items() if value}}
+    for key, value in entry["attributes"].items():
+        if len(value.get("string", "").encode()) > MAX_TEXT:
+            raise fields.SliceError(f"device {name}: attributes.{key}: longer than {MAX_TEXT} bytes")
+    if capacity:
+        entry["capacity"] = capacity
+    return entry

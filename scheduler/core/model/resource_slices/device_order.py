@@ -1,0 +1,138 @@
+"""Pairs a node's GPUs by NVLink, and orders them so that a first-fit allocator picks well-connected sets.
+
+This is plain Python, so that the driver on each node does not need NumPy or networkx.
+"""
+
+import functools
+from collections.abc import Iterable, Iterator
+from itertools import combinations, pairwise, permutations
+
+from scheduler.core.model import distances, nodes
+
+CLOSENESS_WEIGHT = {apart: 6 - apart for apart in distances.Distance}
+"""The weight of PCIe proximity. It is less than one NVLink, so it only breaks ties."""
+
+LINK_WEIGHT = 1000
+
+BLOCK = 4
+"""The size of the GPU groups that are ordered by trying all permutations."""
+
+Pairs = tuple[tuple[int, int], ...]
+
+Weights = dict[tuple[int, int], int]
+"""The connection strength of each pair of GPUs, with the lower index first."""
+
+
+def pairs(machine: nodes.NodeTopology) -> Pairs:
+    """Pair up the GPUs that have NVLinks, preferring the most links, then PCIe proximity, then adjacent indexes.
+
+    A bridge is its own pair; behind NVSwitches the pairs are neighbours on PCIe. GPUs without NVLink are in no pair.
+    """
+    weights = []
+    for link in machine.nvlinks:
+        near = CLOSENESS_WEIGHT[distances.between(machine.gpus[link.a], machine.gpus[link.b])]
+        weights.append((link.a, link.b, (link.links * LINK_WEIGHT + near * 10) * 100 - (link.b - link.a) ** 2 // 4))
+    return _matching(len(machine.gpus), tuple(weights))
+
+
+@functools.lru_cache(maxsize=64)
+def _matching(gpus: int, weights: tuple[tuple[int, int, int], ...]) -> Pairs:
+    """Return a matching of GPUs with the most pairs and then the highest weight. Ties go to the lowest indexes.
+
+    This is exact dynamic programming over the unmatched GPUs. The lowest is matched first, so 16 GPUs need at most
+    2**15 states.
+    """
+    linked: dict[int, list[tuple[int, int]]] = {}
+    for a, b, weight in weights:
+        linked.setdefault(a, []).append((b, weight))
+
+    @functools.cache
+    def best(left: int) -> tuple[int, int, int]:
+        """Return the best matching of the GPU bitmask `left`: pair count, weight, and the lowest GPU's partner or -1."""
+        if not left:
+            return 0, 0, -1
+        low = (left & -left).bit_length() - 1
+        rest = left ^ 1 << low
+        nearest = (0, 0, -1)
+        for partner, weight in linked.get(low, ()):
+            if rest >> partner & 1:
+                count, total, _ = best(rest ^ 1 << partner)
+                if (count + 1, total + weight) > nearest[:2]:
+                    nearest = count + 1, total + weight, partner
+        alone = best(rest)
+        return (*alone[:2], -1) if alone[:2] > nearest[:2] else nearest
+
+    left, matched = (1 << gpus) - 1, []
+    while left:
+        low, partner = (left & -left).bit_length() - 1, best(left)[2]
+        left ^= 1 << low
+        if partner >= 0:
+            matched.append((low, partner))
+            left ^= 1 << partner
+    return tuple(matched)
+
+
+def first_fit(machine: nodes.NodeTopology) -> tuple[int, ...]:
+    """Order a node's GPUs so that kube-scheduler's allocator, which takes devices in list order, gets well-linked sets.
+
+    The GPUs are bisected recursively to maximize the links within each half, so aligned blocks of 4 and 8 are quads and
+    NVLink islands. Each block is then ordered to maximize the links between neighbours, so that gaps between allocated
+    GPUs are well linked too. On a DGX-1V the list follows the ring of double links.
+    """
+    gpus = len(machine.gpus)
+    return _order(gpus, tuple(_weight(machine, a, b) for a, b in combinations(range(gpus), 2)))
+
+
+@functools.lru_cache(maxsize=64)
+def _order(gpus: int, weights: tuple[int, ...]) -> tuple[int, ...]:
+    """Order GPUs so that strongly connected ones are adjacent. Cached, as 16 GPUs take 0.1 s on every publication."""
+    weight = dict(zip(combinations(range(gpus), 2), weights, strict=True))
+    return _chain(weight, list(_blocks(weight, tuple(range(gpus)))))
+
+
+def _blocks(weight: Weights, gpus: tuple[int, ...]) -> Iterator[tuple[int, ...]]:
+    """Yield blocks of up to four GPUs by recursive bisection; the half with the lowest GPU comes first."""
+    if len(gpus) <= BLOCK:
+        yield from (gpus,) if gpus else ()
+        return
+    half = (len(gpus) + 1) // 2
+    candidates = (
+        combinations(gpus, half) if len(gpus) % 2 else ((gpus[0], *c) for c in combinations(gpus[1:], half - 1))
+    )
+    first = max(candidates, key=lambda c: _inside(weight, c) + _inside(weight, _rest(gpus, c)))
+    yield from _blocks(weight, first)
+    yield from _blocks(weight, _rest(gpus, first))
+
+
+def _chain(weight: Weights, blocks: Iterable[tuple[int, ...]]) -> tuple[int, ...]:
+    """Join groups of GPUs into one list, ordering each to maximize the link strength between neighbours.
+
+    Ties go to low indexes. Only a block's last GPU affects the next block, so one best prefix is stored for each last
+    GPU.
+    """
+    best: list[tuple[int, ...]] = [()]
+    for block in blocks:
+        ends: dict[int, tuple[int, ...]] = {}
+        for tail in permutations(block):
+            longer = min((begin + tail for begin in best), key=lambda chain: _rank(weight, chain))
+            ends[tail[-1]] = min(longer, ends.get(tail[-1], longer), key=lambda chain: _rank(weight, chain))
+        best = list(ends.values())
+    return min(best, key=lambda chain: _rank(weight, chain))
+
+
+def _rank(weight: Weights, chain: tuple[int, ...]) -> tuple[int, tuple[int, ...]]:
+    return -sum(weight[min(pair), max(pair)] for pair in pairwise(chain)), chain
+
+
+def _weight(machine: nodes.NodeTopology, a: int, b: int) -> int:
+    """Return the connection strength of two GPUs: their NVLink count, with PCIe proximity as a tie-breaker."""
+    links = next((link.links for link in machine.nvlinks if (link.a, link.b) == (a, b)), 0)
+    return links * LINK_WEIGHT + CLOSENESS_WEIGHT[distances.between(machine.gpus[a], machine.gpus[b])]
+
+
+def _inside(weight: Weights, gpus: tuple[int, ...]) -> int:
+    return sum(weight[pair] for pair in combinations(gpus, 2))
+
+
+def _rest(gpus: tuple[int, ...], taken: tuple[int, ...]) -> tuple[int, ...]:
+    return tuple(g for g in gpus if g not in taken)

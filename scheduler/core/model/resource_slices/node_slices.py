@@ -1,0 +1,291 @@
+"""Encodes and decodes a node's ResourceSlices. Both directions are here so that driver and scheduler stay consistent.
+
+CPU, memory, labels and the pod limit are not included, because they come from the Node object.
+
+References
+----------
+k8s.io/api resource/v1 at v0.34.0 to v0.37.0-beta.0 (limits); KEP-4815 (partitionable devices); KEP-5075 (consumable
+capacity).
+"""
+
+import hashlib
+import json
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from scheduler.core.model import claims, devices, nodes
+from scheduler.core.model.resource_slices import (
+    device_attributes,
+    device_order,
+    fields,
+    muster_reader,
+    nvidia_reader,
+    vendors,
+    whole_reader,
+)
+
+API_VERSION = "resource.k8s.io/v1"
+
+MAX_DEVICES = 128
+MAX_ADVANCED_DEVICES = 64
+"""The device limit of a slice in which any device has taints, counters or list attributes, from Kubernetes 1.35 on."""
+MAX_COUNTER_SETS = 8
+MAX_COUNTERS = 32
+"""The maximum number of counters: per counter set from Kubernetes 1.35 on, and per slice in 1.34."""
+MAX_ENTRIES = 32
+"""The maximum number of attributes and capacities of one device, combined."""
+MAX_NAME = 253
+EFFECTS = ("NoExecute", "NoSchedule", "None")
+"""The effects of device taints, the most severe first."""
+DNS_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
+
+Part = dict[str, list[dict[str, Any]]]
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    """The ResourceSlice features that an API server supports.
+
+    Attributes
+    ----------
+    split_counters : bool
+        Counters and devices go in separate slices. This is required from 1.35 on, and impossible in 1.34.
+    partitionable : bool
+        Shared counters. Without them no MIG partitions are published, because they would be over-allocated.
+    consumable : bool
+        Consumable capacity. Without it, GPUs are only allocated whole.
+    lists : bool
+        List attributes.
+    taints : bool
+        Device taints. Without them, unusable devices are omitted instead.
+    """
+
+    split_counters: bool = True
+    partitionable: bool = True
+    consumable: bool = True
+    lists: bool = False
+    taints: bool = True
+
+    @property
+    def max_taints(self) -> int:
+        """Return how many taints a device can have: 4 in 1.34, 16 from 1.35 on."""
+        return 16 if self.split_counters else 4
+
+
+def layout(
+    minor: int, *, partitionable: bool | None = None, consumable: bool | None = None, lists: bool = False
+) -> Layout:
+    """Return the ResourceSlice features of Kubernetes 1.`minor`, using its default for each feature gate not given."""
+    default = minor >= 36
+    return Layout(
+        split_counters=minor >= 35,
+        partitionable=default if partitionable is None else partitionable,
+        consumable=default if consumable is None else consumable,
+        lists=lists,
+    )
+
+
+def encode(
+    machine: nodes.NodeTopology,
+    generation: int = 1,
+    form: Layout | None = None,
+    driver: str = claims.DRIVER,
+    taints: Mapping[str, Sequence[Mapping[str, str]]] | None = None,
+    own_taints: Mapping[str, Sequence[Mapping[str, str]]] | None = None,
+) -> list[dict[str, Any]]:
+    """Build the ResourceSlices that publish a node's devices, or raise `SliceError` if an API limit is exceeded.
+
+    The result is deterministic and sorted by name. Devices are ordered so that a first-fit allocator takes well-linked
+    GPUs, and takes a MIG-enabled GPU whole only as a last resort. A node without devices gets one empty slice.
+
+    Parameters
+    ----------
+    generation : int
+        The pool's generation.
+    form : Layout, optional
+        The API server's features. The default is the newest version.
+    taints : mapping of device name to taints, optional
+        Taints in API form. A GPU's taints also apply to its partitions. NICs without a link are tainted automatically.
+    own_taints : mapping of device name to taints, optional
+        Additional taints that apply only to the named device.
+    """
+    form = form or Layout()
+    taints = dict(taints or {})
+    for name in (nic.device_name for nic in machine.nics if nic.link_down):
+        taints[name] = [*taints.get(name, ()), device_attributes.LINK_DOWN]
+    known = device_attributes.facts(machine, lists=form.lists, shares=form.consumable)
+    cut = [gpu for gpu in _ordered(machine) if form.partitionable and gpu.mig_enabled and gpu.model.mig]
+    whole = [gpu for gpu in _ordered(machine) if gpu not in cut]
+    entries = [device_attributes.gpu_entry(known, gpu) for gpu in whole]
+    entries += [device_attributes.nic_entry(known, nic) for nic in machine.nics]
+    entries += [device_attributes.accelerator_entry(known, other) for other in machine.accelerators]
+    plain: list[Part] = _chunks(_tainted(entries, taints, own_taints or {}, form), form)
+    first, last = _split(known, cut) if form.split_counters else ([], _combined(known, cut))
+    for part in (*first, *last):
+        if "devices" in part:
+            part["devices"] = _tainted(part["devices"], taints, own_taints or {}, form)
+    parts = [*first, *plain, *last]
+    names: set[str] = set()
+    for entry in (entry for part in parts for entry in part.get("devices", ())):
+        _check(machine.name, entry)
+        if entry["name"] in names:
+            raise fields.SliceError(f"node {machine.name}: device {entry['name']}: name: two devices have it")
+        names.add(entry["name"])
+    return [_slice(machine, driver, generation, parts or [{}], i) for i in range(max(1, len(parts)))]
+
+
+def decode(slices: Iterable[Mapping[str, Any]]) -> nodes.NodeTopology:
+    """Return the node that the ResourceSlices of one pool describe.
+
+    Parameters
+    ----------
+    slices : iterable of mapping
+        Objects of ``resource.k8s.io`` v1, v1beta2 or v1beta1 of Muster's driver, of NVIDIA's, or of one in
+        `vendors.ACCELERATORS`, whose whole devices count. Older generations are ignored.
+
+    Returns
+    -------
+    NodeTopology
+        Without CPU, memory, labels and pod limit, which the Node object has.
+
+    Raises
+    ------
+    SliceError
+        Names slice, device and field. Unknown attributes are no error.
+    """
+    items = fields.newest(slices)
+    driver, published = items[0]["spec"].get("driver"), fields.devices(items)
+    if driver in vendors.ACCELERATORS:
+        return whole_reader.topology(fields.pool_name(items[0]), whole_reader.whole(published))
+    if driver == nvidia_reader.DRIVER:
+        return nvidia_reader.topology(fields.pool_name(items[0]), published)
+    return muster_reader.topology(fields.pool_name(items[0]), published, _annotation(items))
+
+
+def pools(items: Iterable[Mapping[str, Any]]) -> dict[tuple[str, str], list[Mapping[str, Any]]]:
+    """Group slices, as in a dump of a cluster, by pool and driver, in order of first appearance."""
+    grouped: dict[tuple[str, str], list[Mapping[str, Any]]] = {}
+    for item in items:
+        name = fields.pool_name(item)
+        grouped.setdefault((name, str(item["spec"].get("driver", ""))), []).append(item)
+    return grouped
+
+
+def _ordered(machine: nodes.NodeTopology) -> list[devices.Gpu]:
+    return [machine.gpus[i] for i in device_order.first_fit(machine)]
+
+
+def _cut_entries(known: device_attributes.Facts, gpu: devices.Gpu) -> list[dict[str, Any]]:
+    """Return the slice entries of a GPU's MIG partitions, then that of the whole GPU, which consumes all counters."""
+    entries = [device_attributes.partition_entry(known, part) for part in claims.partitions_of(gpu)]
+    whole = device_attributes.gpu_entry(known, gpu)
+    counters = device_attributes.all_counters(gpu)
+    whole["consumesCounters"] = [{"counterSet": device_attributes.counter_set(gpu), "counters": counters}]
+    return [*entries, whole]
+
+
+def _counter_sets(cut: Sequence[devices.Gpu]) -> list[dict[str, Any]]:
+    return [
+        {"name": device_attributes.counter_set(gpu), "counters": device_attributes.all_counters(gpu)} for gpu in cut
+    ]
+
+
+def _split(known: device_attributes.Facts, cut: Sequence[devices.Gpu]) -> tuple[list[Part], list[Part]]:
+    """Lay out MIG GPUs for Kubernetes 1.35 and later: return the counter and partition slices, and the whole-GPU slices."""
+    sets, entries = _counter_sets(cut), [entry for gpu in cut for entry in _cut_entries(known, gpu)]
+    whole = [entry for entry in entries if entry["attributes"]["type"]["string"] == "gpu"]
+    partitions = [entry for entry in entries if entry["attributes"]["type"]["string"] != "gpu"]
+    first: list[Part] = [{"sharedCounters": part} for part in _groups(sets, MAX_COUNTER_SETS)]
+    first += [{"devices": part} for part in _groups(partitions, MAX_ADVANCED_DEVICES)]
+    return first, [{"devices": part} for part in _groups(whole, MAX_ADVANCED_DEVICES)]
+
+
+def _combined(known: device_attributes.Facts, cut: Sequence[devices.Gpu]) -> list[Part]:
+    """Lay out MIG GPUs for Kubernetes 1.34, with each GPU's counters in the same slice as its devices."""
+    parts: list[Part] = []
+    for gpu in cut:
+        sets, entries = _counter_sets([gpu]), _cut_entries(known, gpu)
+        counters = sum(len(s["counters"]) for s in (parts[-1]["sharedCounters"] if parts else []) + sets)
+        if not parts or counters > MAX_COUNTERS or len(parts[-1]["devices"]) + len(entries) > MAX_DEVICES:
+            parts.append({"sharedCounters": [], "devices": []})
+        parts[-1]["sharedCounters"] += sets
+        parts[-1]["devices"] += entries
+        if len(parts[-1]["devices"]) > MAX_DEVICES:
+            raise fields.SliceError(f"{gpu.name}: {len(entries)} partitions do not fit into one slice")
+    return parts
+
+
+def _tainted(
+    entries: list[dict[str, Any]],
+    taints: Mapping[str, Sequence[Mapping[str, str]]],
+    own_taints: Mapping[str, Sequence[Mapping[str, str]]],
+    form: Layout,
+) -> list[dict[str, Any]]:
+    """Add taints to device entries. If the API server has no device taints, omit the unusable devices instead."""
+    kept = []
+    for entry in entries:
+        parent = entry.get("consumesCounters", [{"counterSet": ""}])[0]["counterSet"].removesuffix("-counters")
+        names = dict.fromkeys((entry["name"], parent))
+        given = [*(taint for name in names for taint in taints.get(name, ())), *own_taints.get(entry["name"], ())]
+        worst = _worst([dict(taint) for taint in given], form.max_taints)
+        if worst and form.taints:
+            entry["taints"] = worst
+        elif any(taint["effect"] != "None" for taint in worst):
+            continue
+        kept.append(entry)
+    return kept
+
+
+def _worst(taints: list[dict[str, str]], most: int) -> list[dict[str, str]]:
+    """Return the `most` taints with the most severe effects, in their original order."""
+    by_effect = sorted(range(len(taints)), key=lambda i: EFFECTS.index(taints[i]["effect"]))
+    return [taints[i] for i in sorted(by_effect[:most])]
+
+
+def _chunks(entries: list[dict[str, Any]], form: Layout) -> list[Part]:
+    """Split device entries without counters into slices within the API's size limit."""
+    advanced = any("ints" in value for entry in entries for value in entry["attributes"].values())
+    tainted = form.split_counters and any("taints" in entry for entry in entries)
+    limit = MAX_ADVANCED_DEVICES if advanced or tainted else MAX_DEVICES
+    return [{"devices": part} for part in _groups(entries, limit)]
+
+
+def _groups(entries: list[dict[str, Any]], size: int) -> list[list[dict[str, Any]]]:
+    return [entries[i : i + size] for i in range(0, len(entries), size)]
+
+
+def _slice(machine: nodes.NodeTopology, driver: str, generation: int, parts: list[Part], number: int) -> dict[str, Any]:
+    """Build the ResourceSlice object for `parts[number]`. Names sort in list order, because allocators sort by name."""
+    pool = {"name": machine.name, "generation": generation, "resourceSliceCount": len(parts)}
+    base = f"{machine.name}-{driver}"
+    if len(base) > MAX_NAME - 4:
+        base = base[: MAX_NAME - 21].rstrip(".-") + "-" + hashlib.sha256(base.encode()).hexdigest()[:16]
+    return {
+        "apiVersion": API_VERSION,
+        "kind": "ResourceSlice",
+        "metadata": {
+            "name": f"{base}-{number:03d}",
+            "annotations": {muster_reader.ANNOTATION: json.dumps(muster_reader.node_facts(machine))},
+        },
+        "spec": {"driver": driver, "nodeName": machine.name, "pool": pool, **parts[number]},
+    }
+
+
+def _check(name: str, entry: dict[str, Any]) -> None:
+    """Raise `SliceError` if a device's name is not a DNS label, or it has too many attributes and capacities."""
+    if not DNS_LABEL.fullmatch(entry["name"]):
+        raise fields.SliceError(f"node {name}: device {entry['name']}: name: no DNS label")
+    count = len(entry["attributes"]) + len(entry.get("capacity", ()))
+    if count > MAX_ENTRIES:
+        raise fields.SliceError(f"node {name}: device {entry['name']}: {count} attributes and capacities")
+
+
+def _annotation(items: Sequence[Mapping[str, Any]]) -> str:
+    """Return the JSON annotation with node-wide data from the first slice that has it, or ""."""
+    for item in items:
+        annotations = (item.get("metadata") or {}).get("annotations") or {}
+        if muster_reader.ANNOTATION in annotations:
+            return str(annotations[muster_reader.ANNOTATION])
+    return ""

@@ -1,0 +1,134 @@
+"""Reconstructs a node's topology from the ResourceSlices of NVIDIA's DRA driver.
+
+The slices have products, UUIDs, PCIe and NUMA locations and memory, but no NVLinks or PCIe switches. `catalog.assume`
+can add the NVLinks of a matching machine model. A GPU with static MIG partitions is published only as those partitions.
+With the feature gate DynamicMIG, all possible partitions are published, so they overlap. With PassthroughSupport, each
+GPU is also published for virtual machines, as ``gpu-vfio-INDEX``.
+
+References
+----------
+kubernetes-sigs/dra-driver-nvidia-gpu: device names ``gpu-MINOR`` and ``gpu-MINOR-mig-PROFILE-ID-START`` (before 25.12
+``gpu-MINOR-mig-ID-START-SIZE``), attributes, capacities ``memory`` and ``memorySliceN``, counters
+``memory-slice-N``.
+"""
+
+import itertools
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from scheduler.core.model import devices, nodes
+from scheduler.core.model.machine_models import gpu_models
+from scheduler.core.model.resource_slices import fields, muster_reader
+
+DRIVER = "gpu.nvidia.com"
+
+_NAME = re.compile(r"gpu-(\d+)(?:-mig-(.+)-(\d+)-(\d+))?")
+
+PASSTHROUGH = "gpu-vfio-"
+"""The name prefix of passthrough devices for virtual machines. Only the PCI address identifies the physical GPU."""
+
+
+def is_passthrough(driver: str, device: str) -> bool:
+    """Return whether a device is a GPU for a virtual machine, which kube-scheduler allocates."""
+    return driver == DRIVER and device.startswith(PASSTHROUGH)
+
+
+def topology(name: str, published: Sequence[fields.PublishedDevice]) -> nodes.NodeTopology:
+    """Return the node whose GPUs NVIDIA's driver published; devices that are neither GPU nor partition are skipped.
+
+    Raises
+    ------
+    SliceError
+    """
+    whole: dict[int, fields.PublishedDevice] = {}
+    parts: dict[int, list[fields.PublishedDevice]] = {}
+    for d in published:
+        if d.text("type") not in ("gpu", "mig"):
+            continue
+        match = _NAME.fullmatch(d.name)
+        if match is None or bool(match[2]) != (d.text("type") == "mig"):
+            raise d.error("name", f"not that of a device of type {d.text('type')}")
+        if match[2]:
+            parts.setdefault(int(match[1]), []).append(d)
+        else:
+            whole[int(match[1])] = d
+    minors = sorted({*whole, *parts})
+    memory = {d.text("productName"): d.mib("memory") for d in whole.values()}
+    gpus = tuple(_gpu(i, minor, whole.get(minor), parts.get(minor, []), memory) for i, minor in enumerate(minors))
+    try:
+        return nodes.NodeTopology(name=name, gpus=gpus)
+    except ValueError as error:
+        raise fields.SliceError(f"pool {name}: {error}") from error
+
+
+def _gpu(
+    index: int,
+    minor: int,
+    whole: fields.PublishedDevice | None,
+    parts: list[fields.PublishedDevice],
+    memory: Mapping[str, int],
+) -> devices.Gpu:
+    """Return a GPU from its own entry, or from those of its partitions and the `memory` of whole GPUs by product."""
+    entry = whole or parts[0]
+    return devices.Gpu(
+        index=index,
+        model=_model(entry, whole.mib("memory") if whole else memory.get(entry.text("productName"), 0), parts),
+        uuid=entry.text("uuid") if whole else entry.text("parentUUID"),
+        **muster_reader.position(entry),
+        mig_enabled=bool(parts),
+        mig_on_demand=bool(parts) and whole is not None,  # it offers both only where it switches the mode
+        shareable=whole is not None and whole.multiple,
+        device_name="" if minor == index else f"gpu-{minor}",
+    )
+
+
+def _model(entry: fields.PublishedDevice, memory_mib: int, parts: list[fields.PublishedDevice]) -> devices.GpuModel:
+    """Build a GPU's model from the catalog, overridden by the published architecture, memory and MIG partitions."""
+    known = gpu_models.of_product(entry.text("productName"))
+    model = replace(
+        known, architecture=entry.text("architecture", known.architecture), memory_mib=memory_mib or known.memory_mib
+    )
+    if not parts:
+        return model
+    # Use the published partitions, not the catalog's table, because static MIG offers only some.
+    table = muster_reader.mig_table([_completed(d) for d in parts])
+    return replace(model, mig=table, compute_slices=model.compute_slices or _compute_slices(table))
+
+
+def _compute_slices(table: Sequence[devices.MigProfile]) -> int:
+    """Infer the compute slices of a GPU that is not in the catalog: its largest partition if any overlap, else their sum."""
+    parts = [(profile.compute, profile.mask(start)) for profile in table for start in profile.starts]
+    overlap = any(first & second for (_, first), (_, second) in itertools.combinations(parts, 2))
+    return max(compute for compute, _ in parts) if overlap else sum(compute for compute, _ in parts)
+
+
+def _completed(d: fields.PublishedDevice) -> fields.PublishedDevice:
+    """Add Muster's MIG attributes to a partition published by NVIDIA's driver, derived from its name and capacities."""
+    match = _NAME.fullmatch(d.name)
+    if match is None:
+        raise d.error("name", "not that of a MIG partition")
+    compute = re.match(r"(?:\d+c\.)?(\d+)g", d.text("profile"))
+    number, start = (match[2], match[3]) if match[2].isdecimal() else (match[3], match[4])
+    known = {
+        "profileId": {"int": int(number)},
+        "start": {"int": int(start)},
+        "memorySlices": {"int": _width(d)},
+        "computeSlices": {"int": int(compute[1]) if compute else 1},
+    }
+    return replace(d, attributes={**d.attributes, **known})
+
+
+def _width(d: fields.PublishedDevice) -> int:
+    """Return a MIG partition's number of memory slices, from its capacities, its counters or the catalog.
+
+    Raises `SliceError` if this is unknown for a dynamic partition, because a guess could give memory to two claims.
+    """
+    capacities = sum(key.rpartition("/")[2].startswith("memorySlice") for key in d.capacity)
+    if listed := capacities or sum(name.startswith("memory-slice-") for name in d.counters):
+        return listed
+    if known := gpu_models.of_product(d.text("productName")).profile(d.text("profile")):
+        return known.memory_slices
+    if d.text("uuid"):  # The partition already exists, so no other overlaps it.
+        return 1
+    raise d.error("consumesCounters", "missing; turn the feature gate DRAPartitionableDevices of the API server on")

@@ -1,0 +1,75 @@
+"""The vendor-specific details of the DRA drivers that `whole_reader` reads. Supporting another takes one entry.
+
+Muster's and NVIDIA's drivers have readers of their own, for partitions and shares. All drivers name a pool after its
+node.
+
+References
+----------
+The kubelet plugins of ROCm/k8s-gpu-dra-driver, intel/intel-resource-drivers-for-kubernetes,
+kubernetes-sigs/dra-driver-google-tpu and kubernetes-sigs/dranet.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from scheduler.core.model import claims, nodes
+from scheduler.core.model.resource_slices import nvidia_reader
+
+
+@dataclass(frozen=True, slots=True)
+class Vendor:
+    """The attribute conventions of one vendor's DRA driver.
+
+    Attributes
+    ----------
+    product : tuple of str
+        The attributes that may hold the product name. The first one present is used.
+    other_types : tuple of str
+        The values of ``type`` for devices to ignore, such as partitions and passthrough devices.
+    identities : tuple of str
+        Driver-specific attributes that differ from node to node, such as serial numbers.
+    claim_size : str
+        The attribute with the number of devices that a claim must take on a node, or "" for any number.
+    """
+
+    product: tuple[str, ...] = ("productName", "model")
+    other_types: tuple[str, ...] = ()
+    identities: tuple[str, ...] = ()
+    claim_size: str = ""
+
+
+ACCELERATORS = {
+    "gpu.amd.com": Vendor(other_types=("amdgpu-partition", "vfio")),
+    "gpu.intel.com": Vendor(),
+    "gaudi.intel.com": Vendor(identities=("serial",)),
+    "tpu.google.com": Vendor(product=("accelerator", "tpuGen"), claim_size="chipCount"),
+}
+"""Drivers whose whole devices Muster plans as GPUs."""
+
+NICS = {"dra.net": Vendor(identities=("mac", "ipv4", "ipv6"))}
+"""The drivers whose NICs Muster allocates when a claim requests them together with GPUs."""
+
+WITH_OWN_READER = (claims.DRIVER, nvidia_reader.DRIVER)
+PLANNED = (*WITH_OWN_READER, *ACCELERATORS)
+
+DEFAULT = Vendor()
+
+IDENTITIES = tuple(name for vendor in (*ACCELERATORS.values(), *NICS.values()) for name in vendor.identities)
+
+
+def of(driver: str) -> Vendor:
+    """Return a DRA driver's attribute conventions, or the defaults if it is not listed here."""
+    return ACCELERATORS.get(driver) or NICS.get(driver) or DEFAULT
+
+
+def serving(whole: Mapping[str, int]) -> str:
+    """Choose the DRA driver that supplies a node's GPUs: the one with the most whole devices up to `MAX_GPUS`, or "".
+
+    A node has one source of GPUs. This applies only if neither NVIDIA's driver nor a device plugin serves the node, so
+    that an integrated GPU cannot hide the others.
+
+    >>> serving({"gpu.intel.com": 1, "gaudi.intel.com": 8}), serving({"gpu.intel.com": 64})
+    ('gaudi.intel.com', '')
+    """
+    able = (driver for driver in sorted(whole) if 0 < whole[driver] <= nodes.MAX_GPUS)
+    return max(able, key=whole.__getitem__, default="")

@@ -1,0 +1,100 @@
+"""Places gangs whose devices must all have the same value of an attribute, such as the rail or the driver version.
+
+The gang is placed once per value, with all other devices excluded, so every rule of the engine still applies.
+"""
+
+import itertools
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from functools import lru_cache
+
+from scheduler.core.model import devices, gangs, node_constraints, nodes, reasons
+from scheduler.core.model.causes import Cause
+from scheduler.core.placement import placements
+from scheduler.core.snapshot import snapshots, topologies
+
+TRIES = 64
+"""The maximum number of combinations of attribute values to try."""
+
+Device = devices.Gpu | devices.Nic
+
+
+def value(node: nodes.NodeTopology, device: Device, attribute: str) -> str:
+    """Return an attribute of a device as the driver publishes it, "" where it has none."""
+    if attribute == "rail":
+        rail = device.index if isinstance(device, devices.Nic) else node.nearest_nic(device.index)
+        return "" if rail is None else str(rail)
+    if isinstance(device, devices.Nic):
+        return ANY
+    return {
+        "driverVersion": node.driver_version,
+        "cudaDriverVersion": node.cuda_version,
+        "productName": device.model.name,
+        "architecture": device.model.architecture,
+        "nvlinkDomain": device.fabric_id,
+    }[attribute]
+
+
+ANY = "*"
+"""The value that matches every other. NICs have it for GPU-only attributes, such as the driver version."""
+
+
+@lru_cache(maxsize=16)
+def closed(fleet: topologies.Topology, attribute: str) -> tuple[tuple[str, tuple[str, ...]], ...]:
+    """Pair each value of a device attribute in the cluster with the nodes and devices to exclude for that value."""
+    own = [
+        {(gpu.name, value(node, gpu, attribute)) for gpu in node.gpus}
+        | {(nic.device_name, value(node, nic, attribute)) for nic in node.nics}
+        for node in fleet.nodes
+    ]
+    values = sorted({text for each in own for _, text in each} - {"", ANY})
+    return tuple(
+        (text, tuple(_others(node.name, each, text) for node, each in zip(fleet.nodes, own, strict=True) if each))
+        for text in values
+    )
+
+
+def _others(node: str, own: Iterable[tuple[str, str]], text: str) -> str:
+    """Return the exclusion entry for a node's devices whose value is not `text`, or for the whole node if none has it."""
+    other = [name for name, its in own if its not in (text, ANY)]
+    fits = any(its == text for _, its in own)
+    return node_constraints.gpus_of(node, other) if fits else node
+
+
+def ways(fleet: topologies.Topology, gang: gangs.Gang) -> Iterator[tuple[str, gangs.Gang]]:
+    """Yield, for each combination of attribute values, a description and the gang restricted to matching devices."""
+    each = [closed(fleet, attribute) for attribute in gang.alike]
+    for picks in itertools.islice(itertools.product(*each), TRIES):
+        words = " and ".join(f"{name} {text}" for name, (text, _) in zip(gang.alike, picks, strict=True))
+        names = [name for _, others in picks for name in others if not name.endswith("/")]
+        yield words, gangs.closed_to(replace(gang, alike=()), names)
+
+
+def bound(fleet: topologies.Topology, gang: gangs.Gang, grants: Iterable[snapshots.Grant]) -> gangs.Gang:
+    """Restrict a gang whose devices must agree on attributes, such as the driver version, to the values in `grants`."""
+    grant = next((grant for grant in grants if grant.mask or grant.nic_mask), None)
+    if grant is None or not gang.alike:
+        return gang
+    node = fleet.nodes[grant.node]
+    names: list[str] = []
+    of_kind: tuple[Device, ...] = node.gpus if grant.mask else node.nics
+    device = of_kind[(grant.mask or grant.nic_mask).bit_length() - 1]
+    for attribute in gang.alike:
+        names += dict(closed(fleet, attribute)).get(value(node, device, attribute), ())
+    return gangs.closed_to(replace(gang, alike=()), [name for name in names if not name.endswith("/")])
+
+
+def best(
+    gang: gangs.Gang, answers: Iterable[tuple[str, placements.Placement | reasons.Rejection]]
+) -> placements.Placement | reasons.Rejection:
+    """Return the placement with the highest bandwidth or, if there is none, the rejection that came closest to fitting."""
+    tried = list(answers)
+    placed = [answer for _, answer in tried if isinstance(answer, placements.Placement)]
+    if placed:
+        return replace(max(placed, key=lambda answer: answer.bandwidth_mb_s), gang=gang)
+    refused = [(words, answer) for words, answer in tried if isinstance(answer, reasons.Rejection)]
+    if not refused:
+        cause = Cause.of("NoCommonAttribute", names=gang.alike)
+        return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_DEVICE, permanent=True, causes=(cause,))
+    words, nearest = min(refused, key=lambda entry: (entry[1].permanent, not entry[1].nearest, entry[1].missing))
+    return replace(nearest, causes=(Cause.of("CommonAttribute", names=gang.alike, nearest=words),))

@@ -1,0 +1,73 @@
+"""Expands a gang whose requests have alternatives (DRA's `firstAvailable`) into variants, most preferred first."""
+
+import itertools
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+
+from scheduler.core.model import gangs, requests
+
+TRIES = 32
+"""The maximum number of variants to try, counted separately for uniform and for mixed roles."""
+
+
+@dataclass(frozen=True, slots=True)
+class Alternative:
+    """A variant of a gang in which every pod has one of its alternative device requests (DRA's ``firstAvailable``).
+
+    Attributes
+    ----------
+    choices : tuple of int
+        Each pod's choice, by rank: 0 for its primary request, 1 for the first alternative, and so on.
+    """
+
+    gang: gangs.Gang
+    choices: tuple[int, ...]
+
+
+def exist(gang: gangs.Gang) -> bool:
+    """Return whether any pod of a gang has fallback device requests, as with DRA's ``firstAvailable``."""
+    return any(role.request.alternatives for role in gang.roles)
+
+
+def ways(gang: gangs.Gang) -> Iterator[Alternative]:
+    """Yield variants of the gang with one alternative request chosen for each pod, most preferred first.
+
+    Variants in which all pods of a role have the same request come first, and the last role falls back first. For a
+    single role without group constraints, variants follow in which only the first ranks get the preferred request.
+    """
+    yield from itertools.islice(alike(gang), TRIES)
+    if len(gang.roles) == 1:
+        yield from itertools.islice(_mixed(gang, gang.roles[0]), TRIES)
+
+
+def alike(gang: gangs.Gang) -> Iterator[Alternative]:
+    """Yield the variants of the gang in which all pods of a role use the same alternative request."""
+    for picks in itertools.product(*(range(1 + len(role.request.alternatives)) for role in gang.roles)):
+        roles = tuple(
+            replace(role, request=choice(role.request, pick)) for role, pick in zip(gang.roles, picks, strict=True)
+        )
+        choices = (pick for role, pick in zip(gang.roles, picks, strict=True) for _ in range(role.count))
+        yield Alternative(replace(gang, roles=roles), tuple(choices))
+
+
+def choice(pod: requests.PodRequest, pick: int) -> requests.PodRequest:
+    """Return alternative number `pick` of a request. Number 0 is the primary request without its alternatives."""
+    return replace(pod, alternatives=(), mixes=False) if not pick else pod.alternatives[pick - 1]
+
+
+def may_differ(role: gangs.Role) -> bool:
+    """Return whether a role's pods may use different alternatives, because no constraint applies to them as a group."""
+    together = role.constraint.required or role.segment or role.spread or role.places
+    capped = any(pod.caps for pod in (role.request, *role.request.alternatives))
+    return not (together or capped)
+
+
+def _mixed(gang: gangs.Gang, role: gangs.Role) -> Iterator[Alternative]:
+    """Yield variants that split the role between two alternatives, with the fewest pods on the fallback first."""
+    if gang.min_member or not may_differ(role):
+        return
+    for worse in range(1, role.count):
+        for better, second in itertools.combinations(range(1 + len(role.request.alternatives)), 2):
+            first = replace(role, count=role.count - worse, request=choice(role.request, better))
+            rest = replace(role, name=f"{role.name}/", count=worse, request=choice(role.request, second))
+            yield Alternative(replace(gang, roles=(first, rest)), (better,) * first.count + (second,) * worse)

@@ -1,0 +1,353 @@
+"""Predicted bandwidth of a gang's collectives, in MB/s, from node shapes and the tiers of the network.
+
+A ring collective over nodes runs at the speed of the slower of two parts: the worst ring inside a node, and the NICs
+beside the GPUs that a node contributes, divided by the oversubscription of the highest tier that the gang crosses.
+Nodes of one multi-node NVLink fabric (GB200 NVL72) count as one large node whose NICs add up, to a limit.
+
+On machines with `Links.UNKNOWN` the figures only rank placements by distance. They are compared with those of other such
+machines alone, and no `Placement` carries them.
+
+References
+----------
+nccl-tests, PERFORMANCE.md (bus bandwidth is the bandwidth of the slowest link of the ring).
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from typing import TypeVar
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model.nodes import Links
+from scheduler.core.placement import device_choice, scoring_policies
+from scheduler.core.snapshot import fabrics, fleet_caches, shapes, snapshots, subsets, topologies, trees
+
+Ints = NDArray[np.int64]
+Number = TypeVar("Number", int, Ints)
+
+NO_LIMIT = np.iinfo(np.int64).max // 4
+"""Unlimited bandwidth. The value is small enough that adding two does not overflow."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tiers:
+    """Oversubscription of the network by level, where it differs from that of the fabric's edges.
+
+    Attributes
+    ----------
+    oversubscription : tuple of (str, int)
+        Level name and per mille: 2000 halves the bandwidth of a gang whose tightest common domain is of this level.
+    """
+
+    oversubscription: tuple[tuple[str, int], ...] = ()
+
+    def __post_init__(self) -> None:
+        for level, factor in self.oversubscription:
+            if factor < 1:
+                raise ValueError(f"oversubscription of level {level} must be at least 1 per mille, got {factor}")
+
+    def factors(self, fabric_tree: trees.CompiledTree) -> Ints:
+        """Return each level's oversubscription in thousandths, coarsest first. The node level has 1000."""
+        named = dict(self.oversubscription)
+        names = zip(fabric_tree.levels, _oversubscription(fabric_tree), strict=True)
+        return np.array([named.get(name, step) for name, step in names], dtype=np.int64)
+
+
+@lru_cache(maxsize=8)
+def _oversubscription(tree: trees.CompiledTree) -> list[int]:
+    """Return for each level the largest oversubscription among the edges at which its domains fork."""
+    nodes = tree.last_node - tree.first_node
+    forks = np.flatnonzero(nodes[1:] < nodes[tree.parent[1:]]) + 1
+    factors = np.full(len(tree.levels), 1000, dtype=np.int64)
+    np.maximum.at(factors, tree.level[tree.parent[forks]], tree.oversubscription[forks])
+    return list(factors.tolist())
+
+
+DEFAULT = Tiers()
+
+END = np.zeros(1, dtype=np.int64)
+"""A sentinel appended to the flat tables, so that lookups succeed even if a table is otherwise empty."""
+
+HALF_PACE_MB_S = 50_000
+"""The ring bandwidth at which a pod is assumed to spend half its time communicating. On an HGX H100 that makes 9 %."""
+
+HOST_NETWORK_MB_S = 3_125
+"""Bandwidth to other nodes of machines that list no NICs, as in published traces: 25 Gb/s Ethernet. Assumption."""
+
+EXCHANGE_PERCENT = 40
+"""The rate at which multi-node NVLink fabrics exchange data at most, in percent of their NVLink bandwidth.
+
+It is fitted to the all-reduces of 4 GiB in coreweave/nccl-tests: 743 GB/s on two NVL72 racks, and 346 GB/s on twenty.
+"""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Rates:
+    """A topology's bandwidth tables by node shape and GPU mask, flattened with one offset per shape.
+
+    A node shape is the device layout that nodes with the same hardware share.
+
+    Attributes
+    ----------
+    union : ndarray of int64
+        ``[union_start[shape] + gpus * masks[shape] + free]``: the GPUs that `device_choice.union` takes.
+    ring, nic : ndarray of int64
+        ``[start[shape] + mask]``: bandwidth of the best ring inside, and of the NICs beside the mask.
+    dense : ndarray of bool, shape (S,)
+        False for shapes with too many GPUs for tables; `Rates` has no valid entries for them.
+    link : ndarray of int64, shape (S,)
+        Bandwidth of the best pair of GPUs: what a multi-node NVLink fabric carries between nodes of this shape.
+    fabric : ndarray of int64, shape (N,)
+        Number of the multi-node NVLink fabric of every node, -1 without one.
+    """
+
+    union: Ints
+    union_start: Ints
+    masks: Ints
+    ring: Ints
+    nic: Ints
+    start: Ints
+    dense: NDArray[np.bool_]
+    link: Ints
+    fabric: Ints
+
+
+@lru_cache(maxsize=16)
+def rates(fleet: topologies.Topology, rule: scoring_policies.DeviceRule) -> Rates:
+    """Return the cached bandwidth tables of a topology. The first call for a node shape takes some milliseconds."""
+    dense = np.array([shape.gpus <= subsets.DENSE_GPUS for shape in fleet.shapes], dtype=np.bool_)
+    unions: list[Ints] = []
+    rings: list[Ints] = []
+    nics: list[Ints] = []
+    for shape in fleet.shapes:
+        tabulated = shape.gpus <= subsets.DENSE_GPUS
+        unions.append(_unions(fleet, shape.gpus, rule, len(unions)) if tabulated else np.zeros(0, dtype=np.int64))
+        rings.append(shape.bandwidth_table.astype(np.int64) if tabulated else np.zeros(0, dtype=np.int64))
+        nics.append(
+            _outward_table(shape.tables, shape.gpus, *_uplink(shape)) if tabulated else np.zeros(0, dtype=np.int64)
+        )
+    return Rates(
+        union=np.concatenate([*unions, END]),
+        union_start=_starts(unions),
+        masks=np.array([1 << shape.gpus for shape in fleet.shapes], dtype=np.int64),
+        ring=np.concatenate([*rings, END]),
+        nic=np.concatenate([*nics, END]),
+        start=_starts(rings),
+        dense=dense,
+        link=np.array([int(s.bandwidth_table.max(initial=0)) for s in fleet.shapes], dtype=np.int64),
+        fabric=fabrics.fabric_numbers(fleet),
+    )
+
+
+def predict(  # noqa: PLR0913
+    snapshot_fleet: topologies.Topology,
+    rule: scoring_policies.DeviceRule,
+    tiers: Tiers,
+    nodes: Ints,
+    masks: Ints,
+    starts: Ints,
+    joined: bool = False,
+) -> Ints:
+    """Predict the bus bandwidth of several gangs at once.
+
+    Parameters
+    ----------
+    nodes : ndarray of int64, shape (P,)
+        Nodes of all gangs, one gang after the other, ascending and without duplicates inside a gang.
+    masks : ndarray of int64, shape (P,)
+        GPUs of the gang on each node; 0 if it uses only the CPU there.
+    starts : ndarray of int64, shape (Q,)
+        Where each gang begins; every gang has at least one node.
+    joined : bool
+        Count all multi-node NVLink fabrics as one, for a caller that prices leaving them by itself.
+
+    Returns
+    -------
+    ndarray of int64, shape (Q,)
+        MB/s; 0 for gangs of fewer than two GPUs.
+
+    Notes
+    -----
+    Step by step, for one gang over its nodes with GPUs: (1) the least ring bandwidth inside a node that contributes
+    two or more; (2) on one node that is the answer; (3) else nodes of one NVLink fabric form a group, every other
+    node a group of its own; with one group the answer is the lesser of (1) and the least `Rates.link`; (4) with more
+    groups it is the lesser of (1) and ``1000 * least NIC sum of a group // factor``, the factor being that of the
+    level of the tightest domain that holds all nodes; (5) if a group has several nodes, it is at most `across_fabrics`.
+    """
+    table = rates(snapshot_fleet, rule)
+    gpus = np.bitwise_count(masks.astype(np.uint32)).astype(np.int64)
+    ring, nic = _look_up(snapshot_fleet, table, nodes, masks)
+    used = gpus > 0
+    inside = np.minimum.reduceat(np.where(gpus > 1, ring, NO_LIMIT), starts)
+    count = np.add.reduceat(used.astype(np.int64), starts)
+    total = np.add.reduceat(gpus, starts)
+    outside = np.full(len(starts), NO_LIMIT, dtype=np.int64)
+    if (count > 1).any():
+        if joined:
+            table = replace(table, fabric=fabrics.joined_numbers(snapshot_fleet))
+        outside = _between(snapshot_fleet, table, tiers, nodes, np.where(used, nic, -1), starts)
+    answer = np.where(count > 1, np.minimum(inside, outside), inside)
+    return np.where(total > 1, answer, 0)
+
+
+def _between(fleet: topologies.Topology, table: Rates, tiers: Tiers, nodes: Ints, nic: Ints, starts: Ints) -> Ints:
+    """Return each gang's inter-node bandwidth in MB/s. `nic` is -1 on nodes where the gang has no GPUs."""
+    gang = np.zeros(len(nodes), dtype=np.int64)
+    gang[starts[1:]] = 1
+    np.cumsum(gang, out=gang)
+    rows = np.flatnonzero(nic >= 0)
+    gang, nodes, nic = gang[rows], nodes[rows], nic[rows]
+    fabric = table.fabric[nodes]
+    groups = gang * (len(table.fabric) * 2) + np.where(fabric < 0, len(table.fabric) + nodes, fabric)
+    keys, member = np.unique(groups, return_inverse=True)
+    sums = np.zeros(len(keys), dtype=np.int64)
+    np.add.at(sums, member, nic)
+    owner = keys // (len(table.fabric) * 2)
+    slowest = np.full(len(starts), NO_LIMIT, dtype=np.int64)
+    np.minimum.at(slowest, owner, sums)
+    parts = np.bincount(owner, minlength=len(starts))
+    link = np.full(len(starts), NO_LIMIT, dtype=np.int64)
+    np.minimum.at(link, gang, table.link[fleet.shape[nodes]])
+    first = np.searchsorted(gang, np.arange(len(starts)))
+    last = np.searchsorted(gang, np.arange(len(starts)), side="right") - 1
+    factor = tiers.factors(fleet.tree)[fleet.tree.common_level(nodes[np.minimum(first, len(nodes) - 1)], nodes[last])]
+    network = 1000 * np.minimum(slowest, NO_LIMIT // 1000) // factor
+    staged = (parts > 1) & (parts <= last - first)
+    network[staged] = np.minimum(network[staged], across_fabrics(link[staged], parts[staged]))
+    return np.where(parts == 1, link, network)
+
+
+def across_fabrics(link_mb_s: Number, count: Number) -> Number:
+    """Return the most bus bandwidth that a collective over `count` multi-node NVLink fabrics reaches, for two or more.
+
+    Each fabric reduces its own data first, and then sends only the other fabrics' part, ``(count - 1) / count``.
+    """
+    return link_mb_s * EXCHANGE_PERCENT * count // (100 * (count - 1))
+
+
+def between_pods(fleet: topologies.Topology, grants: Sequence[snapshots.Grant]) -> int:
+    """Return the bandwidth between a gang's pods that share a node, or `NO_LIMIT` if only their links limit it.
+
+    NCCL takes each pod for a host of its own, and connects hosts through their NICs unless they are in one multi-node
+    NVLink fabric (``ncclTopoCheckP2p`` in its paths.cc). `predict` leaves this out, so placements are still ranked by
+    their links. Pods that share the host's namespaces and devices can use those.
+    """
+    pods, fabric = Counter(grant.node for grant in grants if grant.mask), fabrics.fabric_numbers(fleet)
+    shape = {node: fleet.shapes[fleet.shape[node]] for node, count in pods.items() if count > 1 and fabric[node] < 0}
+    isolated = {(shape[grant.node], grant.mask) for grant in grants if grant.node in shape and grant.mask}
+    return min((outward(*each) for each in isolated), default=NO_LIMIT)
+
+
+def _look_up(fleet: topologies.Topology, table: Rates, nodes: Ints, masks: Ints) -> tuple[Ints, Ints]:
+    """Return, for the given GPUs of each node, the bandwidth of a ring collective among them and that of their NICs."""
+    shape = fleet.shape[nodes]
+    dense = table.dense[shape]
+    if dense.all():
+        rows = table.start[shape] + masks
+        return table.ring[rows], table.nic[rows]
+    rows = np.where(dense, table.start[shape] + masks, 0)
+    ring, nic = table.ring.take(rows, mode="clip"), table.nic.take(rows, mode="clip")
+    for row in np.flatnonzero(~dense).tolist():
+        ring[row], nic[row] = _large(fleet, int(shape[row]), int(masks[row]))
+    return ring, nic
+
+
+@fleet_caches.per_fleet(1 << 14)
+def _large(fleet: topologies.Topology, shape: int, mask: int) -> tuple[int, int]:
+    """Compute the ring collective and NIC bandwidth of a set of GPUs, on a node type too large for lookup tables."""
+    return fleet.shapes[shape].bandwidth(mask), outward(fleet.shapes[shape], mask)
+
+
+@lru_cache(maxsize=256)
+def _outward_table(tables: subsets.Subsets, gpus: int, network_mb_s: int, linked: bool) -> Ints:
+    """Tabulate, for every subset of a node's GPUs, the bandwidth at which those GPUs reach other nodes.
+
+    The cache is keyed by `tables`, because a `NodeShape` is recreated whenever its first node changes.
+    """
+    return np.array([_outward(tables, network_mb_s, linked, mask) for mask in range(1 << gpus)], dtype=np.int64)
+
+
+def outward(shape: shapes.NodeShape, mask: int) -> int:
+    """Return the bandwidth at which the GPUs of a mask reach other nodes."""
+    return _outward(shape.tables, *_uplink(shape), mask)
+
+
+def _uplink(shape: shapes.NodeShape) -> tuple[int, bool]:
+    """Return a node type's configured network MB/s per GPU, and whether it has a working NIC with a published speed."""
+    linked = any(not (nic.link_down or nic.driver) for nic in shape.machine.nics)  # Other drivers publish no speed.
+    return shape.machine.network_mb_s, linked
+
+
+def _outward(tables: subsets.Subsets, network_mb_s: int, linked: bool, mask: int) -> int:
+    if network_mb_s:
+        return mask.bit_count() * min(network_mb_s, *tables.wires.slot_mbps)
+    return tables.nic_bandwidth(mask) if linked or not mask else HOST_NETWORK_MB_S
+
+
+@fleet_caches.per_fleet(1)
+def unknown_links(fleet: topologies.Topology) -> NDArray[np.bool_]:
+    """Return for each node whether the links between its GPUs are unknown."""
+    return np.array([shape.machine.links is Links.UNKNOWN for shape in fleet.shapes], dtype=np.bool_)[fleet.shape]
+
+
+def pace(mb_s: Ints) -> Ints:
+    """Return how fast a pod runs on rings of these bandwidths, in millionths of its speed without any communication.
+
+    Only the time spent communicating shrinks with bandwidth. So generations of NVLink differ little, and PCIe much:
+
+    >>> (pace(np.array([956_000, 478_000, 300_000, 24_000])) // 10_000).tolist()
+    [95, 90, 85, 32]
+    """
+    return np.asarray(1_000_000 * mb_s // (mb_s + HALF_PACE_MB_S))
+
+
+def are_assumed(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> bool:
+    """Return whether any GPU node of the grants has assumed (not discovered) links, and none has unknown links."""
+    links = {fleet.nodes[grant.node].links for grant in grants if grant.mask}
+    return Links.ASSUMED in links and Links.UNKNOWN not in links
+
+
+def unions(
+    snapshot: snapshots.Snapshot,
+    rule: scoring_policies.DeviceRule,
+    eligible: NDArray[np.uint32],
+    nodes: Ints,
+    gpus: Ints,
+) -> Ints:
+    """Return, for each of `nodes`, the bitmask of the free GPUs that pods with `gpus` GPUs in total would get there.
+
+    Parameters
+    ----------
+    eligible : ndarray, shape (N,)
+        The demand's eligible masks.
+    nodes, gpus : ndarray of int64, shape (P,)
+    """
+    fleet, table = snapshot.topology, rates(snapshot.topology, rule)
+    free = (snapshot.free_mask[nodes] & eligible[nodes]).astype(np.int64)
+    shape = fleet.shape[nodes]
+    dense = table.dense[shape]
+    rows = np.where(dense, table.union_start[shape] + gpus * table.masks[shape] + free, 0)
+    masks = table.union.take(rows, mode="clip")
+    for row in np.flatnonzero(~dense).tolist():
+        masks[row] = device_choice.union(fleet.shapes[int(shape[row])], int(gpus[row]), int(free[row]), rule)
+    return masks
+
+
+def _unions(fleet: topologies.Topology, gpus: int, rule: scoring_policies.DeviceRule, row: int) -> Ints:
+    """Tabulate which GPUs pods would get on one node type, for every GPU count and set of free GPUs, as a flat array."""
+    if rule == "best-subset":
+        return fleet.shapes[row].best_table.astype(np.int64).ravel()
+    table = np.zeros((gpus + 1, 1 << gpus), dtype=np.int64)
+    for free in range(1 << gpus):
+        mask = 0
+        for count, bit in enumerate((b for b in range(gpus) if free >> b & 1), start=1):
+            mask |= 1 << bit
+            table[count, free] = mask
+    return table.ravel()
+
+
+def _starts(parts: Sequence[Ints]) -> Ints:
+    return np.cumsum([0, *(len(part) for part in parts[:-1])], dtype=np.int64)

@@ -1,0 +1,426 @@
+"""Chooses the exact devices for pods whose node is decided: GPUs, ring order, NICs, MIG partitions and shares."""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from functools import lru_cache, reduce
+from itertools import combinations
+from operator import or_
+
+import numpy as np
+
+from scheduler.core.model import devices, requests
+from scheduler.core.placement import scoring_policies
+from scheduler.core.placement.feasibility import device_capacity, matchings, partitions
+from scheduler.core.snapshot import demands, shapes, snapshots, subsets
+
+Cut = tuple[tuple[int, tuple[int, ...]], ...]
+"""For every pod in rank order its GPU mask and its ring order; () stands for ascending order."""
+
+
+def grants(
+    snapshot: snapshots.Snapshot,
+    pod: demands.Demand,
+    node: int,
+    count: int,
+    rule: scoring_policies.DeviceRule,
+    gpu: int = -1,
+) -> list[snapshots.Grant]:
+    """Choose devices for `count` identical pods on one node, and return their grants in rank order.
+
+    Parameters
+    ----------
+    rule : DeviceRule
+        ``"best-subset"`` uses the shape's tables, and ``"first-fit"`` takes the lowest free indices.
+    gpu : int
+        The GPU that scoring chose for a pod with a share, or -1 to let the rule choose.
+
+    Raises
+    ------
+    InvariantError
+        The pods do not fit, which means that the caller miscounted.
+
+    Notes
+    -----
+    With best-subset, `cut` chooses whole GPUs, `NodeShape.nics` NICs, `partitions.choose` partitions, and `_matched`
+    the GPUs of multi-part requests. A share goes to the fullest GPU that fits it, with ties to the lowest index. Each
+    pod chooses from the devices that the earlier pods left.
+    """
+    if pod.groups is not None:
+        return _agreeing(snapshot, pod, node, count, rule)
+    match pod.kind:
+        case requests.RequestKind.CPU:
+            parts: Iterable[tuple[int, tuple[int, ...]]] = ((0, ()),) * count
+        case _ if pod.parts:
+            parts = _matched(snapshot, pod, node, count, rule, gpu)
+        case requests.RequestKind.WHOLE:
+            free = int(snapshot.free_mask[node]) & int(pod.eligible[node])
+            parts = cut(_shape(snapshot, node), pod.gpus, count, free, rule)
+        case requests.RequestKind.SHARE:
+            parts = _share(snapshot, pod, node, count, rule, gpu)
+        case requests.RequestKind.MIG:
+            return _partitioned(snapshot, pod, node, count, rule)
+    milli, sharing = pod.gpu_milli if pod.gpus else 0, pod.request.sharing
+    nics = _nics(snapshot, pod, node, [mask for mask, _ in parts]) if pod.nics else None
+    cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
+    return [
+        snapshots.Grant(node, mask, milli, cpu, memory, (), order, nics[i] if nics else 0, more, 1, rest, sharing)
+        for i, (mask, order) in enumerate(parts)
+    ]
+
+
+def grants_of_role(
+    snapshot: snapshots.Snapshot,
+    pod: demands.Demand,
+    nodes: Sequence[int],
+    counts: Sequence[int],
+    rule: scoring_policies.DeviceRule,
+) -> tuple[snapshots.Grant, ...]:
+    """Choose devices for a role's pods on several nodes, and return their grants in rank order.
+
+    Parameters
+    ----------
+    nodes, counts : sequence of int
+        Distinct nodes in rank order, and the number of pods on each.
+
+    Notes
+    -----
+    The result is that of calling `grants` for each node. The common case, whole GPUs without NICs, is vectorised, and
+    nodes in the same state get copies of the same grants.
+    """
+    if pod.kind is not requests.RequestKind.WHOLE or pod.nics or pod.groups is not None or pod.parts:
+        each = zip(nodes, counts, strict=True)
+        return tuple(grant for node, count in each for grant in grants(snapshot, pod, node, count, rule))
+    fleet, rows = snapshot.topology, np.asarray(nodes, dtype=np.int64)
+    free: list[int] = (snapshot.free_mask[rows] & pod.eligible[rows]).tolist()
+    shape: list[int] = fleet.shape[rows].tolist()
+    cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
+    keys = list(zip(shape, counts, free, strict=True))
+    alike = {
+        key: [
+            snapshots.Grant(0, mask, snapshots.FULL, cpu, memory, (), order, 0, more, 1, rest)
+            for mask, order in cut(fleet.shapes[key[0]], pod.gpus, key[1], key[2], rule)
+        ]
+        for key in set(keys)
+    }
+    return tuple([grant.on(node) for node, key in zip(nodes, keys, strict=True) for grant in alike[key]])
+
+
+def cut(shape: shapes.NodeShape, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule) -> Cut:
+    """Divide the GPUs of the mask `free` among `count` pods of `gpus` each.
+
+    Notes
+    -----
+    First-fit: the lowest indices. Best-subset, step by step: (1) the best subset for all pods together, since their
+    collective runs over all of it; (2) inside it the best subset for one pod after the other, while for single GPUs
+    the ring of the whole gives the order; (3) the pods in the order in which that ring meets them first, so that
+    consecutive ranks are neighbours.
+    """
+    return _cut(shape.tables, gpus, count, free, rule)
+
+
+@lru_cache(maxsize=1 << 16)  # Not keyed by the shape, which is recreated whenever its first node changes.
+def _cut(tables: subsets.Subsets, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule) -> Cut:
+    if free.bit_count() < gpus * count:
+        raise snapshots.InvariantError(f"{count} pods of {gpus} GPUs do not fit into the GPU mask {free:#b}")
+    if rule == "first-fit":
+        return tuple((mask, ()) for mask in _lowest(free, gpus, count))
+    together = tables.best_of(gpus * count, free)
+    ring = tables.ring(together)
+    if gpus == 1:
+        return tuple((1 << index, ()) for index in ring)
+    masks = []
+    for _ in range(count):
+        masks.append(tables.best_of(gpus, together))
+        together ^= masks[-1]
+    place = {index: turn for turn, index in enumerate(ring)}
+    masks.sort(key=lambda mask: min(place[i] for i in ring if mask >> i & 1))
+    return tuple((mask, _order(tables, mask)) for mask in masks)
+
+
+def union(shape: shapes.NodeShape, gpus: int, free: int, rule: scoring_policies.DeviceRule) -> int:
+    """Return the combined mask that pods with `gpus` GPUs in total would get from `free`, without dividing it."""
+    return shape.best(gpus, free) if rule == "best-subset" else _lowest(free, gpus, 1)[0]
+
+
+def _lowest(free: int, gpus: int, count: int) -> list[int]:
+    """Return `count` masks of the lowest `gpus` bits each."""
+    indices = [i for i in range(free.bit_length()) if free >> i & 1]
+    return [sum(1 << i for i in indices[p * gpus : (p + 1) * gpus]) for p in range(count)]
+
+
+def _order(tables: subsets.Subsets, mask: int) -> tuple[int, ...]:
+    """Return the GPUs of a bitmask in the order of their fastest ring for collectives, or () if that order is ascending."""
+    ring = tables.ring(mask)
+    return () if list(ring) == sorted(ring) else ring
+
+
+def _shape(snapshot: snapshots.Snapshot, node: int) -> shapes.NodeShape:
+    return snapshot.topology.shapes[int(snapshot.topology.shape[node])]
+
+
+def _share(
+    snapshot: snapshots.Snapshot,
+    pod: demands.Demand,
+    node: int,
+    count: int,
+    rule: scoring_policies.DeviceRule,
+    gpu: int,
+) -> list[tuple[int, tuple[int, ...]]]:
+    """Choose a GPU for each of `count` pods that request a fraction of one. The preselected `gpu` is only for the first."""
+    free: list[int] = snapshot.free_for(pod.request.sharing, node).tolist()
+    suits = [g for g in range(len(free)) if int(pod.eligible[node]) >> g & 1]
+    parts: list[tuple[int, tuple[int, ...]]] = []
+    for _ in range(count):
+        fitting = [g for g in suits if free[g] >= pod.gpu_milli]
+        if not fitting:
+            raise snapshots.InvariantError(f"no GPU of node {node} has {pod.gpu_milli} milli left")
+        if gpu in fitting:
+            chosen = gpu
+        elif rule == "first-fit":
+            chosen = fitting[0]
+        else:
+            chosen = min(fitting, key=lambda g: (free[g], g))
+        free[chosen] -= pod.gpu_milli
+        parts.append((1 << chosen, ()))
+        gpu = -1
+    return parts
+
+
+def _matched(
+    snapshot: snapshots.Snapshot,
+    pod: demands.Demand,
+    node: int,
+    count: int,
+    rule: scoring_policies.DeviceRule,
+    gpu: int,
+) -> list[tuple[int, tuple[int, ...]]]:
+    """Choose GPUs for `count` pods whose requests have several parts with different selectors, by bipartite matching.
+
+    Where the selectors allow it, the pods get the same GPUs as a request without parts would.
+    """
+    shape, free, eligible = (
+        _shape(snapshot, node),
+        snapshot.free_for(pod.request.sharing, node).tolist(),
+        int(pod.eligible[node]),
+    )
+    liked = [g for g in range(len(free)) if eligible >> g & 1 and free[g] >= pod.gpu_milli]
+    whole = pod.kind is requests.RequestKind.WHOLE and rule != "first-fit"
+    if whole and len(liked) >= pod.gpus * count:
+        best = shape.best(pod.gpus * count, _mask_of(1 << g for g in liked))
+        liked = list(dict.fromkeys((*shape.ring(best), *liked)))
+    else:
+        liked.sort(key=lambda g: (g != gpu, 0 if rule == "first-fit" else free[g]))
+    wishes = [[g for g in liked if int(suiting[node]) >> g & 1] for gpus, suiting in pod.parts for _ in range(gpus)]
+    matched = matchings.match(wishes, count, [milli // pod.gpu_milli for milli in free])
+    if matched is None:
+        raise snapshots.InvariantError(f"node {node} has no GPUs left for the parts of {count} pods")
+    masks = [_mask_of(1 << g for g in gpus) for gpus in matched]
+    return [(mask, _order(shape.tables, mask) if whole else ()) for mask in masks]
+
+
+def _partitioned(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, count: int, rule: scoring_policies.DeviceRule
+) -> list[snapshots.Grant]:
+    """Return grants with MIG partitions and NICs for `count` pods on a node."""
+    fleet = snapshot.topology
+    shape, layouts = _shape(snapshot, node), pod.layouts[int(fleet.shape[node])]
+    usable = partitions.usable(snapshot, node, int(pod.eligible[node]))
+    used: list[int] = snapshot.slices_used[node].tolist()
+    held = [_take_partitions(shape, pod.gpus, used, usable, layouts, rule) for _ in range(count)]
+    if devices.BESIDE in pod.request.mig:
+        held = [_one_by_one(shape, pod.request.mig, instances) for instances in held]
+    masks = [_mask(instances) for instances in held]
+    nics = _nics(snapshot, pod, node, masks)
+    cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
+    return [
+        snapshots.Grant(node, mask, 0, cpu, memory, instances, (), nic_mask, more, 1, rest)
+        for mask, instances, nic_mask in zip(masks, held, nics, strict=True)
+    ]
+
+
+def _one_by_one(
+    shape: shapes.NodeShape, profiles: str, places: Sequence[tuple[int, int]]
+) -> tuple[tuple[int, int], ...]:
+    """Split slice masks that cover several MIG profiles together into one ``(GPU, slice mask)`` per partition."""
+    gpus = shape.machine.gpus
+    return tuple((gpu, own) for gpu, slices in places for own in gpus[gpu].model.layouts(profiles)[slices])
+
+
+def _agreeing(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, count: int, rule: scoring_policies.DeviceRule
+) -> list[snapshots.Grant]:
+    """Choose devices on a node for `count` pods with ``matchAttribute`` or ``distinctAttribute`` constraints, in turn."""
+    work, given, apart = snapshot.copy(), [], pod.groups is not None and pod.groups.parts_kinds
+    for left in range(count, 0, -1):
+        if apart:
+            parts = tuple(_apart(work, pod, node, rule))
+        else:
+            parts = tuple(_sets(work, pod, node, rule, left if pod.parts else 1))
+        for part in parts:
+            work.release(part)
+        mask, nics = _mask_of(part.mask for part in parts), _mask_of(part.nic_mask for part in parts)
+        if pod.nics and not nics:
+            [nics] = _nics(work, pod, node, [mask])
+        order = tuple(gpu for part in parts for gpu in part.gpus)
+        grant = snapshots.Grant(
+            node=node,
+            mask=mask,
+            milli=pod.gpu_milli if pod.gpus and pod.kind is not requests.RequestKind.MIG else 0,
+            cpu_milli=pod.cpu_milli,
+            memory_mib=pod.memory_mib,
+            partitions=tuple(instance for part in parts for instance in part.partitions),
+            order=() if order == tuple(sorted(order)) else order,
+            nic_mask=nics,
+            accelerators=pod.request.accelerators,
+            resources=pod.request.resources,
+            sharing=pod.request.sharing,
+        )
+        work.take(grant)
+        given.append(grant)
+    return given
+
+
+def _apart(
+    work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule
+) -> Iterator[snapshots.Grant]:
+    """Allocate one pod's GPUs and NICs in `work`, each from a different attribute group, and yield the partial grants.
+
+    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
+    """
+    assert pod.groups is not None
+    shape = int(work.topology.shape[node])
+    bare = replace(pod.request, accelerators=(), resources=())
+    single = replace(pod, request=bare, cpu_milli=0, memory_mib=0, gpus=1, nics=0, groups=None)
+    of_gpus, of_nics = _groups_apart(work, pod, node)
+    parts = []
+    for group in of_gpus:
+        there = replace(single, eligible=pod.eligible & pod.groups.gpus[work.topology.shape, group])
+        parts.append(replace(grants(work, there, node, 1, rule)[0], pods=0))
+    mask, free = _mask_of(part.mask for part in parts), _free_nics(work, pod, node)
+    nics = (_shape(work, node).nics(mask, 1, free & int(pod.groups.nics[shape, group])) for group in of_nics)
+    for part in (*parts, snapshots.Grant(node, nic_mask=_mask_of(nics), pods=0)):
+        work.take(part)
+        yield part
+
+
+def _groups_apart(work: snapshots.Snapshot, pod: demands.Demand, node: int) -> tuple[tuple[int, ...], tuple[int, ...]]:
+    """Choose distinct attribute groups for one pod's GPUs and NICs so that the most further pods still fit.
+
+    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
+    Groups with more free devices are tried first.
+    """
+    gpus, nics = device_capacity.devices_by_group(work, pod, np.array([node]))
+    [pods] = device_capacity.pods_apart(gpus, nics, pod.gpus, pod.nics)
+    every = np.arange(gpus.shape[1])
+    order = np.argsort(-(gpus + nics)[0], kind="stable").tolist()
+    assert pod.groups is not None
+    free, members = _free_nics(work, pod, node), pod.groups.nics[int(work.topology.shape[node])].tolist()
+    by_grade = sorted(order, key=lambda group: _shape(work, node).nic_grade(free & members[group]))
+    for of_gpus in combinations([group for group in order if gpus[0, group]], pod.gpus) if pods else ():
+        for of_nics in combinations([group for group in by_grade if nics[0, group] and group not in of_gpus], pod.nics):
+            left = gpus - np.isin(every, of_gpus), nics - np.isin(every, of_nics)
+            if device_capacity.pods_apart(*left, pod.gpus, pod.nics)[0] == pods - 1:
+                return of_gpus, of_nics
+    raise snapshots.InvariantError(f"node {node} has no {device_capacity.spelled(pod)} left")
+
+
+def _sets(
+    work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule, pods: int
+) -> Iterator[snapshots.Grant]:
+    """Allocate one pod's devices in `work` under its ``matchAttribute`` or ``distinctAttribute``, and yield each set.
+
+    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node. A
+    matching set comes from the attribute group with the best NICs, then the least free capacity that suffices. Distinct
+    devices come from the groups with the most free capacity. GPUs are chosen as if for `pods` pods, because a
+    multi-part request could otherwise take GPUs that the next pod needs.
+    """
+    assert pod.groups is not None
+    wanted, shape = pod.groups.rule, _shape(work, node)
+    turns = wanted.sets
+    if wanted.distinct:
+        turns = pod.gpus if wanted.gpus else pod.nics
+    bare = replace(pod.request, accelerators=(), resources=())
+    free = replace(pod, request=bare, cpu_milli=0, memory_mib=0, nics=0, groups=None)
+    used: set[int] = set()
+    for _ in range(turns):
+        capacity = device_capacity.sets_by_group(work, pod, np.array([node]))[0].tolist()
+        able = [(-sets if wanted.distinct else sets, group) for group, sets in enumerate(capacity) if sets]
+        able = [choice for choice in able if choice[1] not in used]
+        if not able:
+            raise snapshots.InvariantError(f"node {node} has no {device_capacity.spelled(pod)} left")
+        free_nics = _free_nics(work, pod, node) if wanted.nics and pod.nics else 0
+        usable = [free_nics & members for members in pod.groups.nics[int(work.topology.shape[node])].tolist()]
+        *_, group = min((shape.nic_grade(usable[group]), sets, group) for sets, group in able)
+        mask, nics = 0, 0
+        part = snapshots.Grant(node, pods=0)
+        if wanted.gpus and pod.gpus:
+            eligible = pod.eligible & pod.groups.gpus[work.topology.shape, group]
+            one_set = replace(free, gpus=pod.gpus // turns, eligible=eligible)
+            part = replace(grants(work, one_set, node, min(pods, capacity[group]), rule)[0], pods=0)
+            mask = part.mask
+        if wanted.nics and pod.nics:
+            nics = shape.nics(mask, pod.nics // turns, usable[group])
+        if wanted.distinct:
+            used.add(group)
+        part = replace(part, nic_mask=nics)
+        work.take(part)
+        yield part
+    if not wanted.gpus and pod.gpus:
+        part = replace(grants(work, free, node, pods, rule)[0], pods=0)
+        work.take(part)
+        yield part
+
+
+def _mask_of(masks: Iterable[int]) -> int:
+    return reduce(or_, masks, 0)
+
+
+def _take_partitions(
+    shape: shapes.NodeShape,
+    count: int,
+    used: list[int],
+    usable: int,
+    layouts: demands.Layouts,
+    rule: scoring_policies.DeviceRule,
+) -> tuple[tuple[int, int], ...]:
+    """Choose ``(GPU, slice mask)`` for `count` MIG partitions, and mark the slices in `used`."""
+    taken: list[tuple[int, int]] = []
+    for _ in range(count):
+        if rule == "first-fit":
+            places = (partitions.first(used, usable & among, placements) for among, placements in layouts)
+            place = min(filter(None, places), default=None)
+        else:
+            places = (partitions.choose(shape, used, usable & among, placements) for among, placements in layouts)
+            place = min(filter(None, places), key=lambda place: partitions.cost(shape, used, place), default=None)
+        if place is None:
+            raise snapshots.InvariantError("a MIG partition finds no free slices")
+        used[place[0]] |= place[1]
+        taken.append(place)
+    return tuple(taken)
+
+
+def _mask(instances: Sequence[tuple[int, int]]) -> int:
+    mask = 0
+    for gpu, _ in instances:
+        mask |= 1 << gpu
+    return mask
+
+
+def _nics(snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, masks: Sequence[int]) -> list[int]:
+    """Return a NIC mask for each pod's GPU mask, giving each pod in turn the nearest NICs that are still free."""
+    if not pod.nics:
+        return [0] * len(masks)
+    shape, free = _shape(snapshot, node), _free_nics(snapshot, pod, node)
+    dealt = []
+    for mask in masks:
+        nics = shape.nics(mask, pod.nics, free)
+        if not nics:
+            raise snapshots.InvariantError(f"fewer than {pod.nics} NICs are left on node {node}")
+        free ^= nics
+        dealt.append(nics)
+    return dealt
+
+
+def _free_nics(snapshot: snapshots.Snapshot, pod: demands.Demand, node: int) -> int:
+    """Return the mask of the free NICs of a node that suit a pod."""
+    return int(pod.suiting_nics(snapshot.nic_mask, slice(node, node + 1))[0])

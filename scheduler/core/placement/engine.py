@@ -1,0 +1,297 @@
+"""The engine's entry point: finds nodes and devices for every pod of a gang, or the constraint that blocks it."""
+
+import itertools
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from scheduler.core.model import causes, gangs, reasons, requests
+from scheduler.core.placement import (
+    alike_devices,
+    alternatives,
+    bandwidths,
+    device_choice,
+    placements,
+    scorings,
+    searches,
+)
+from scheduler.core.placement.feasibility import domain_capacity, node_capacity, refusals
+from scheduler.core.placement.packing import (
+    assigned_domains,
+    bound_gangs,
+    gang_prices,
+    mixed_requests,
+    role_choice,
+    several_roles,
+)
+from scheduler.core.snapshot import snapshots, topologies
+
+NODE = "node"
+"""The finest topology level. It is the only level at which a pod limit cannot constrain a single pod."""
+
+ROOT = searches.ROOT
+
+
+def prepare(score: scorings.Scoring) -> None:
+    """Warm the per-topology caches, so that the first gang does not wait for them (20 ms for 500 nodes)."""
+    gang_prices.worth(score.topology)
+    bandwidths.rates(score.topology, score.policy.spec.gangs.devices)
+    domain_capacity.family(score.topology.tree)
+
+
+def place(
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    score: scorings.Scoring,
+    tiers: bandwidths.Tiers = bandwidths.DEFAULT,
+    within: int = ROOT,
+) -> placements.Placement | reasons.Rejection:
+    """Find nodes and devices for all pods of a gang, or return why it does not fit.
+
+    Parameters
+    ----------
+    score : Scoring
+        The policy, compiled for the topology of `snapshot`.
+    tiers : Tiers
+        The network's oversubscription, for predicting bandwidth.
+    within : int
+        The vertex of the domain to search. A rejection describes this domain.
+
+    Returns
+    -------
+    Placement
+        Its grants can be allocated in rank order. `snapshot` is not modified.
+    Rejection
+        For a single role it proves that no placement exists. For several roles the reason is `SEARCH_LIMIT`, unless
+        capacity counts alone rule the gang out.
+
+    Notes
+    -----
+    The policy's pod rule places a standalone pod without constraints. For a single role, the engine computes the
+    capacity of every domain and applies the domain rule. Roles with equal devices and constraints count as one. For
+    others, it tries the domains that fit each role and their total, tightest first, places the roles one by one, hardest
+    first, and compares the prices of the whole gang. A group of roles that must share a domain is placed in the same way
+    inside the gang's domain.
+
+    Alternative requests are tried in the order of `alternatives.ways`, then of `mixed_requests.ways`.
+
+    An elastic gang that does not fit entirely gets as many pods as fit, without its highest ranks.
+    """
+    nameless = _no_such_level(snapshot.topology, gang)
+    if nameless is not None:
+        return nameless
+    within = _confined(snapshot.topology, gang, within)
+    if within < 0:
+        return assigned_domains.not_there(gang, gang.within)
+    if gang.alike:
+        ways = alike_devices.ways(snapshot.topology, gang)
+        return alike_devices.best(gang, ((words, place(snapshot, way, score, tiers, within)) for words, way in ways))
+    search = searches.Search(snapshot, score.for_gang(gang), tiers, within, communicates=gang.communicates)
+    return _place_first(search, gang) if alternatives.exist(gang) else _place(search, gang)
+
+
+def permanent_rejection(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None:
+    """Return a permanent rejection if the gang provably does not fit even the empty cluster, otherwise None.
+
+    `place` gives the same rejection on any snapshot. It is cached by gang and topology, so a repeated call takes
+    microseconds.
+    """
+    unknown = _no_such_level(score.topology, gang)
+    if unknown:
+        return unknown
+    if gang.alike:
+        return _never_alike(gang, score)
+    if not alternatives.exist(gang):
+        return refusals.permanent_rejection(score.topology, gang)
+    answers = [refusals.permanent_rejection(score.topology, way.gang) for way in alternatives.alike(gang)]
+    return answers[0] if all(answers) and not _mixes_when_empty(gang, score) else None
+
+
+def _never_alike(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None:
+    """Return a permanent rejection if the gang fits with no value of the attributes that its devices must share, or None."""
+    each = [(words, permanent_rejection(way, score)) for words, way in alike_devices.ways(score.topology, gang)]
+    refused = [(words, answer) for words, answer in each if answer is not None]
+    if len(refused) < len(each):
+        return None
+    nearest = alike_devices.best(gang, refused)
+    return nearest if isinstance(nearest, reasons.Rejection) else None
+
+
+def _mixes_when_empty(gang: gangs.Gang, score: scorings.Scoring) -> bool:
+    """Return whether the gang fits the empty cluster if its pods may use different alternative requests."""
+    search = searches.Search(node_capacity.empty_fleet(score.topology), score)
+    return any(mixed_requests.ways(search, refusals.lasting(gang)))
+
+
+def _ways(search: searches.Search, gang: gangs.Gang) -> Iterator[alternatives.Alternative]:
+    return itertools.chain(alternatives.ways(gang), mixed_requests.ways(search, gang))
+
+
+def _confined(fleet: topologies.Topology, gang: gangs.Gang, within: int) -> int:
+    """Return the vertex of the smaller of the domains `within` and `gang.within`, or -1 if they are disjoint."""
+    if not gang.within:
+        return within
+    return assigned_domains.inside(fleet.tree, assigned_domains.vertices(fleet.tree).get(gang.within, -1), within)
+
+
+def _no_such_level(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
+    """Return a rejection if the gang refers to a topology level that the cluster lacks, otherwise None."""
+    known = fleet.tree.levels
+    unknown = next((name for name in levels(gang) if name not in known), None)
+    return None if unknown is None else refusals.no_such_level(gang, unknown, _fields(gang, unknown), known)
+
+
+def _fields(gang: gangs.Gang, level: str) -> list[str]:
+    """Return readable names of the gang's constraints that refer to `level`, such as "required level"."""
+    constraints = [gang.constraint, *(role.constraint for role in gang.roles)]
+    named = {
+        "required level": [constraint.required for constraint in constraints],
+        "segment level": [segment.level for role in gang.roles for segment in role.segments],
+        "spread level": [role.spread.level for role in gang.roles if role.spread],
+        "level of a cap": [level for role in gang.roles for level in _capped(role)],
+    }
+    return [field for field, used in named.items() if level in used]
+
+
+def lone(gang: gangs.Gang) -> bool:
+    """Return whether the gang is a single pod without topology constraints, which the pod scoring rule places."""
+    role = gang.roles[0]
+    bound = gang.constraint.required or role.constraint.required or role.segment or role.spread or role.places
+    return gang.size == 1 and not bound and all(level == NODE for level, _ in role.request.caps)
+
+
+def levels(gang: gangs.Gang) -> list[str]:
+    """Return the topology levels that the gang's hard constraints refer to."""
+    constraints = [gang.constraint, *(role.constraint for role in gang.roles)]
+    names = [constraint.required for constraint in constraints]
+    names += [part.level for role in gang.roles for part in (*role.segments, role.spread) if part]
+    names += [level for role in gang.roles for level in _capped(role)]
+    return [name for name in names if name]
+
+
+def _capped(role: gangs.Role) -> list[str]:
+    """Return the levels at which a role's request, or any alternative, limits the number of pods per domain."""
+    return [level for pod in (role.request, *role.request.alternatives) for level, _ in pod.caps]
+
+
+def _place_first(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
+    """Place the first combination of alternative requests that fits.
+
+    If none fits, return the first rejection that is not permanent, or else the first rejection.
+    """
+    refused: reasons.Rejection | None = None
+    for way in _ways(search, gang):
+        answer = _place(search, way.gang)
+        if isinstance(answer, placements.Placement):
+            choices = way.choices[: len(answer.grants)]
+            return replace(answer, gang=gang, choices=choices if any(choices) else ())
+        if refused is None or (refused.permanent and not answer.permanent):
+            refused = answer
+    assert refused is not None
+    if refused.permanent and _mixes_when_empty(gang, search.score):
+        return reasons.Rejection(gang.name, reasons.Reason.SEARCH_LIMIT, refused.level, causes=(causes.UNPROVEN,))
+    return refused
+
+
+def _place(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
+    """Dispatch to the algorithm for preassigned domains, for a standalone pod, or for a general gang."""
+    if any(role.places for role in gang.roles):
+        return bound_gangs.place_beside(search, gang, _place_gang)
+    return _place_pod(search, gang) if lone(gang) else _place_gang(search, gang)
+
+
+def _place_pod(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
+    """Place a single-pod gang on the best-scoring node and choose its devices, or return why it fits nowhere."""
+    snapshot, score = search.snapshot, search.score
+    wanted = score.demand(gang.roles[0].request)
+    choice = score.choose(snapshot, wanted, *search.interval)
+    if choice is None:
+        return refusals.refuse(snapshot, gang, [wanted], search.within)
+    rule = score.policy.spec.gangs.devices
+    grants = tuple(device_choice.grants(snapshot, wanted, choice.node, 1, rule, choice.gpu))
+    fleet = snapshot.topology
+    mb_s = 0
+    if (
+        wanted.kind is requests.RequestKind.WHOLE
+        and wanted.gpus > 1
+        and not bandwidths.unknown_links(fleet)[choice.node]
+    ):
+        mb_s = fleet.shapes[int(fleet.shape[choice.node])].bandwidth(grants[0].mask)
+    cost = (("cost", choice.cost),)  # `explanations.explain` breaks the cost down into terms.
+    node, assumed = fleet.nodes[choice.node].name, bandwidths.are_assumed(fleet, grants)
+    return placements.Placement(gang, grants, node, fleet.tree.levels[-1], mb_s, cost, links_assumed=assumed)
+
+
+def _place_gang(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
+    """Place all pods of a gang or, failing that, as many as fit but at least its minimum."""
+    chosen = _choose(search, gang, [role.count for role in gang.roles])
+    if chosen is None and gang.minimum < gang.size:
+        chosen = _most(search, gang)
+    if chosen is None:
+        wanted = [search.score.demand(role.request) for role in gang.roles]
+        return refusals.refuse(search.snapshot, gang, wanted, search.within)
+    return role_choice.answer(search.snapshot, gang, chosen, search.score, search.tiers)
+
+
+def fits(
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    score: scorings.Scoring,
+    tiers: bandwidths.Tiers = bandwidths.DEFAULT,
+    within: int = ROOT,
+) -> bool:
+    """Return whether at least the gang's minimum number of pods fits in the domain `within`.
+
+    For a single role this only compares counts and chooses no devices, and the gang also fits any snapshot with more
+    free capacity.
+    """
+    within = _confined(snapshot.topology, gang, within)
+    if within < 0:
+        return False
+    if gang.alike:
+        return any(fits(snapshot, way, score, tiers, within) for _, way in alike_devices.ways(snapshot.topology, gang))
+    search = searches.Search(snapshot, score.for_gang(gang), tiers, within)
+    if alternatives.exist(gang):
+        return any(_fits(search, way.gang) for way in _ways(search, gang))
+    return _fits(search, gang)
+
+
+def _fits(search: searches.Search, gang: gangs.Gang) -> bool:
+    if any(role.places for role in gang.roles):
+        return isinstance(_place(search, gang), placements.Placement)
+    counts = refusals.smallest(gang)
+    if sum(count > 0 for count in counts) > 1:
+        return several_roles.fits(search, gang, counts)
+    row = next(row for row, count in enumerate(counts) if count)
+    limit = domain_capacity.bounds(search.tree, gang.constraint, gang.roles[row])
+    held = role_choice.capacity_within(search, search.score.demand(gang.roles[row].request), limit)
+    return bool(len(domain_capacity.tightest(search.tree, held, counts[row], search.within)))
+
+
+def _most(search: searches.Search, gang: gangs.Gang) -> list[role_choice.Chosen] | None:
+    """Choose nodes for the largest reduced size of an elastic gang that fits, or return None if none does.
+
+    Bisection works because every size below one that fits also fits.
+    """
+    trials = [counts for counts in refusals.parts(gang) if gang.minimum <= sum(counts) < gang.size]
+    best = None
+    while trials:
+        middle = len(trials) // 2
+        chosen = _choose(search, gang, trials[middle])
+        if chosen is None:
+            trials = trials[:middle]
+        else:
+            best, trials = chosen, trials[middle + 1 :]
+    return best
+
+
+def _choose(search: searches.Search, gang: gangs.Gang, counts: Sequence[int]) -> list[role_choice.Chosen] | None:
+    """Choose nodes for `counts` pods of each role; roles without pods are left out."""
+    filled = [row for row, count in enumerate(counts) if count]
+    if len(filled) > 1:
+        return several_roles.choose(search, gang, counts)
+    [row] = filled
+    pod = search.score.demand(gang.roles[row].request)
+    limit = domain_capacity.bounds(search.tree, gang.constraint, gang.roles[row])
+    held = role_choice.capacity(search.snapshot, pod, limit)
+    only = role_choice.choose(search, pod, held, counts[row])
+    return None if only is None else [role_choice.with_grants(search, pod, only)]

@@ -1,0 +1,134 @@
+"""Counts the pods that fit on a node after evictions, for many victim sets at once and without copying the snapshot."""
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from functools import cache
+
+import numpy as np
+
+from scheduler.core.model import requests
+from scheduler.core.placement.evictions import victim_search
+from scheduler.core.placement.feasibility import device_capacity, domain_capacity, partitions
+from scheduler.core.snapshot import demands, snapshots
+
+Ints = domain_capacity.Ints
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class NodeHeadroom:
+    """One node's free resources and those held by each candidate victim, as far as one pod request needs them.
+
+    Attributes
+    ----------
+    turns : ndarray of int64, shape (H,)
+        The gangs on this node, as indices into the list of all candidate victims.
+    milli, slices : ndarray of int64, shape (H, G)
+        Each gang's milli-GPUs and MIG slices on each GPU.
+    amounts : ndarray of int64, shape (H, R)
+        Each gang's use of the other requested resources: pod slots, CPU, memory and so on.
+    free, each : ndarray of int64, shape (R,)
+        The free amounts of those resources, and the amounts that one pod needs.
+    most : int
+        The pods that fit if all candidates are evicted. This covers constraints not counted here, such as taints.
+    other_modes : ndarray of int64, shape (H, G), optional
+        The part of `milli` whose sharing mode differs from the pod's.
+    """
+
+    snapshot: snapshots.Snapshot
+    pod: demands.Demand
+    row: int
+    turns: Ints
+    milli: Ints
+    slices: Ints
+    amounts: Ints
+    free: Ints
+    each: Ints
+    most: int
+    other_modes: Ints | None = None
+
+    def pods(self, sets: Ints) -> Ints:
+        """Return an upper bound on the pods that fit after evicting each set. A row of `sets` has 1 for each victim."""
+        others = ((self.free + sets @ self.amounts) // self.each).min(axis=1)
+        return np.asarray(np.maximum(0, np.minimum(self.by_gpus(sets), others)))
+
+    def by_gpus(self, sets: Ints) -> Ints:
+        """Return how many pods fit after evicting each victim set, considering only GPUs."""
+        snapshot, pod, row = self.snapshot, self.pod, self.row
+        if pod.kind is requests.RequestKind.CPU:
+            return np.full(len(sets), self.most)
+        cut = snapshot.slices_used[row].astype(np.int64)
+        used = cut - sets @ self.slices
+        free = np.where((cut > 0) & (used == 0), snapshots.FULL, snapshot.gpu_free[row] + sets @ self.milli)
+        if pod.kind is requests.RequestKind.SHARE and self.other_modes is not None:
+            in_the_way = snapshot.held_otherwise(pod.request.sharing, row) > sets @ self.other_modes
+            free = np.where(in_the_way & (free < snapshots.FULL), 0, free)
+        if pod.parts:
+            fit = device_capacity.parts_that_fit(free // pod.gpu_milli, pod, slice(row, row + 1))
+            return np.minimum(fit.astype(np.int64), self.most)
+        usable = device_capacity.usable_gpus(pod, snapshot.topology.width, slice(row, row + 1))
+        if pod.kind is requests.RequestKind.MIG:
+            tables = partitions.capacity_by_gpu(pod.layouts[snapshot.topology.shape[row]], len(cut))
+            headroom = tables[np.arange(len(cut)), used]
+            places = np.where((used > 0) | (free == snapshots.FULL), headroom, 0)
+        else:
+            places = free // pod.gpu_milli
+        return np.asarray(np.minimum((places * usable).sum(axis=1) // pod.gpus, self.most))
+
+
+@cache
+def every_set(size: int) -> Ints:
+    """Return all subsets of `size` items as a 0/1 matrix, in which row i holds the bits of i."""
+    return np.arange(1 << size)[:, None] >> np.arange(size) & 1
+
+
+def of(
+    snapshot: snapshots.Snapshot,
+    pod: demands.Demand,
+    movable: Sequence[victim_search.Running],
+    rows: Collection[int],
+    most: device_capacity.Counts,
+) -> list[NodeHeadroom]:
+    """Tabulate the free resources, and those of each candidate victim, for each node in `rows` that runs a candidate.
+
+    `most` gives the pods that fit on each node if all those gangs are evicted.
+    """
+    held: dict[int, dict[int, list[snapshots.Grant]]] = {row: {} for row in sorted(rows)}
+    for turn, holder in enumerate(movable):
+        for grant in holder.grants:
+            if grant.node in held:
+                held[grant.node].setdefault(turn, []).append(grant)
+    return [_headroom(snapshot, pod, row, there, int(most[row])) for row, there in held.items() if there]
+
+
+def _headroom(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, row: int, there: dict[int, list[snapshots.Grant]], most: int
+) -> NodeHeadroom:
+    names = [name for name, _ in pod.request.resources]
+    each = np.array([1, pod.cpu_milli, pod.memory_mib, pod.nics, *(amount for _, amount in pod.request.resources)])
+    free = [snapshot.pods_free[row], snapshot.cpu_free[row], snapshot.memory_free[row]]
+    free += [int(snapshot.nic_mask[row]).bit_count(), *(snapshot.resource_free(name)[row] for name in names)]
+    milli, other_modes, slices = np.zeros((3, len(there), snapshot.topology.width), dtype=np.int64)
+    amounts = np.zeros((len(there), len(each)), dtype=np.int64)
+    for place, grants in enumerate(there.values()):
+        for grant in grants:
+            milli[place, list(grant.gpus)] += grant.milli
+            if grant.sharing != pod.request.sharing:
+                other_modes[place, list(grant.gpus)] += grant.milli
+            for gpu, mask in grant.partitions:
+                slices[place, gpu] |= mask
+            more = (dict(grant.resources).get(name, 0) for name in names)
+            amounts[place] += (grant.pods, grant.cpu_milli, grant.memory_mib, grant.nic_mask.bit_count(), *more)
+    asked, turns = each > 0, np.array(list(there))
+    return NodeHeadroom(
+        snapshot,
+        pod,
+        row,
+        turns,
+        milli,
+        slices,
+        amounts[:, asked],
+        np.array(free)[asked],
+        each[asked],
+        most,
+        other_modes,
+    )

@@ -1,0 +1,66 @@
+"""Counts by GPUs alone the pods that would fit after evictions, which is far cheaper than a question to the engine."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+
+from scheduler.core.model import gangs
+from scheduler.core.placement import scorings
+from scheduler.core.placement.feasibility import node_capacity, refusals
+from scheduler.core.snapshot import snapshots
+
+
+@dataclass(frozen=True, slots=True)
+class Need:
+    """A necessary condition for a gang to fit: `pods` pods of `milli` milli-GPUs each.
+
+    By node, `free` has the free milli-GPUs, and `most` the pods that fit if all candidate victims are gone.
+    """
+
+    pods: int
+    milli: int
+    free: Sequence[int]
+    most: Sequence[int]
+
+    def pods_on(self, node: int, freed: int) -> int:
+        return min(self.most[node], (self.free[node] + freed) // self.milli)
+
+
+def need(
+    snapshot: snapshots.Snapshot, emptied: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring
+) -> Need | None:
+    """Return what a gang needs at least, or None if its roles differ or GPUs are no measure of it."""
+    counts, pod = refusals.smallest(gang), gang.roles[0].request
+    # The last partition of a GPU frees all of it.
+    frees_partitions = (snapshot.slices_used != emptied.slices_used).any()
+    if any(counts[1:]) or pod.alternatives or pod.mig or not pod.total_gpu_milli or frees_partitions:
+        return None
+    most = node_capacity.pods_that_fit(emptied, score.demand(pod))
+    return Need(counts[0], pod.total_gpu_milli, snapshot.gpu_free.sum(axis=1).tolist(), most.tolist())
+
+
+@dataclass(slots=True)
+class Tally:
+    """The pods that are still `lacking` on some `nodes`, while victims are taken away and put back."""
+
+    need: Need
+    nodes: range
+    lacking: int = field(init=False)
+    _freed: dict[int, int] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self.lacking = self.need.pods - sum(self.need.pods_on(node, 0) for node in self.nodes)
+
+    def free(self, grants: Iterable[snapshots.Grant], sign: int = 1) -> None:
+        """Count grants as free, or with a `sign` of -1 as taken again."""
+        for grant in grants:
+            if grant.node in self.nodes:
+                before = self._freed.get(grant.node, 0)
+                after = self._freed[grant.node] = before + sign * grant.gpu_milli
+                self.lacking -= self.need.pods_on(grant.node, after) - self.need.pods_on(grant.node, before)
+
+    def would_suffice(self, grants: Sequence[snapshots.Grant]) -> bool:
+        """Return whether no pod would be lacking if these grants were free too."""
+        self.free(grants)
+        enough = self.lacking <= 0
+        self.free(grants, -1)
+        return enough

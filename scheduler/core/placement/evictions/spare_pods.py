@@ -1,0 +1,129 @@
+"""Divides a victim into the units that it can lose while its other pods keep running."""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from scheduler.core.model import divisions, gangs
+from scheduler.core.placement.evictions import victim_search
+
+
+class Unit(NamedTuple):
+    """One pod, or the pods of one segment."""
+
+    role: str
+    ranks: range
+
+
+def units(gang: gangs.Gang, staying: int) -> Iterator[Unit]:
+    """Yield a gang's units in rank order, without those that contain one of its first `staying` pods."""
+    first, sizes = 0, dict(gang.division.segments)
+    for role in gang.roles:
+        step = role.segment.size if role.segment else sizes.get(role.name, 1)
+        if role.count % step:  # Pods are missing, so the borders of its segments are unknown.
+            step = role.count
+        starts = range(first, first + role.count, step)
+        yield from (Unit(role.name, range(start, start + step)) for start in starts if start >= staying)
+        first += role.count
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Divisible:
+    """A candidate victim that can keep running with fewer pods.
+
+    Attributes
+    ----------
+    whole : Running
+        The candidate with all its grants.
+    gang : Gang
+        Its pods that have grants.
+    units : tuple of Unit
+        What it can lose, highest ranks first.
+    spare : int
+        How many pods it can lose in all.
+    may_end : bool
+        Whether it may be evicted whole instead.
+    stalls : bool
+        Whether its other pods cannot work without the lost ones, so that any part costs as much as the whole.
+    quota_of : callable
+        Returns `Running.quota` for some of its pods.
+    """
+
+    whole: victim_search.Running
+    gang: gangs.Gang
+    units: tuple[Unit, ...]
+    spare: int
+    minimums: tuple[divisions.RoleMinimum, ...]
+    may_end: bool
+    stalls: bool
+    quota_of: Callable[[gangs.Gang], int]
+
+    def affordable(self, wanted: Iterable[Unit]) -> list[Unit]:
+        """Return those of `wanted` that the gang can lose together. Earlier ones take precedence."""
+        counts = Counter({role.name: role.count for role in self.gang.roles})
+        minimums = {role: each for each in self.minimums for role in each.roles}
+        left = {each: sum(counts[role] for role in each.roles) for each in self.minimums}
+        taken, spare = [], self.spare
+        for unit in wanted:
+            pods, minimum = len(unit.ranks), minimums.get(unit.role)
+            if pods > spare:
+                continue
+            if minimum is not None:
+                if left[minimum] - pods < minimum.pods and not (minimum.optional and left[minimum] == pods):
+                    continue
+                left[minimum] -= pods
+            taken.append(unit)
+            spare -= pods
+        return taken
+
+    def can_lose(self, lost: Sequence[Unit]) -> bool:
+        """Return whether losing these units, highest ranks first, takes no further pod with them."""
+        is_all = sum(len(unit.ranks) for unit in lost) == len(self.whole.grants)
+        return self.may_end if is_all else len(self.affordable(lost)) == len(lost)
+
+    def losing(self, lost: Iterable[Unit]) -> victim_search.Running:
+        """Return the victim that loses just these units."""
+        whole, ranks = self.whole, {rank for unit in lost for rank in unit.ranks}
+        keeps = tuple(rank for rank in range(len(whole.grants)) if rank not in ranks)
+        if not keeps:
+            return whole
+        part = replace(whole, grants=tuple(whole.grants[rank] for rank in sorted(ranks)), keeps=keeps)
+        cost = whole.price if self.stalls else share(whole.price, part.weight, whole.weight)
+        return replace(
+            part, cost=cost, quota=whole.quota and whole.quota - self.quota_of(gangs.left(self.gang, set(keeps)))
+        )
+
+    def most(self) -> victim_search.Running:
+        """Return the victim that loses as many pods as it can, from its highest rank down."""
+        return self.losing(self.affordable(self.units))
+
+    def smallest(self) -> victim_search.Running:
+        """Return the victim that loses only its last unit."""
+        return self.losing(self.affordable(self.units)[:1])
+
+    def least_loss(self, suffices: Callable[[victim_search.Running], bool]) -> victim_search.Running | None:
+        """Return a loss that `suffices` and has no needless unit, or None if none is found that the gang can afford."""
+
+        def needed(certain: list[Unit], some: list[Unit]) -> list[Unit]:
+            """Halving takes few checks if few units are needed. `certain` suffices with `some`, and not without."""
+            if len(some) == 1:
+                return some
+            high, low = some[: len(some) // 2], some[len(some) // 2 :]
+            if suffices(self.losing(certain + high)):
+                return needed(certain, high)
+            low = needed(certain + high, low)
+            return low if suffices(self.losing(certain + low)) else needed(certain + low, high) + low
+
+        if not suffices(self.losing(self.units)):
+            return None
+        lost = needed([], list(self.units))
+        if not self.can_lose(lost):
+            others = self.affordable(dict.fromkeys((*lost, *self.units)))
+            lost = needed([], others) if suffices(self.losing(others)) else []
+        return self.losing(lost) if lost and self.can_lose(lost) else None
+
+
+def share(amount: int, part: int, whole: int) -> int:
+    """Return the share `part` / `whole` of an amount, rounded up."""
+    return -(-amount * part // whole)

@@ -1,0 +1,171 @@
+"""Counts how many identical pods fit on each node's free GPUs, shares and partitions, including device constraints."""
+
+import itertools
+from dataclasses import replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import requests
+from scheduler.core.placement.feasibility import partitions
+from scheduler.core.snapshot import demands, snapshots, topologies
+
+Counts = NDArray[np.int32]
+
+Part = slice | NDArray[np.int64]
+"""A selection of node rows, as a slice or an index array."""
+
+UNLIMITED = 1 << 30
+"""The pod count that stands for no limit, used for resources that the pod does not request."""
+
+ALL = slice(None)
+
+
+def devices_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
+    """Return how many pods fit on each node of `part`, considering only GPUs. Unschedulable nodes may be counted."""
+    if pod.parts:
+        return parts_that_fit(snapshot.free_for(pod.request.sharing, part) // np.int32(pod.gpu_milli), pod, part)
+    match pod.kind:
+        case requests.RequestKind.CPU:
+            return np.full(len(snapshot.up[part]), UNLIMITED, dtype=np.int32)
+        case requests.RequestKind.WHOLE:
+            free = np.bitwise_count(snapshot.free_mask[part] & pod.eligible[part])
+            return np.asarray(whole_sets(free, pod.gpus), dtype=np.int32)
+        case requests.RequestKind.SHARE:
+            shares = snapshot.free_for(pod.request.sharing, part) // np.int32(pod.gpu_milli)
+            if not _all_eligible(snapshot.topology, pod, part):
+                shares *= usable_gpus(pod, snapshot.topology.width, part)
+            return np.asarray(shares.sum(axis=1, dtype=np.int32))
+        case requests.RequestKind.MIG:
+            return np.asarray(partitions_that_fit(snapshot, pod, part) // np.int32(pod.gpus))
+
+
+def whole_sets(free: NDArray[np.uint8], each: int) -> NDArray[np.uint8]:
+    """Divide the nodes' free devices by a pod's request. A node has far fewer than 255, but a pod may request more."""
+    return free // np.uint8(min(each, 255))
+
+
+def parts_that_fit(places: NDArray[np.integer], pod: demands.Demand, part: Part) -> Counts:
+    """Return how many pods with a multi-part GPU request fit, if each requested GPU must be a distinct matching device.
+
+    Parameters
+    ----------
+    places : ndarray, shape (n, G)
+        How many more pods each GPU can take. The rows are the nodes of `part`, or several states of its only node.
+
+    Notes
+    -----
+    The count is exact, by Hall's theorem. p pods fit if and only if, for every set of parts with k GPUs in total, the
+    GPUs that match any of them have p * k places, with no GPU counting for more than p. So without its j emptiest GPUs
+    a node needs p * (k - j) places, for every j below k.
+    """
+    columns = np.arange(places.shape[1], dtype=np.uint32)
+    fit = np.full(len(places), UNLIMITED if pod.gpus <= len(columns) else 0, dtype=np.int32)
+    for some in (some for size in range(len(pod.parts)) for some in itertools.combinations(pod.parts, size + 1)):
+        suiting = np.bitwise_or.reduce([mask[part] for _, mask in some]) & pod.eligible[part]
+        sums = np.sort(places * (suiting[:, None] >> columns & np.uint32(1)), axis=1).cumsum(axis=1)[:, ::-1]
+        needed = np.arange(sum(count for count, _ in some), 0, -1)[: len(columns)]
+        fit = np.minimum(fit, (sums[:, : len(needed)] // needed).min(axis=1, initial=UNLIMITED))
+    return fit.astype(np.int32)
+
+
+def partitions_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
+    """Return how many more partitions of the pod's profile every node holds, in the best order of placing them."""
+    used = snapshot.slices_used[part]
+    usable = (used > 0) | (snapshot.gpu_free[part] == snapshots.FULL)
+    usable &= usable_gpus(pod, snapshot.topology.width, part)
+    capacity = partitions.capacity_left(pod, snapshot.topology.shape[part], used)
+    return np.asarray(np.where(usable, capacity, 0).sum(axis=1, dtype=np.int32))
+
+
+def usable_gpus(pod: demands.Demand, width: int, part: Part = ALL) -> NDArray[np.bool_]:
+    """Return the eligible GPUs of every node as a row of flags, shape (N, width)."""
+    columns = np.arange(width, dtype=np.uint32)
+    return (pod.eligible[part, None] >> columns & np.uint32(1)).astype(np.bool_)
+
+
+def _all_eligible(fleet: topologies.Topology, pod: demands.Demand, part: Part) -> bool:
+    """Return whether every GPU of the nodes matches the request. In that common case no masking is needed."""
+    return bool((pod.eligible[part] == fleet.all_gpus[part]).all())
+
+
+def sets_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
+    """Return how many pods fit on each node under the pod's device constraints. Unschedulable nodes may be counted.
+
+    Notes
+    -----
+    The count is exact. Attribute groups are disjoint, so their capacities add up. Under a distinct constraint, p pods
+    get g devices each if and only if the groups, counted with at most p devices each, have p * g.
+    """
+    assert pod.groups is not None
+    if pod.groups.parts_kinds:
+        return pods_apart(*devices_by_group(snapshot, pod, part), pod.gpus, pod.nics)
+    held = sets_by_group(snapshot, pod, part)
+    if not pod.groups.rule.distinct:
+        return np.asarray(held.sum(axis=1, dtype=np.int32) // np.int32(pod.groups.rule.sets))
+    each = pod.gpus if pod.groups.rule.gpus else pod.nics
+    fit = np.zeros(len(held), dtype=np.int32)
+    for pods in range(1, int(held.sum(axis=1).max(initial=0)) // each + 1):
+        fit[np.minimum(held, pods).sum(axis=1) >= pods * each] = pods
+    return fit
+
+
+def pods_apart(gpus: Counts, nics: Counts, own_gpus: int, own_nics: int) -> Counts:
+    """Return how many pods fit on each node if no pod may have two devices from the same attribute group.
+
+    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
+    `gpus` and `nics` count the free devices by node and group. Each pod needs `own_gpus` and `own_nics`.
+
+    Notes
+    -----
+    The count is exact. A group serves each of p pods at most once. The three sums are the cuts of the flow from both
+    device kinds to the groups, and an equitable edge colouring divides that flow among the pods.
+    """
+    fit = np.zeros(len(gpus), dtype=np.int32)
+    cuts = (gpus, own_gpus), (nics, own_nics), (gpus + nics, own_gpus + own_nics)
+    for pods in range(1, int(gpus.sum(axis=1).max(initial=0)) // own_gpus + 1):
+        fit[np.all([np.minimum(held, pods).sum(axis=1) >= pods * each for held, each in cuts], axis=0)] = pods
+    return fit
+
+
+def devices_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part) -> tuple[Counts, Counts]:
+    """Count the available GPUs and NICs separately, by node and attribute group, for a pod with a distinct constraint.
+
+    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
+    """
+    assert pod.groups is not None
+    rules = replace(pod.groups.rule, nics=False), replace(pod.groups.rule, gpus=False)
+    gpus, nics = (sets_by_group(snapshot, replace(pod, groups=replace(pod.groups, rule=rule)), part) for rule in rules)
+    return gpus, nics
+
+
+def sets_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
+    """Count how many of a pod's sets of matching devices fit, by node of `part` and by attribute group.
+
+    An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
+    Under a distinct constraint, single devices are counted instead of sets.
+    """
+    assert pod.groups is not None
+    rule, shape = pod.groups.rule, snapshot.topology.shape[part]
+    held = np.zeros((len(shape), pod.groups.gpus.shape[1]), dtype=np.int32)
+    for group in range(held.shape[1]):
+        sets = np.full(len(shape), UNLIMITED, dtype=np.int32)
+        if rule.gpus and pod.gpus:
+            eligible = np.zeros_like(pod.eligible)
+            eligible[part] = pod.eligible[part] & pod.groups.gpus[shape, group]
+            gpus = 1 if rule.distinct else pod.gpus // rule.sets
+            sets = np.minimum(sets, devices_that_fit(snapshot, replace(pod, gpus=gpus, eligible=eligible), part))
+        if rule.nics and pod.nics:
+            nics = 1 if rule.distinct else pod.nics // rule.sets
+            suiting = pod.suiting_nics(snapshot.nic_mask, part) & pod.groups.nics[shape, group]
+            free = np.bitwise_count(suiting).astype(np.int32)
+            sets = np.minimum(sets, free // np.int32(nics))
+        held[:, group] = sets
+    return held
+
+
+def spelled(pod: demands.Demand) -> str:
+    """Describe the pod's device constraints for a message, such as "sets of devices that agree in numa"."""
+    rules = pod.request.device_constraints
+    verb = "differ" if rules[0].distinct else "agree"
+    return f"sets of devices that {verb} in {' and '.join(rule.attribute for rule in rules)}"

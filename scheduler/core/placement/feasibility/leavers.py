@@ -1,0 +1,50 @@
+"""Computes a lower bound on how many running gangs must finish, in a given order, before a role fits.
+
+Only GPUs are counted, which takes a microsecond per pod. The engine must confirm that the role really fits.
+"""
+
+from collections.abc import Iterable, Sequence
+
+from scheduler.core.model import requests
+from scheduler.core.placement.feasibility import domain_capacity
+from scheduler.core.snapshot import demands, snapshots
+
+
+def least(
+    snapshot: snapshots.Snapshot,
+    pod: demands.Demand,
+    held: domain_capacity.Capacity,
+    need: int,
+    leaving: Iterable[Sequence[snapshots.Grant]],
+) -> int:
+    """Return a lower bound, at least 1, on how many gangs of `leaving` must finish before `need` pods fit in a domain.
+
+    Capacity that already fits `need` pods is assumed to go to identical gangs ahead of this one.
+
+    Parameters
+    ----------
+    held : Capacity
+        The current capacity, considering only the required level.
+    leaving : iterable of sequence of Grant
+        The grants of each gang, in the order in which they are freed. If all are not enough, their number is returned.
+    """
+    if pod.kind is not requests.RequestKind.WHOLE:
+        return 1
+    domains, number = snapshot.topology.tree.ancestor[held.bounds.required], 0
+    free: dict[int, int] = {}
+    pods: dict[int, int] = {}
+    capacity: dict[int, int] = {}
+    for number, grants in enumerate(leaving, 1):
+        for grant in grants:
+            node = grant.node
+            domain = int(domains[node])
+            if node not in free:
+                free[node], pods[node] = int(snapshot.free_mask[node]), int(held.pods[node])
+                capacity.setdefault(domain, int(held.whole[domain]) % need)
+            free[node] |= grant.mask
+            fit = (free[node] & int(pod.eligible[node])).bit_count() // pod.gpus
+            capacity[domain] += fit - pods[node]
+            pods[node] = fit
+            if domain >= 0 and capacity[domain] >= need:
+                return number
+    return max(1, number)

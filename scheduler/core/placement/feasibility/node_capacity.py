@@ -1,0 +1,163 @@
+"""Counts how many identical pods fit on each node, and which resource limits them.
+
+This module makes no choices. Its counts prove infeasibility and add up to the capacities of domains.
+"""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import lru_cache
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import devices, reasons, requests
+from scheduler.core.placement.feasibility import device_capacity
+from scheduler.core.snapshot import demands, snapshots, topologies
+
+Counts = device_capacity.Counts
+UNLIMITED = device_capacity.UNLIMITED
+ALL = device_capacity.ALL
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Limit:
+    """How many pods one resource, considered alone, allows on each node.
+
+    Attributes
+    ----------
+    reason : Reason
+        The reason code of a rejection caused by this resource.
+    unit : str
+        The readable unit of `free`, such as ``"GPUs"`` or ``"milli-CPU"``.
+    each : int
+        The units that one pod needs.
+    free : ndarray of int64, shape (N,)
+        The free units on each node that the pod may use.
+    pods : ndarray of int32, shape (N,)
+        The pods allowed on each node. This is less than ``free // each`` if the free units are fragmented.
+    """
+
+    reason: reasons.Reason
+    unit: str
+    each: int
+    free: NDArray[np.int64]
+    pods: Counts
+
+
+def pods_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, lo: int = 0, hi: int | None = None) -> Counts:
+    """Return how many pods of one request every node of an interval can take now.
+
+    Parameters
+    ----------
+    lo, hi : int
+        Nodes ``[lo, hi)``; by default all.
+
+    Returns
+    -------
+    ndarray of int32, shape (hi - lo,)
+        Exact: that many equal pods can be taken one after the other, and not one more. 0 on nodes that are down.
+
+    Notes
+    -----
+    GPUs, CPU, memory, NICs and accelerators of a node do not depend on each other, so the minimum of their counts is
+    the count. Pods of several requests compete, so their counts do not add up.
+    """
+    part = slice(lo, hi)
+    fit = np.minimum(snapshot.pods_free[part], UNLIMITED)
+    if pod.kind is not requests.RequestKind.CPU:
+        np.minimum(fit, device_capacity.devices_that_fit(snapshot, pod, part), out=fit)
+    elif pod.admitted is not None:
+        fit *= pod.eligible[part] > 0
+    if pod.cpu_milli:
+        np.minimum(fit, snapshot.cpu_free[part] // pod.cpu_milli, out=fit)
+    if pod.memory_mib:
+        np.minimum(fit, snapshot.memory_free[part] // pod.memory_mib, out=fit)
+    if pod.nics:
+        free = np.bitwise_count(pod.suiting_nics(snapshot.nic_mask, part))
+        np.minimum(fit, device_capacity.whole_sets(free, pod.nics), out=fit)
+    if pod.groups is not None:
+        np.minimum(fit, device_capacity.sets_that_fit(snapshot, pod, part), out=fit)
+    for kind, count in pod.request.accelerators:
+        np.minimum(fit, _accelerators(snapshot, kind)[part] // count, out=fit)
+    for name, amount in pod.request.resources:
+        np.minimum(fit, snapshot.resource_free(name)[part] // amount, out=fit)
+    np.maximum(fit, 0, out=fit)
+    fit *= snapshot.up[part]
+    return fit.astype(np.int32)
+
+
+def pods_at_most(
+    snapshot: snapshots.Snapshot, pod: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.Demand]
+) -> Counts:
+    """Return an upper bound on the pods that fit on each node, by summing over the request and its alternatives."""
+    first, *others = (pods_that_fit(snapshot, compiled(way)) for way in (pod, *pod.alternatives))
+    return sum(others, first)
+
+
+def limits(snapshot: snapshots.Snapshot, pod: demands.Demand) -> Iterator[Limit]:
+    """Yield a `Limit` for each requested resource, GPUs first, with the pods per node that this resource alone allows.
+
+    `pods_that_fit` equals the minimum of their `pods`. The limits are computed only to explain a rejection.
+    """
+    up = snapshot.up
+    if pod.kind is not requests.RequestKind.CPU:
+        free = _devices_free(snapshot, pod) * up
+        yield Limit(_reason(pod), _unit(pod), _each(pod), free, device_capacity.devices_that_fit(snapshot, pod) * up)
+    if pod.groups is not None:
+        sets = device_capacity.sets_that_fit(snapshot, pod) * up
+        yield Limit(reasons.Reason.SHAPE, device_capacity.spelled(pod), 1, sets.astype(np.int64), sets)
+    nics = np.bitwise_count(pod.suiting_nics(snapshot.nic_mask, ALL)).astype(np.int64)
+    plain = [
+        (reasons.Reason.CPU, "milli-CPU", pod.cpu_milli, snapshot.cpu_free),
+        (reasons.Reason.MEMORY, "MiB of memory", pod.memory_mib, snapshot.memory_free),
+        (reasons.Reason.NICS, "NICs", pod.nics, nics),
+        (reasons.Reason.PODS, "pod slots", 1, snapshot.pods_free),
+    ]
+    for kind, count in pod.request.accelerators:
+        plain.append((reasons.Reason.ACCELERATORS, kind, count, _accelerators(snapshot, kind)))
+    for name, count in pod.request.resources:
+        plain.append((reasons.Reason.RESOURCE, name, count, snapshot.resource_free(name)))
+    for reason, unit, each, amount in plain:
+        if each:
+            usable = np.where(pod.eligible > 0, np.maximum(amount, 0) * up, 0)
+            yield Limit(reason, unit, each, usable, np.minimum(usable // each, UNLIMITED).astype(np.int32))
+
+
+def _devices_free(snapshot: snapshots.Snapshot, pod: demands.Demand) -> NDArray[np.int64]:
+    """Return each node's free GPU capacity in the unit of the request: whole GPUs, milli-GPUs or MIG partitions."""
+    match pod.kind:
+        case requests.RequestKind.WHOLE:
+            return np.asarray(np.bitwise_count(snapshot.free_mask & pod.eligible), dtype=np.int64)
+        case requests.RequestKind.SHARE:
+            milli = snapshot.free_for(pod.request.sharing) * device_capacity.usable_gpus(pod, snapshot.topology.width)
+            return np.asarray(milli.sum(axis=1, dtype=np.int64))
+        case _:
+            return device_capacity.partitions_that_fit(snapshot, pod).astype(np.int64)
+
+
+def _each(pod: demands.Demand) -> int:
+    return pod.total_gpu_milli if pod.kind is requests.RequestKind.SHARE else pod.gpus
+
+
+def _unit(pod: demands.Demand) -> str:
+    if pod.kind is requests.RequestKind.SHARE:
+        return "GPU milli"
+    if devices.BESIDE in pod.request.mig:
+        return f"{pod.request.mig}{reasons.PARTITION_SETS}"
+    return f"{pod.request.mig} partitions" if pod.kind is requests.RequestKind.MIG else "GPUs"
+
+
+def _reason(pod: demands.Demand) -> reasons.Reason:
+    return reasons.Reason.PARTITION if pod.kind is requests.RequestKind.MIG else reasons.Reason.GPUS
+
+
+def _accelerators(snapshot: snapshots.Snapshot, kind: str) -> NDArray[np.int64]:
+    """Return each node's number of free accelerators of a kind, or zeros if the cluster has none."""
+    free = snapshot.accelerators_free.get(kind)
+    return np.zeros(len(snapshot.up), dtype=np.int64) if free is None else free
+
+
+@lru_cache(maxsize=4)
+def empty_fleet(fleet: topologies.Topology) -> snapshots.Snapshot:
+    """Return a cached snapshot of the empty cluster. It is shared, so callers must not modify it."""
+    return snapshots.empty(fleet)

@@ -1,0 +1,268 @@
+"""Explains why a gang does not fit: the blocking constraint, the domain closest to fitting, and its shortfall."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import causes, gangs, node_constraints, reasons, requests
+from scheduler.core.model.causes import Cause
+from scheduler.core.placement.feasibility import domain_capacity, node_capacity, short_resources, unsuited_nodes
+from scheduler.core.snapshot import demands, fleet_caches, node_masks, snapshots, topologies
+
+Ints = NDArray[np.int64]
+
+ALL_ROLES = Cause.of("Roles", roles=())
+
+
+def no_such_level(gang: gangs.Gang, level: str, fields: Sequence[str], levels: Sequence[str]) -> reasons.Rejection:
+    """Return the permanent rejection of a gang whose `fields` refer to a topology level that the cluster lacks."""
+    cause = Cause.of("UnknownLevel", fields=tuple(fields), levels=tuple(levels))
+    return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_LEVEL, level, permanent=True, causes=(cause,))
+
+
+def refuse(
+    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
+) -> reasons.Rejection:
+    """Diagnose why the engine found no placement for a gang, and return the rejection.
+
+    Parameters
+    ----------
+    wanted : sequence of Demand
+        One per role.
+    within : int
+        The vertex of the domain that was searched.
+
+    Notes
+    -----
+    The rejection is permanent if the gang does not fit even the empty cluster. That result is cached by gang and
+    topology. The reason is the first that applies:
+
+    1. `NO_SUCH_DEVICE` if no GPU matches the pod, `NO_SUCH_NODE` if no node with such GPUs matches its selector or
+       affinity, or `TAINTS` if all those nodes have untolerated taints. Taints change, so `TAINTS` is never permanent.
+    2. The resource of which the cluster has too little, alone or in combination. It is `SHAPE` if enough GPUs are free
+       but scattered over nodes, and `TOO_LARGE` if even the empty cluster has too little.
+    3. `DOMAIN` if no domain of the required level has enough.
+    4. `SEGMENT` or `SPREAD` if that constraint reduces the capacity below the pod count.
+    5. If the roles fit separately but not together, the shortage of their identical pods or of their total resources.
+    6. `SEARCH_LIMIT`, the only reason that does not prove infeasibility.
+    """
+    impossible = permanent_rejection(snapshot.topology, gang)
+    if impossible is not None:
+        return impossible
+    block = _block(snapshot, gang, wanted, within)
+    if block is None:
+        block = reasons.Rejection("", reasons.Reason.SEARCH_LIMIT, gang.constraint.required, causes=(causes.UNPROVEN,))
+    return block.of(gang)
+
+
+def permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
+    """Return a permanent rejection if the gang provably does not fit the empty cluster, otherwise None."""
+    anonymous = replace(gang, name="", tenant="", priority=0, expected_s=0.0, decision_id="", template="")
+    if node_masks.tainted(fleet) or any(_passes(role.request.nodes) for role in gang.roles):
+        anonymous = lasting(anonymous)
+    block = _never(fleet, anonymous)
+    return None if block is None else block.of(gang, permanent=True)
+
+
+def _passes(nodes: node_constraints.NodeConstraints) -> bool:
+    return bool(nodes.closed) or any(requirement.passing for requirement in nodes.selector)
+
+
+def lasting(gang: gangs.Gang) -> gangs.Gang:
+    """Return a copy of the gang that ignores transient node constraints: taints, excluded domains and inter-pod rules."""
+    return gangs.with_nodes(gang, lambda nodes: nodes.lasting)
+
+
+def sums(
+    snapshot: snapshots.Snapshot, wanted: Sequence[demands.Demand], counts: Sequence[int]
+) -> Iterator[tuple[reasons.Reason, str, Ints, int]]:
+    """Yield ``(reason, unit, free amount per domain, total needed by all roles)`` for GPUs, CPU, memory and pod slots."""
+    whole = [pod.gpus if pod.kind is requests.RequestKind.WHOLE else 0 for pod in wanted]
+    tree, up = snapshot.topology.tree, snapshot.up
+    per_pod = (
+        (reasons.Reason.GPUS, "GPUs", whole, np.bitwise_count(snapshot.free_mask).astype(np.int64)),
+        (reasons.Reason.CPU, "milli-CPU", [pod.cpu_milli for pod in wanted], snapshot.cpu_free),
+        (reasons.Reason.MEMORY, "MiB of memory", [pod.memory_mib for pod in wanted], snapshot.memory_free),
+        (reasons.Reason.PODS, "pod slots", [1] * len(wanted), snapshot.pods_free),
+    )
+    for reason, unit, each, free in per_pod:
+        need = sum(count * units for count, units in zip(counts, each, strict=True))
+        if need:
+            yield reason, unit, tree.sums(np.maximum(free, 0) * up), need
+
+
+def smallest(gang: gangs.Gang) -> list[int]:
+    """Return the pod count of each role at the gang's minimum size, rounded up to whole segments.
+
+    A segment is a group of consecutive pods of a role that must share one domain.
+    """
+    counts: list[int] = []
+    left = gang.minimum
+    for role in gang.roles:
+        step = role.segment.size if role.segment else 1
+        counts.append(min(role.count, -(-max(left, 0) // step) * step))
+        left -= counts[-1]
+    return counts
+
+
+def parts(gang: gangs.Gang) -> Iterator[list[int]]:
+    """Yield the pod counts per role for each size to which a gang can be cut from its highest ranks, smallest first.
+
+    A segment, a group of pods that must share one domain, is never split.
+    """
+    counts = [0] * len(gang.roles)
+    for row, role in enumerate(gang.roles):
+        step = role.segment.size if role.segment else 1
+        for count in range(step, role.count + 1, step):
+            counts[row] = count
+            yield list(counts)
+
+
+@fleet_caches.per_fleet(4096)
+def _never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
+    """Return why the gang does not fit the empty cluster, or None if counts do not rule it out."""
+    wanted = [demands.compile_demand(fleet, role.request) for role in gang.roles]
+    block = _block(node_capacity.empty_fleet(fleet), gang, wanted)
+    if block and not block.level and block.reason in reasons.SCARCE and block.resource != "pods":
+        return replace(block, reason=reasons.Reason.TOO_LARGE)
+    return block
+
+
+def _block(
+    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
+) -> reasons.Rejection | None:
+    """Return why the gang's minimum size does not fit the snapshot, or None if counts do not rule it out."""
+    counts = smallest(gang)
+    for role, pod, count in zip(gang.roles, wanted, counts, strict=True):
+        if not count:
+            continue
+        limit = domain_capacity.bounds(snapshot.topology.tree, gang.constraint, role)
+        block = role_block(snapshot, pod, limit, count, within)
+        if block:
+            all_roles = _common_block(snapshot, gang, wanted, counts, within) if len(gang.roles) > 1 else None
+            if all_roles and _is_worse(all_roles, block):
+                return all_roles.preceded_by(ALL_ROLES)
+            block = block.preceded_by(Cause.of("Role", role=role.name)) if len(gang.roles) > 1 else block
+            return block.followed_by(*unsuited_nodes.balances(snapshot.topology.tree, gang, pod))
+    if len(gang.roles) < 2:
+        return None
+    for group in gang.groups:
+        rows = [gang.roles.index(role) for role in group]
+        free = tuple(replace(role, constraint=gangs.TopologyConstraint()) for role in group)
+        part = replace(gang, roles=free, min_member=0, constraint=domain_capacity.shared(snapshot.topology.tree, group))
+        own = [wanted[row] for row in rows], [counts[row] for row in rows]
+        block = _common_block(snapshot, part, *own, within)
+        if block:
+            return block.preceded_by(Cause.of("Roles", roles=tuple(role.name for role in group)))
+    block = _common_block(snapshot, gang, wanted, counts, within)
+    return block and block.preceded_by(ALL_ROLES)
+
+
+def _is_worse(block: reasons.Rejection, other: reasons.Rejection) -> bool:
+    """Return whether `block` reports a larger shortfall than `other`, of the same resource in the same domain."""
+    return block.missing > other.missing and replace(block, missing=other.missing, causes=other.causes) == other
+
+
+def _common_block(
+    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
+) -> reasons.Rejection | None:
+    """Return why the roles do not fit in one domain together, or None if counts do not rule that out."""
+    alike, summed = (block(snapshot, gang, wanted, counts, within) for block in (_alike_block, _sum_block))
+    return summed if alike is None or (summed and _is_worse(summed, alike)) else alike
+
+
+def _alike_block(
+    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
+) -> reasons.Rejection | None:
+    """Merge the unconstrained roles with identical requests, and return a rejection if their combined pods do not fit."""
+    together: dict[gangs.Role, tuple[demands.Demand, int]] = {}
+    for role, pod, count in zip(gang.roles, wanted, counts, strict=True):
+        unnamed = gangs.Role("", 1, role.request)
+        if replace(role, name="", count=1) == unnamed and not role.request.caps:
+            together[unnamed] = pod, together.get(unnamed, (pod, 0))[1] + count
+    for role, (pod, need) in together.items():
+        limit = domain_capacity.bounds(snapshot.topology.tree, gang.constraint, role)
+        block = role_block(snapshot, pod, limit, need, within) if need else None
+        if block:
+            return block
+    return None
+
+
+def role_block(
+    snapshot: snapshots.Snapshot,
+    pod: demands.Demand,
+    limit: domain_capacity.Bounds,
+    need: int,
+    within: int = 0,
+    before: Ints | None = None,
+) -> reasons.Rejection | None:
+    """Return why `need` pods of one role do not fit in the domain `within`, or None if they do.
+
+    Parameters
+    ----------
+    before : ndarray of int64, shape (N,), optional
+        For each node, the number of identical pods that are placed there first.
+
+    Notes
+    -----
+    The result is exact: the role on its own has a placement if and only if this returns None.
+    """
+    fabric_tree = snapshot.topology.tree
+    counts = node_capacity.pods_that_fit(snapshot, pod) * short_resources.inside(snapshot, within)
+    if before is not None:
+        counts = (counts - before).astype(np.int32)
+    held = domain_capacity.capacity(fabric_tree, counts, limit)
+    vertex, most = domain_capacity.largest(fabric_tree, held, within)
+    if most >= need:
+        return None
+    level = fabric_tree.levels[limit.required] if limit.required else ""
+    if not pod.eligible.any():
+        return unsuited_nodes.refused(snapshot.topology, pod, level, need)
+    nearest = fabric_tree.names[vertex] if vertex >= 0 else ""
+    if int(counts.sum(dtype=np.int64)) < need:
+        block = replace(short_resources.short(snapshot, pod, need, vertex, within, before), level=level)
+    else:
+        block = reasons.Rejection("", _topology_reason(snapshot, counts, limit, need), level, nearest, need - most)
+    return block.followed_by(*unsuited_nodes.exclusions(snapshot.topology, pod))
+
+
+def _topology_reason(
+    snapshot: snapshots.Snapshot, counts: node_capacity.Counts, limit: domain_capacity.Bounds, need: int
+) -> reasons.Reason:
+    """Return which topology constraint blocks a role for which the cluster has enough total capacity.
+
+    The required domain, the segments and the spread limit are added in that order, and the first that blocks is
+    returned.
+    """
+    fabric_tree = snapshot.topology.tree
+
+    def holds(without: domain_capacity.Bounds) -> bool:
+        return domain_capacity.largest(fabric_tree, domain_capacity.capacity(fabric_tree, counts, without))[1] >= need
+
+    no_spread = limit.without_spreads()
+    if not holds(no_spread.with_segments(())):
+        return reasons.Reason.DOMAIN
+    if limit.segment == domain_capacity.NO_LEVEL:
+        return reasons.Reason.SPREAD
+    if not limit.spreads or not holds(no_spread):
+        return reasons.Reason.SEGMENT
+    return reasons.Reason.SPREAD
+
+
+def _sum_block(
+    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
+) -> reasons.Rejection | None:
+    """Return a rejection if no domain of the required level has enough of some resource for all roles together."""
+    fabric_tree = snapshot.topology.tree
+    end, top = int(fabric_tree.end[within]), int(fabric_tree.level[within])
+    level = fabric_tree.level_index(gang.constraint.required) if gang.constraint.required else 0
+    vertices = np.flatnonzero(fabric_tree.level[within:end] == max(level or 0, top)) + within
+    for reason, unit, free, need in sums(snapshot, wanted, counts) if len(vertices) else ():
+        best = int(vertices[np.argmax(free[vertices])])
+        lacking = need - int(free[best])
+        if lacking > 0:
+            names = gang.constraint.required, fabric_tree.names[best]
+            return reasons.Rejection("", reason, *names, lacking, unit)
+    return None

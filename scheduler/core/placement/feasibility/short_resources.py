@@ -1,0 +1,169 @@
+"""Finds the limiting resource and its shortfall when all nodes together fit too few pods of a role."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import reasons, requests
+from scheduler.core.model.causes import Cause
+from scheduler.core.placement.feasibility import node_capacity
+from scheduler.core.snapshot import demands, snapshots
+
+Limits = Sequence[node_capacity.Limit]
+
+DEVICES = (reasons.Reason.GPUS, reasons.Reason.PARTITION, reasons.Reason.SHAPE)
+
+
+def short(
+    snapshot: snapshots.Snapshot,
+    pod: demands.Demand,
+    need: int,
+    domain: int,
+    within: int,
+    before: NDArray[np.int64] | None = None,
+) -> reasons.Rejection:
+    """Return a rejection that names the limiting resource and its shortfall. The caller fills in the level.
+
+    Parameters
+    ----------
+    need : int
+        The number of pods, which exceeds the capacity of the domain `within`.
+    domain : int
+        The domain inside it that is closest to fitting, or -1.
+    before : ndarray of int64, shape (N,), optional
+        For each node, the number of identical pods that are placed there first.
+
+    Notes
+    -----
+    The first choice is a resource of which one pod needs more than any node has. Next is a resource that on its own
+    allows too few pods, and last the resource whose freeing would let the most pods fit. A GPU shortfall is counted
+    over the domain. For other resources in use, the rejection names the node that is closest to fitting one more pod.
+    """
+    tree = snapshot.topology.tree
+    free_limits = _limits(snapshot, pod, within)
+    if before is not None:
+        free_limits = [
+            replace(each, free=each.free - before * each.each, pods=(each.pods - before).astype(np.int32))
+            for each in free_limits
+        ]
+    empty = _limits(node_capacity.empty_fleet(snapshot.topology), pod, within)
+    if not within and (oversized := _oversized(snapshot, empty)):
+        return oversized
+    alone = [int(limit.pods.sum(dtype=np.int64)) for limit in free_limits]
+    enough = min(alone) >= need
+    row = _best_to_free(free_limits, empty) if enough else alone.index(min(alone))
+    limit, nearest = free_limits[row], tree.names[domain] if domain >= 0 else ""
+    held = None if limit.reason in DEVICES else _short_node(snapshot, free_limits, empty, row, domain)
+    together = int(
+        np.minimum.reduce([each.pods for each in free_limits])[inside(snapshot, domain) > 0].sum(dtype=np.int64)
+    )
+    if held is not None:
+        return held.followed_by(Cause.of("MorePods", pods=need - together)) if need - together > 1 else held
+    if enough:
+        others = [other.unit for other in free_limits if (other.pods < limit.pods).any()]
+        causes = (Cause.of("OnDifferentNodes", units=(limit.unit, *others)),) if others else ()
+        return reasons.Rejection("", limit.reason, nearest=nearest, missing=need - together, causes=causes)
+    free, pods = _amounts(snapshot, limit, domain)
+    if limit.reason is reasons.Reason.GPUS and int(limit.free.sum()) >= need * limit.each:
+        causes = () if pods else (_scattered(pod, limit),)
+        return reasons.Rejection("", reasons.Reason.SHAPE, nearest=nearest, missing=need - pods, causes=causes)
+    if free < need * limit.each:
+        return reasons.Rejection(
+            "", limit.reason, nearest=nearest, missing=need * limit.each - free, resource=limit.unit
+        )
+    return reasons.Rejection("", limit.reason, nearest=nearest, missing=need - pods)
+
+
+def decisive(snapshot: snapshots.Snapshot, pod: demands.Demand, need: int) -> Iterator[node_capacity.Limit]:
+    """Yield each resource that, if entirely freed, would let `need` pods fit. Yield nothing if they already fit."""
+    now = list(node_capacity.limits(snapshot, pod))
+    if np.minimum.reduce([limit.pods for limit in now]).sum(dtype=np.int64) >= need:
+        return
+    empty = list(node_capacity.limits(node_capacity.empty_fleet(snapshot.topology), pod))
+    for name, limit in {requests.canonical(limit.unit): limit for limit in now}.items():
+        freed = [
+            (idle if requests.canonical(each.unit) == name else each).pods
+            for each, idle in zip(now, empty, strict=True)
+        ]
+        if (np.minimum.reduce(freed) * snapshot.up).sum(dtype=np.int64) >= need:
+            yield limit
+
+
+def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> Cause:
+    """Return the cause for a pod that fits on no node because the free GPU capacity is fragmented."""
+    is_share = pod.kind is requests.RequestKind.SHARE
+    if pod.parts and pod.gpus > 1:
+        return Cause.of("ScatteredParts", gpus=pod.gpus, milli=pod.gpu_milli * is_share)
+    if is_share:
+        return Cause.of("ScatteredShare", each=limit.each)
+    return Cause.of("ScatteredGPUs", each=limit.each, most=int(limit.free.max()))
+
+
+def _oversized(snapshot: snapshots.Snapshot, empty: Limits) -> reasons.Rejection | None:
+    """Return a rejection if one pod requests more of a resource than the largest node has, otherwise None."""
+    for limit in empty:
+        node = int(limit.free.argmax())
+        most = int(limit.free[node])
+        if limit.reason is not reasons.Reason.SHAPE and 0 < most < limit.each:
+            cause = Cause.of("Oversized", pods=1, each=limit.each, unit=limit.unit, most=most)
+            name, reason = snapshot.topology.nodes[node].name, reasons.Reason.POD_TOO_LARGE
+            return reasons.Rejection("", reason, "", name, limit.each - most, limit.unit, causes=(cause,))
+    return None
+
+
+def inside(snapshot: snapshots.Snapshot, domain: int) -> NDArray[np.int32]:
+    """Return 1 for the nodes of a domain and 0 for all others."""
+    tree = snapshot.topology.tree
+    mask = np.zeros(len(snapshot.up), dtype=np.int32)
+    if domain >= 0:
+        mask[tree.first_node[domain] : tree.last_node[domain]] = 1
+    return mask
+
+
+def _limits(snapshot: snapshots.Snapshot, pod: demands.Demand, domain: int) -> Limits:
+    """Return, for each requested resource, how many such pods it allows on each node, with zeros outside `domain`."""
+    every = node_capacity.limits(snapshot, pod)
+    if not domain:
+        return list(every)
+    mask = inside(snapshot, domain)
+    return [replace(limit, free=limit.free * mask, pods=limit.pods * mask) for limit in every]
+
+
+def _best_to_free(now: Limits, empty: Limits) -> int:
+    """Return the index of the resource whose freeing would let the most pods fit.
+
+    Ties go to the resource that would allow the most pods if it were unlimited, then to the first.
+    """
+    totals = []
+    for row, limit in enumerate(empty):
+        others = np.minimum.reduce([other.pods for i, other in enumerate(now) if i != row])
+        freed = np.minimum(others, np.maximum(limit.pods, now[row].pods))
+        totals.append((int(freed.sum(dtype=np.int64)), int(others.sum(dtype=np.int64))))
+    return totals.index(max(totals))
+
+
+def _short_node(
+    snapshot: snapshots.Snapshot, now: Limits, empty: Limits, row: int, domain: int
+) -> reasons.Rejection | None:
+    """Return a rejection naming the node with the smallest shortfall of resource `row` for one more pod.
+
+    Return None if freeing that resource would help on no node of the domain.
+    """
+    limit = now[row]
+    others = [other.pods for i, other in enumerate(now) if i != row]
+    could = np.minimum.reduce([empty[row].pods, *others]) * inside(snapshot, domain)
+    nodes = np.flatnonzero(could > limit.pods)
+    if not len(nodes):
+        return None
+    missing = limit.each * (limit.pods[nodes].astype(np.int64) + 1) - limit.free[nodes]
+    node = int(missing.argmin())
+    name = snapshot.topology.nodes[int(nodes[node])].name
+    return reasons.Rejection("", limit.reason, nearest=name, missing=int(missing[node]), resource=limit.unit)
+
+
+def _amounts(snapshot: snapshots.Snapshot, limit: node_capacity.Limit, domain: int) -> tuple[int, int]:
+    """Return the units of a resource free in a domain, and the pods that it alone allows there."""
+    part = inside(snapshot, domain) > 0
+    return int(limit.free[part].sum()), int(limit.pods[part].sum(dtype=np.int64))

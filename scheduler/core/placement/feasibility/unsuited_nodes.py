@@ -1,0 +1,127 @@
+"""Explains why nodes are ineligible for a pod regardless of free capacity: their devices, labels or taints."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+import numpy as np
+
+from scheduler.core.model import gangs, node_constraints, reasons, requests
+from scheduler.core.model.causes import Cause, Source
+from scheduler.core.snapshot import demands, node_masks, topologies, trees
+
+NAMED = 3
+"""How many nodes or domains a message lists. A cause carries one extra name to indicate that there are more."""
+
+
+def refused(fleet: topologies.Topology, pod: demands.Demand, level: str, need: int) -> reasons.Rejection:
+    """Return the rejection for a pod with no eligible node, blaming the first filter that eliminates them all.
+
+    The filters are devices, labels, taints and transient exclusions, in that order.
+    """
+    suits = _suits(fleet, pod)
+    if not suits.any():
+        return reasons.Rejection(
+            "", reasons.Reason.NO_SUCH_DEVICE, level, missing=need * pod.gpus, resource=_device(pod)
+        )
+    admitted, gpus = pod.admitted or node_masks.admitted(fleet, pod.request.nodes), bool(pod.gpus)
+    chosen, nodes = suits & admitted.selected, pod.request.nodes.written
+    able = chosen & admitted.tolerated
+    total, selected, tolerated = int(suits.sum()), int(chosen.sum()), int(able.sum())
+    if not selected:
+        reason, cause = reasons.Reason.NO_SUCH_NODE, Cause.of("NoneSelected", count=total, gpus=gpus, nodes=nodes)
+    elif not tolerated or admitted.open is None:
+        reason, cause = (
+            reasons.Reason.TAINTS,
+            Cause.of("AllTainted", count=selected, gpus=gpus, taints=_taints(fleet, pod, chosen)),
+        )
+    else:
+        reason, (domains, rules) = reasons.Reason.CLOSED, _excluded(fleet, pod, able)
+        which, tainted = nodes if selected < total else None, tolerated < selected
+        cause = Cause.of(
+            "AllExcluded", count=tolerated, gpus=gpus, nodes=which, tainted=tainted, domains=domains, causes=rules
+        )
+    return reasons.Rejection("", reason, level, missing=need, causes=(cause,))
+
+
+def exclusions(fleet: topologies.Topology, pod: demands.Demand) -> Iterator[Cause]:
+    """Yield causes that describe which nodes the pod's selector, untolerated taints and other rules eliminate."""
+    if pod.admitted is None:
+        return
+    suits = _suits(fleet, pod)
+    chosen = suits & pod.admitted.selected
+    able, tainted = chosen & pod.admitted.tolerated, chosen & ~pod.admitted.tolerated
+    if (count := int(chosen.sum())) < (total := int(suits.sum())):
+        # The driver may not be running on these nodes yet.
+        bare = np.flatnonzero(pod.admitted.selected & ~suits).tolist() if pod.gpus else []
+        yield Cause.of("Selected", count=count, total=total, gpus=bool(bare), nodes=pod.request.nodes.written)
+        if bare:
+            names = tuple(fleet.nodes[row].name for row in bare[: NAMED + 1])
+            yield Cause.of("SelectedWithoutDevices", count=len(bare), names=names)
+    if tainted.any():
+        yield Cause.of("Tainted", count=int(tainted.sum()), taints=_taints(fleet, pod, tainted))
+    if pod.admitted.open is not None and not pod.admitted.open[able].all():
+        domains, rules = _excluded(fleet, pod, able)
+        yield Cause.of("Excluded", domains=domains, causes=rules)
+
+
+def balances(tree: trees.CompiledTree, gang: gangs.Gang, pod: demands.Demand) -> Iterable[Cause]:
+    """Return a cause for each of the gang's hard spread rules at a level where the pod has excluded domains."""
+    vertices = trees.vertices(tree)
+    levels = {int(tree.level[vertices[name]]) for name in pod.request.nodes.closed if name in vertices}
+    return dict.fromkeys(
+        _of_balance(rule) for rule in gang.balances if not rule.soft and tree.level_index(rule.level) in levels
+    )
+
+
+def _excluded(
+    fleet: topologies.Topology, pod: demands.Demand, able: node_masks.Mask
+) -> tuple[tuple[str, ...], tuple[Cause, ...]]:
+    """Return the pod's excluded domains that contain nodes of `able`, and a cause for each transient requirement."""
+    vertices, first, last = trees.vertices(fleet.tree), fleet.tree.first_node, fleet.tree.last_node
+    there = ((name, vertices[name]) for name in pod.request.nodes.closed if name in vertices)
+    passing = [each for each in pod.request.nodes.selector if each.passing]
+    explained = {name for each in passing if each.field and each.operator == "NotIn" for name in each.values}
+    names = (name for name, vertex in there if able[first[vertex] : last[vertex]].any() and name not in explained)
+    return tuple(names), tuple(_of_requirement(fleet, each, able) for each in passing)
+
+
+def _of_requirement(fleet: topologies.Topology, rule: node_constraints.Requirement, able: node_masks.Mask) -> Cause:
+    """Return the cause for a requirement that excludes nodes, listing the first few nodes of `able` that it names."""
+    if rule.source is Source.TOPOLOGY_SPREAD and not rule.field:
+        return Cause.of("SpreadFull", rule.source, words=rule.passing, names=rule.values[: NAMED + 1], label=rule.key)
+    named = rule.values if rule.field and rule.operator == "NotIn" else ()
+    nodes = [name for name in named if name in fleet.row and able[fleet.row[name]]]
+    return Cause.of("NodeRule", rule.source, words=rule.passing, names=tuple(nodes[: NAMED + 1]))
+
+
+def _of_balance(rule: gangs.Balance) -> Cause:
+    if rule.source is Source.LOCAL_DISKS:
+        return Cause.of("DisksTaken", rule.source, disks=rule.group)
+    # A rule with both is the limit that pinning adds to a spread constraint, possibly at another level.
+    if rule.skew and not rule.most:
+        return Cause.of("Spread", Source.TOPOLOGY_SPREAD, label=rule.level)
+    return Cause.of("PodsPerDomain", label=rule.level, most=rule.most)
+
+
+def _suits(fleet: topologies.Topology, pod: demands.Demand) -> node_masks.Mask:
+    """Return a mask of the nodes with devices that match the pod, ignoring its node constraints."""
+    anywhere = demands.compile_demand(fleet, replace(pod.request, nodes=node_constraints.EVERYWHERE))
+    return np.asarray(anywhere.eligible > 0)
+
+
+def _taints(
+    fleet: topologies.Topology, pod: demands.Demand, nodes: node_masks.Mask
+) -> tuple[tuple[node_constraints.Taint, int], ...]:
+    """Return the taints of some nodes that a pod does not tolerate, with their counts, the most frequent first."""
+    wanted = pod.request.nodes
+    barring = (
+        taint for row in np.flatnonzero(nodes) for taint in fleet.nodes[row].taints if not wanted.tolerates([taint])
+    )
+    return tuple(sorted(Counter(barring).items(), key=lambda entry: (-entry[1], entry[0])))
+
+
+def _device(pod: demands.Demand) -> str:
+    """Describe the requested devices for a message, such as "GPUs of A or B"."""
+    kind = f"{pod.request.mig} partitions" if pod.kind is requests.RequestKind.MIG else "GPUs"
+    return f"{kind} of {' or '.join(pod.request.gpu_models)}" if pod.request.gpu_models else kind

@@ -1,0 +1,80 @@
+"""The relative speeds of a cluster's GPU models, as the ScoringPolicy states them or else from published figures."""
+
+import math
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import devices
+from scheduler.core.model.machine_models import gpu_products
+from scheduler.core.snapshot import fleet_caches, topologies
+
+Ints = NDArray[np.int64]
+
+Stated = tuple[tuple[str, float], ...]
+"""Names of GPU models, each with a positive speed in any one unit."""
+
+DATA_SHEETS = {
+    "P100": (19, 732),
+    "V100": (125, 900),
+    "T4": (65, 320),
+    "A10": (125, 600),
+    "A30": (165, 933),
+    "A40": (150, 696),
+    "A100": (312, 2039),
+    "A100 40GB": (312, 1555),
+    "A800": (312, 2039),
+    "L4": (121, 300),
+    "L20": (120, 864),
+    "L40S": (362, 864),
+    "H20": (148, 4000),
+    "H100": (989, 3350),
+    "H100 PCIe": (756, 2000),
+    "H800": (989, 3350),
+    "H200": (989, 4800),
+    "B200": (2250, 8000),
+    "GB200": (2500, 8000),
+    "MI300X": (1307, 5300),
+}
+"""Dense 16-bit TFLOPS, and memory bandwidth in GB/s."""
+
+PUBLISHED = {name: math.sqrt(teraflops * gb_s) for name, (teraflops, gb_s) in DATA_SHEETS.items()}
+"""Some kernels of a job wait for arithmetic and others for memory, so peak TFLOPS alone overstate the differences."""
+
+GENERATIONS = {"7.0": "V100", "7.5": "T4", "8.0": "A100", "8.6": "A40", "8.9": "L40S", "9.0": "H100", "10.0": "B200"}
+"""By compute capability, the model whose speed is assumed for a product without figures of its own."""
+
+
+@fleet_caches.per_fleet(16)
+def of_nodes(fleet: topologies.Topology, stated: Stated = ()) -> Ints:
+    """Return the speed of each node's first GPU, in thousandths of the cluster's fastest model, or 0 if it is unknown."""
+    models = [shape.machine.gpus[0].model if shape.gpus else None for shape in fleet.shapes]
+    speed = of_models([model for model in models if model], dict(stated))
+    each = np.array([speed[model.name] if model else 0.0 for model in models])[fleet.shape]
+    return np.maximum(np.rint(each / (each.max(initial=0) or 1) * 1000), each > 0).astype(np.int64)
+
+
+def of_models(models: list[devices.GpuModel], stated: dict[str, float]) -> dict[str, float]:
+    """Return the speeds of GPU models by name, in the unit of `stated`."""
+    published = {model.name: _published(model.name, model.compute_capability) for model in models}
+    if not stated:
+        return published
+    own = {name: stated.get(gpu_products.best_match(name, stated), 0.0) for name in published}
+    scale = {_published(name): speed for name, speed in sorted(stated.items())}
+    scale |= {published[name]: speed for name, speed in sorted(own.items()) if speed}
+    scale.pop(0.0, None)
+    if not scale:  # Nothing relates the two units.
+        return own if any(own.values()) else published
+    return {name: own[name] or _converted(speed, scale) for name, speed in published.items()}
+
+
+def _published(name: str, compute_capability: str = "") -> float:
+    known = gpu_products.best_match(name, PUBLISHED) or GENERATIONS.get(compute_capability.removesuffix(".0"), "")
+    return PUBLISHED.get(known, 0.0)
+
+
+def _converted(published: float, scale: dict[float, float]) -> float:
+    """Convert a published speed to the stated unit: between its neighbours in `scale`, or in proportion to the nearest."""
+    points = sorted(scale)
+    nearest = min(max(published, points[0]), points[-1])
+    return float(np.interp(nearest, points, [scale[point] for point in points])) * published / nearest

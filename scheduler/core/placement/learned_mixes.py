@@ -1,0 +1,198 @@
+"""Learns the pod mix, for which scoring keeps capacity usable, from the gangs that are submitted.
+
+The mix and the moments of its updates depend only on the sequence of submissions and on the nodes, never on placements
+or time. So the live scheduler and the simulator agree, and a compiled replay can compute all updates in advance.
+Whoever submits a gang calls `Learner.observe` afterwards, and sends a new mix to the machine as `PodMixChanged`.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import devices, gangs, nodes, requests
+from scheduler.core.placement.feasibility import partitions
+from scheduler.core.placement.pricing import targets
+from scheduler.core.snapshot import demands, node_masks, topologies
+
+PERIOD = 128
+"""The mix is reviewed after 1, 2, 4, ... submissions, and from this number on after each multiple of it."""
+
+MEMORY = 8
+"""All weights lose one part in this many per period, so they halve in about 660 submissions."""
+
+POD = 256
+"""The weight of a pod that was just submitted."""
+
+MIN_WEIGHT = POD // 16
+"""A kind of pod is forgotten below this weight. For a single pod, that takes about 2,500 submissions."""
+
+MAX_PODS = 128
+"""The most pods that count for one role, so that one huge gang does not displace all others."""
+
+PRIOR_PODS = 4
+"""How many pods that fill the largest nodes are presumed at first, where nodes differ in size."""
+
+MAX_REMEMBERED = 512
+"""The most kinds of pod that are carried into the next period."""
+
+REFINEMENT, DRIFT = 20, 150
+"""The thousandths of demand that must have shifted for an update: at a milestone, and at any other review."""
+
+MAX_INTERVAL = 4096
+"""The most submissions between two milestones. Until then, there are four for each doubling of the submissions."""
+
+
+class Kind(NamedTuple):
+    """The fields of a pod's request that scoring reads from the mix."""
+
+    gpus: int
+    gpu_milli: int
+    mig: str
+    gpu_models: tuple[str, ...]
+    cpu_milli: int
+
+    def request(self) -> requests.PodRequest:
+        return requests.PodRequest(self.cpu_milli, 0, self.gpus, self.gpu_milli, self.mig, gpu_models=self.gpu_models)
+
+
+Weights = tuple[tuple[Kind, int], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class History:
+    """The state of a `Learner`, from which the next leader continues. `published` has the weights of the last update."""
+
+    submissions: int = 0
+    weights: Weights = ()
+    published: Weights = ()
+
+    def __post_init__(self) -> None:
+        if self.submissions < 0:
+            raise ValueError("submissions must not be negative")
+        for kind, weight in (*self.weights, *self.published):
+            pod = kind.request()
+            most = nodes.MAX_GPUS * (partitions.STATES.bit_length() if pod.mig else 1)  # A partition takes a slice.
+            if weight < 1 or pod.gpus > most or max(weight, pod.cpu_milli) >= 1 << 40:
+                raise ValueError(f"{kind} with the weight {weight} is out of range")
+
+
+@dataclass(slots=True, eq=False)
+class Learner:
+    """Counts the pods of submitted gangs, with more weight for recent ones, and decides when the mix is updated."""
+
+    submissions: int = 0
+    _weights: Counter[Kind] = field(default_factory=Counter)
+    _published: dict[Kind, int] = field(default_factory=dict)
+
+    @classmethod
+    def restored(cls, past: History) -> "Learner":
+        """Return a learner that continues a history."""
+        return cls(past.submissions, Counter(dict(past.weights)), dict(past.published))
+
+    def history(self) -> History:
+        return History(self.submissions, tuple(self._weights.items()), tuple(self._published.items()))
+
+    def mix(self) -> targets.TargetWorkload:
+        """Return the mix of the last update."""
+        items = (targets.TargetItem(kind.request(), weight) for kind, weight in sorted(self._published.items()))
+        return targets.TargetWorkload(tuple(items)).condensed()
+
+    def observe(self, gang: gangs.Gang, fleet: topologies.Topology) -> targets.TargetWorkload | None:
+        """Count a gang that has just been submitted, and return the new mix if it is updated now."""
+        if not self.submissions:
+            self.presume(fleet)
+        return self.mix() if self.add(weights_of(gang, fleet)) else None
+
+    def presume(self, fleet: topologies.Topology) -> None:
+        """Start from `PRIOR_PODS`, which are forgotten like any others.
+
+        The first pods are often small replicas that stay for good. By a mix of only those, they would break up the
+        largest nodes.
+        """
+        if len(sizes := np.unique(fleet.gpus[fleet.gpus > 0]).tolist()) > 1:
+            self._weights[Kind(sizes[-1], devices.WHOLE_GPU_MILLI, "", (), 0)] = PRIOR_PODS * POD
+
+    def add(self, weights: Weights) -> bool:
+        """Count one submission, and return whether the mix is updated."""
+        for kind, weight in weights:
+            self._weights[kind] += weight
+        self.submissions += 1
+        if self.submissions % PERIOD == 0:
+            self._forget()
+        elif self.submissions.bit_count() > 1:
+            return False
+        interval = min(MAX_INTERVAL, 1 << max(0, self.submissions.bit_length() - 3))
+        if _shift(self._published, self._weights) < (DRIFT if self.submissions % interval else REFINEMENT):
+            return False
+        self._published = dict(self._weights)
+        return True
+
+    def _forget(self) -> None:
+        aged = ((kind, weight * (MEMORY - 1) // MEMORY) for kind, weight in self._weights.most_common(MAX_REMEMBERED))
+        self._weights = Counter({kind: weight for kind, weight in aged if weight >= MIN_WEIGHT})
+
+
+def schedule(
+    shapes: Sequence[gangs.Gang], submitted: NDArray[np.integer[Any]], fleet: topologies.Topology
+) -> Iterator[tuple[int, targets.TargetWorkload]]:
+    """Yield the updates of a new `Learner`, each with the number of submissions that precede it.
+
+    `submitted` has the index into `shapes` of each submission, in order.
+    """
+    learner, weights = Learner(), [weights_of(gang, fleet) for gang in shapes]
+    learner.presume(fleet)
+    for shape in submitted.tolist():
+        if learner.add(weights[shape]):
+            yield learner.submissions, learner.mix()
+
+
+def weights_of(gang: gangs.Gang, fleet: topologies.Topology) -> Weights:
+    """Return what a gang adds to the mix. Pods that can run on none of the GPU nodes add nothing."""
+    kinds = ((_kind(role.request, fleet), role.count) for role in gang.roles)
+    return tuple((kind, POD * min(count, MAX_PODS)) for kind, count in kinds if kind and count)
+
+
+def _kind(pod: requests.PodRequest, fleet: topologies.Topology) -> Kind | None:
+    """Reduce a request to its kind. Node selectors and taints count by the GPU models that they leave."""
+    allowed = node_masks.admitted(fleet, pod.nodes).lasting
+    capacity = _partition_capacity(pod, fleet) if pod.mig else fleet.gpus
+    large = (capacity >= max(1, pod.gpus)) & (fleet.cpu_milli >= pod.cpu_milli)
+    by_shape = topologies.shape_models(fleet)
+    present = set(filter(None, by_shape))
+    reached = {by_shape[shape] for shape in np.flatnonzero(np.bincount(fleet.shape[allowed])).tolist()}
+    models = present.intersection(reached, pod.gpu_models or present)
+    if not models or not (allowed & large).any():
+        return None
+    required = tuple(sorted(models)) if pod.gpus and models != present else ()
+    return Kind(pod.gpus, pod.gpu_milli if pod.gpus == 1 else devices.WHOLE_GPU_MILLI, pod.mig, required, pod.cpu_milli)
+
+
+def _partition_capacity(pod: requests.PodRequest, fleet: topologies.Topology) -> NDArray[np.int64]:
+    """Return how many of a pod's MIG partitions each node holds when it is empty."""
+    by_shape = [
+        sum(gpus.bit_count() * int(partitions.capacity_table(masks)[0]) for gpus, masks in layouts)
+        for layouts in demands.compile_demand(fleet, pod).layouts
+    ]
+    return np.array(by_shape, dtype=np.int64)[fleet.shape]
+
+
+def _shift(before: Mapping[Kind, int], after: Mapping[Kind, int]) -> int:
+    """Return the thousandths of the demand that have moved between classes of similar pods."""
+    old, new = _by_class(before), _by_class(after)
+    old_total, new_total = old.total(), new.total()
+    if not old_total or not new_total:
+        return 1000 * (old_total != new_total)
+    moved = sum(max(0, demand * old_total - old[similar] * new_total) for similar, demand in new.items())
+    return 1000 * moved // (old_total * new_total)
+
+
+def _by_class(weights: Mapping[Kind, int]) -> Counter[object]:
+    """Add up the demand of pods that are equal to within a tenth of a GPU and a factor of two in CPU."""
+    demand: Counter[object] = Counter()
+    for (gpus, milli, mig, models, cpu_milli), weight in weights.items():
+        demand[gpus, milli // 100, mig, models, cpu_milli.bit_length()] += weight * (gpus or 1)
+    return demand

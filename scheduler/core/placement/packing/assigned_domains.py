@@ -1,0 +1,150 @@
+"""Resolves and validates domains that another program, such as Kueue, has assigned to a role's pods.
+
+Muster then chooses only the nodes inside those domains, and the devices. The gang's own constraints (levels, segments
+and spread) still apply, so an assignment that violates them is rejected.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import gangs, reasons
+from scheduler.core.model.causes import Cause
+from scheduler.core.placement.feasibility import domain_capacity, node_capacity, refusals
+from scheduler.core.snapshot import demands, snapshots, topologies, trees
+
+Ints = NDArray[np.int64]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Places:
+    """A role's preassigned domains as tree vertices, with the number of pods in each.
+
+    Attributes
+    ----------
+    nodes : ndarray of int64 or None
+        The node rows in rank order, if the domains are all distinct nodes.
+    """
+
+    vertices: tuple[int, ...]
+    counts: tuple[int, ...]
+    nodes: Ints | None
+
+
+def places(fabric_tree: trees.CompiledTree, role: gangs.Role, within: int) -> Places | str:
+    """Resolve a role's preassigned domains, or return the name of the first that is missing or outside `within`."""
+    numbers = vertices(fabric_tree)
+    rows = []
+    for place in role.places:
+        vertex = inside(fabric_tree, numbers.get(place.domain, -1), within)
+        if vertex < 0:
+            return place.domain
+        rows.append(vertex)
+    nodes = domain_capacity.family(fabric_tree).node[rows]
+    single = bool((nodes >= 0).all()) and len(set(rows)) == len(rows)
+    return Places(tuple(rows), tuple(place.count for place in role.places), nodes if single else None)
+
+
+def inside(fabric_tree: trees.CompiledTree, vertex: int, within: int) -> int:
+    """Return the inner of two nested domains, or -1 if they are disjoint or `vertex` is negative."""
+    if vertex < 0:
+        return -1
+    if within <= vertex < fabric_tree.end[within]:
+        return vertex
+    return within if vertex <= within < fabric_tree.end[vertex] else -1
+
+
+vertices = trees.vertices
+
+
+def short(snapshot: snapshots.Snapshot, pod: demands.Demand, where: Places) -> Ints:
+    """Return, for each preassigned node, how many of its assigned pods do not fit."""
+    assert where.nodes is not None
+    capacity = node_capacity.pods_that_fit(snapshot, pod)[where.nodes]
+    return np.asarray(np.maximum(np.array(where.counts, dtype=np.int64) - capacity, 0))
+
+
+def no_capacity(
+    snapshot: snapshots.Snapshot, gang: gangs.Gang, role: gangs.Role, pod: demands.Demand, vertex: int, need: int
+) -> reasons.Rejection:
+    """Return the rejection for a role whose `need` pods do not fit in its preassigned domain `vertex`."""
+    tree = snapshot.topology.tree
+    low, high = int(tree.first_node[vertex]), int(tree.last_node[vertex])
+    free = node_capacity.pods_that_fit(snapshot, pod, low, high)
+    level = int(tree.level[vertex])
+    limit = domain_capacity.Bounds(required=level)
+    blocked = refusals.role_block(snapshot, pod, limit, need, vertex)
+    if blocked is None:  # The domain has the capacity, so another constraint of the role must be the limit.
+        blocked = reasons.Rejection("", reasons.Reason.DOMAIN, missing=max(1, need - int(free.sum())))
+    assigned = Cause.of("Assigned", pods=int(need), role=role.name if len(gang.roles) > 1 else "")
+    there = replace(blocked, level=tree.levels[level] if level else "", nearest=tree.names[vertex])
+    return there.preceded_by(assigned).of(gang)
+
+
+def not_there(gang: gangs.Gang, name: str) -> reasons.Rejection:
+    """Return the rejection for a gang that is assigned to a domain which the cluster currently lacks."""
+    cause = Cause.of("AssignedDomainGone", domain=name)
+    return reasons.Rejection(gang.name, reasons.Reason.DOMAIN, nearest="", missing=gang.minimum, causes=(cause,))
+
+
+def broken(fleet: topologies.Topology, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> reasons.Rejection | None:
+    """Return a rejection if the grants violate the gang's required levels, segments or spread limits, otherwise None."""
+    everyone = np.array([grant.node for grant in grants], dtype=np.int64)
+    problem = _torn(fleet.tree, gang.constraint.required, everyone, len(everyone))
+    first, own = 0, dict[str, Ints]()
+    for role in gang.roles:
+        nodes = own[role.name] = everyone[first : first + role.count]
+        first += role.count
+        problem = problem or _torn(fleet.tree, role.constraint.required, nodes, max(1, len(nodes)))
+        for segment in role.segments:
+            torn = _torn(fleet.tree, segment.level, nodes, segment.size)
+            problem = problem or (torn and (reasons.Reason.SEGMENT, *torn[1:]))
+        for spread in spreads(role):
+            problem = problem or _crowded(fleet.tree, spread, nodes)
+    for group in gang.groups:
+        nodes = np.concatenate([own[role.name] for role in group])
+        required = domain_capacity.shared(fleet.tree, group).required
+        problem = problem or _torn(fleet.tree, required, nodes, max(1, len(nodes)))
+    if problem is None:
+        return None
+    reason, level, cause = problem
+    return reasons.Rejection(gang.name, reason, level, missing=1, causes=(cause,))
+
+
+def spreads(role: gangs.Role) -> list[gangs.Spread]:
+    """Return all of a role's limits on pods per domain: its spread constraint and the caps of its request."""
+    own = [role.spread] if role.spread else []
+    return own + [gangs.Spread(level, pods) for level, pods in role.request.caps]
+
+
+_Problem = tuple[reasons.Reason, str, Cause]
+
+
+def _torn(fabric_tree: trees.CompiledTree, level: str, nodes: Ints, size: int) -> _Problem | None:
+    """Return the violation if any run of `size` consecutive pods is not within one domain of `level`, otherwise None."""
+    index = fabric_tree.level_index(level) if level else None
+    if index is None:
+        return None
+    above = fabric_tree.ancestor[index][nodes]
+    for start in range(0, len(above), size):
+        group = above[start : start + size]
+        if (group != group[0]).any() or group[0] < 0:
+            names = sorted({fabric_tree.names[vertex] for vertex in group.tolist() if vertex >= 0})
+            return reasons.Reason.DOMAIN, level, Cause.of("AssignedApart", domains=tuple(names[:4]), level=level)
+    return None
+
+
+def _crowded(fabric_tree: trees.CompiledTree, spread: gangs.Spread, nodes: Ints) -> _Problem | None:
+    index = fabric_tree.level_index(spread.level)
+    if index is None or not len(nodes):
+        return None
+    vertex, counts = np.unique(fabric_tree.ancestor[index][nodes], return_counts=True)
+    worst = int(counts.argmax())
+    if counts[worst] <= spread.max_pods:
+        return None
+    cause = Cause.of(
+        "AssignedTooMany", pods=int(counts[worst]), domain=fabric_tree.names[vertex[worst]], most=spread.max_pods
+    )
+    return reasons.Reason.SPREAD, spread.level, cause

@@ -1,0 +1,116 @@
+"""A backtracking bin packer for pods of different sizes, for when placing role after role leaves unusable gaps."""
+
+import itertools
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+
+from scheduler.core.model import gangs, requests
+from scheduler.core.placement import alternatives, searches
+from scheduler.core.placement.feasibility import node_capacity, refusals
+
+PODS = 64
+"""The search is skipped for gangs with more pods than this."""
+
+STEPS = 10_000
+"""The maximum number of search steps per gang. The search blocks the control loop."""
+
+Counts = tuple[int, ...]
+"""The number of pods of each role."""
+
+Amounts = tuple[int, ...]
+"""GPUs, CPU, memory and pod slots."""
+
+
+def ways(search: searches.Search, gang: gangs.Gang) -> Iterator[gangs.Gang]:
+    """Yield copies of the gang at its minimum size, with each pod preassigned to a node by bin packing.
+
+    Only GPUs, CPU, memory and pod slots are packed. The engine checks everything else.
+    """
+    counts = tuple(refusals.smallest(gang))
+    if sum(counts) > PODS or gang.groups or alternatives.exist(gang) or not all(map(_is_plain, gang.roles)):
+        return
+    snapshot, tree = search.snapshot, search.tree
+    wanted = [search.score.demand(role.request) for role in gang.roles]
+    most = np.array([node_capacity.pods_that_fit(snapshot, pod) for pod in wanted]).T
+    gpus = np.bitwise_count(snapshot.free_mask & np.bitwise_or.reduce([pod.eligible for pod in wanted]))
+    free = np.array([gpus, snapshot.cpu_free, snapshot.memory_free, snapshot.pods_free], dtype=np.int64).T
+    packer = _Packer([(pod.gpus, pod.cpu_milli, pod.memory_mib, 1) for pod in wanted])
+    for domain in tree.domains_at(tree.level_index(gang.constraint.required) or 0):
+        rows = np.arange(tree.first_node[domain], tree.last_node[domain])
+        rows = rows[most[rows].any(axis=1)]
+        rows = rows[np.argsort(-free[rows, 0], kind="stable")][: PODS * 2]
+        fillings = packer.pack([(tuple(most[row].tolist()), tuple(free[row].tolist())) for row in rows], counts)
+        if fillings is not None:
+            yield _bound(gang, [snapshot.topology.nodes[row].name for row in rows], fillings)
+        if packer.steps <= 0:
+            return
+
+
+def _is_plain(role: gangs.Role) -> bool:
+    """Return whether a role requests whole GPUs and has no constraint on the relative placement of its pods."""
+    rules = role.constraint.required, role.segment, role.spread, role.places, role.followers, role.request.caps
+    return role.request.kind is requests.RequestKind.WHOLE and not any(rules)
+
+
+def _bound(gang: gangs.Gang, nodes: Sequence[str], fillings: Sequence[Counts]) -> gangs.Gang:
+    roles = []
+    for row, role in enumerate(gang.roles):
+        places = tuple(gangs.Place(node, pods[row]) for node, pods in zip(nodes, fillings, strict=False) if pods[row])
+        if places:
+            roles.append(replace(role, count=sum(place.count for place in places), places=places))
+    return replace(gang, roles=tuple(roles), min_member=0)
+
+
+@dataclass(slots=True, eq=False)
+class _Packer:
+    """A bin packer that tries every maximal filling of each node in turn, and backtracks on failure."""
+
+    sizes: Sequence[Amounts]
+    steps: int = STEPS
+    _failed: set[tuple[int, Counts]] = field(default_factory=set)
+
+    def pack(self, nodes: Sequence[tuple[Counts, Amounts]], pods: Counts) -> list[Counts] | None:
+        """Return the pod counts per role for a prefix of `nodes` that holds all `pods`, or None if no packing is found.
+
+        Each node is given as its maximum pod count per role and its free resources.
+        """
+        self._failed = set()
+        later = list(itertools.accumulate(reversed([free[0] for _, free in nodes]), initial=0))[::-1]
+
+        def rest(first: int, left: Counts) -> list[Counts] | None:
+            if not any(left):
+                return []
+            gpus = sum(count * size[0] for count, size in zip(left, self.sizes, strict=True))
+            if first == len(nodes) or gpus > later[first] or (first, left) in self._failed:
+                return None
+            most, free = nodes[first]
+            for filling in self._fillings(tuple(map(min, most, left)), free, ()):
+                others = rest(first + 1, tuple(had - now for had, now in zip(left, filling, strict=True)))
+                if others is not None:
+                    return [filling, *others]
+            self._failed.add((first, left))
+            return None
+
+        return rest(0, pods)
+
+    def _fillings(self, most: Counts, free: Amounts, begun: Counts) -> Iterator[Counts]:
+        """Yield every maximal filling of a node that extends `begun`, the pod counts of the first roles, within `free`."""
+        self.steps -= 1
+        if self.steps <= 0:
+            return
+        if len(begun) == len(most):
+            if not any(
+                has < may and _times(size, free) for has, may, size in zip(begun, most, self.sizes, strict=True)
+            ):
+                yield begun
+            return
+        size = self.sizes[len(begun)]
+        for count in range(min(most[len(begun)], _times(size, free)), -1, -1):
+            left = tuple(has - count * each for has, each in zip(free, size, strict=True))
+            yield from self._fillings(most, left, (*begun, count))
+
+
+def _times(size: Amounts, free: Amounts) -> int:
+    return max(0, min(has // each for has, each in zip(free, size, strict=True) if each))

@@ -1,0 +1,264 @@
+"""Computes the opportunity cost of a gang's placement, the integer that the default domain rule minimises.
+
+`score.opportunity` prices standalone pods. A gang also fragments nodes, racks and blocks that other gangs need, spans
+several domains, and may get less than the best bandwidth. This module prices those effects in milli-GPUs.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import requests
+from scheduler.core.model.nodes import Links
+from scheduler.core.placement import bandwidths, placements, scoring_policies, searches, slowdowns
+from scheduler.core.placement.packing import packs
+from scheduler.core.snapshot import demands, fleet_caches, snapshots, topologies
+
+Ints = NDArray[np.int64]
+
+TERMS = ("bandwidth", "nodes", "domains", "span")
+"""Terms of the price, integers in milli-GPU; the policy's weight of the same name multiplies each."""
+
+LOST_TIME_SCALE = 2.5
+"""Turns the weight `bandwidth` into that of lost run time. By default, a wasted GPU then costs one GPU."""
+
+
+@dataclass(frozen=True, slots=True)
+class Price:
+    """The cost of one distribution of pods over nodes: weighted total, components, and predicted bandwidth in MB/s."""
+
+    total: int
+    terms: placements.Terms
+    bandwidth_mb_s: int
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class FreePrices:
+    """Tables of the value that free GPUs and empty nodes have for later gangs, for one topology.
+
+    Attributes
+    ----------
+    node : ndarray of int64, shape (17, 17)
+        ``[GPUs of the node, free GPUs] -> milli-GPU``.
+    domain : ndarray of int64
+        ``[start[vertex] + untouched nodes] -> milli-GPU``, flat; equal domains share their part.
+    start : ndarray of int64, shape (V,)
+    between : tuple of int
+        Levels strictly between the root and the nodes.
+    """
+
+    node: Ints
+    domain: Ints
+    start: Ints
+    between: tuple[int, ...]
+
+
+@lru_cache(maxsize=4096)
+def buddy(size: int, unit: int) -> Ints:
+    """Tabulate the value to later gangs of having 0..`size` free pieces (GPUs or nodes) in a domain of `size` pieces.
+
+    Parameters
+    ----------
+    unit : int
+        Milli-GPUs per piece.
+
+    Returns
+    -------
+    ndarray of int64, shape (size + 1,)
+        The milli-GPUs that requests of s pieces could use, ``unit * s * (free // s)``, averaged over the powers of two
+        s up to `size`. An empty domain is worth about its capacity, an odd piece is worth little, and the first piece
+        taken from an empty domain costs most.
+    """
+    free = np.arange(size + 1, dtype=np.int64)
+    steps = 1 << np.arange(max(size, 1).bit_length(), dtype=np.int64)
+    usable = (steps[:, None] * (free // steps[:, None])).sum(axis=0)
+    worth_of = np.asarray(unit * usable // len(steps))
+    worth_of.setflags(write=False)  # Most domains share the same cached table.
+    return worth_of
+
+
+@lru_cache(maxsize=16)
+def worth(fleet: topologies.Topology) -> FreePrices:
+    """Return the cached tables that value the free GPUs of each node and the empty nodes of each domain."""
+    node = np.zeros((fleet.width + 1, fleet.width + 1), dtype=np.int64)
+    for gpus in range(1, fleet.width + 1):
+        node[gpus, : gpus + 1] = buddy(gpus, 1000)
+    nodes = fleet.tree.sums((fleet.gpus > 0).astype(np.int64))
+    gpus_in = fleet.tree.sums(fleet.gpus.astype(np.int64))
+    units = 1000 * gpus_in // np.maximum(nodes, 1)
+    _, firsts, table_of = np.unique(nodes * (units.max() + 1) + units, return_index=True, return_inverse=True)
+    tables = [buddy(int(nodes[vertex]), int(units[vertex])) for vertex in firsts]
+    start = np.cumsum([0, *(len(table) for table in tables[:-1])], dtype=np.int64)[table_of]
+    return FreePrices(node, np.concatenate(tables), start, tuple(range(1, len(fleet.tree.levels) - 1)))
+
+
+def prices(
+    snapshot: snapshots.Snapshot,
+    pod: demands.Demand,
+    packs: Sequence[packs.Pack],
+    gangs: scoring_policies.GangScoring,
+    tiers: bandwidths.Tiers,
+) -> list[Price]:
+    """Score several candidate distributions ("packs") of one role's pods over nodes. A lower price is better.
+
+    Notes
+    -----
+    The terms, all milli-GPU, summed over the nodes and domains that the pack touches:
+
+    * ``bandwidth``: GPUs of the pack times the per mille by which its predicted bandwidth falls short of
+      `best_possible`. Leaving an NVLink domain is left to `with_crossings`.
+    * ``nodes``: loss of `FreePrices.node`, from the free GPUs before to those after.
+    * ``domains``: for every domain strictly between root and node, loss of `FreePrices.domain`, from its untouched
+      nodes
+      before to those after.
+    * ``span``: 1000 for each node and for each domain strictly between root and node.
+
+    The price is the sum of weight times term, without any rounding. Shares and partitions have only ``span``.
+    """
+    fleet = snapshot.topology
+    nodes, pods, starts = _flat(packs)
+    whole = pod.kind is requests.RequestKind.WHOLE
+    gpus = pods * (pod.gpus if whole else 0)
+    eligible = pod.eligible if whole else np.zeros_like(pod.eligible)
+    masks = bandwidths.unions(snapshot, gangs.devices, eligible, nodes, gpus)
+    speed = bandwidths.predict(fleet, gangs.devices, tiers, nodes, masks, starts, joined=True)
+    total = np.add.reduceat(gpus, starts)
+    terms = np.zeros((len(TERMS), len(packs)), dtype=np.int64)
+    unknown = np.logical_or.reduceat(bandwidths.unknown_links(fleet)[nodes], starts)
+    terms[0] = total * _shortfall(fleet, pod, gangs.devices, int(total[0]), speed, unknown)
+    speed = np.where(unknown, 0, speed)
+    terms[1:3] = _losses(snapshot, nodes, gpus, starts)
+    terms[3] = 1000 * _span(fleet, nodes, starts)
+    weights = scoring_policies.gang_weights(gangs)
+    totals = np.array([weights[name] for name in TERMS], dtype=np.int64) @ terms
+    columns = zip(totals.tolist(), terms.T.tolist(), speed.tolist(), strict=True)
+    return [Price(cost, tuple(zip(TERMS, column, strict=True)), mb_s) for cost, column, mb_s in columns]
+
+
+def with_crossings(search: searches.Search, pod: demands.Demand, candidates: Sequence[packs.Pack]) -> list[Price]:
+    """Return `prices` with the term ``crossing``: the pack's GPUs times its `slowdowns`."""
+    fleet, spec = search.score.topology, search.score.policy.spec
+    stated = spec.run_time.crossings
+    priced = prices(search.snapshot, pod, candidates, spec.gangs, slowdowns.unpriced_tiers(fleet, stated, search.tiers))
+    if not (search.communicates and pod.kind is requests.RequestKind.WHOLE and slowdowns.is_any(fleet, stated)):
+        return priced
+    nodes, pods, starts = _flat(candidates)
+    lost = np.add.reduceat(pods, starts) * pod.gpus * slowdowns.of_packs(fleet, stated, nodes, starts)
+    weight = [lost_time_weight(spec.gangs)]
+    return [with_terms(price, (("crossing", own),), weight) for price, own in zip(priced, lost.tolist(), strict=True)]
+
+
+def lost_time_weight(gangs: scoring_policies.GangScoring) -> int:
+    return round(LOST_TIME_SCALE * scoring_policies.gang_weights(gangs).get("bandwidth", 0))
+
+
+def with_terms(price: Price, more: placements.Terms, weights: Sequence[int]) -> Price:
+    """Return a placement's cost with the weighted components in `more` added. Zero components are not listed."""
+    extra = sum(weight * term for weight, (_, term) in zip(weights, more, strict=True))
+    named = tuple((name, term) for name, term in more if term)
+    return Price(price.total + extra, price.terms + named, price.bandwidth_mb_s)
+
+
+def _flat(packs: Sequence[packs.Pack]) -> tuple[Ints, Ints, Ints]:
+    """Concatenate the packs into arrays of nodes and pod counts, and return those with each pack's start offset.
+
+    A pack is a candidate distribution of the pods of one role over nodes.
+    """
+    nodes = np.concatenate([p.nodes for p in packs]).astype(np.int64)
+    pods = np.concatenate([p.pods for p in packs]).astype(np.int64)
+    starts = np.cumsum([0, *(len(p.nodes) for p in packs[:-1])], dtype=np.int64)
+    return nodes, pods, starts
+
+
+def _shortfall(
+    fleet: topologies.Topology,
+    pod: demands.Demand,
+    rule: scoring_policies.DeviceRule,
+    gpus: int,
+    speed: Ints,
+    unknown: NDArray[np.bool_],
+) -> Ints:
+    """Return how far each bandwidth in `speed` is below the cluster's best, in thousandths.
+
+    Entries marked `unknown` are compared only with nodes whose links are unknown too.
+    """
+    models = pod.request.gpu_models
+    best = np.where(unknown, best_possible(fleet, models, rule, gpus, True), best_possible(fleet, models, rule, gpus))
+    return np.where(best > 0, np.clip(1000 - 1000 * speed // np.maximum(best, 1), 0, 1000), 0)
+
+
+@fleet_caches.per_fleet(4096)
+def best_possible(
+    fleet: topologies.Topology,
+    models: tuple[str, ...],
+    rule: scoring_policies.DeviceRule,
+    gpus: int,
+    unknown: bool = False,
+) -> int:
+    """Return an upper bound in MB/s on the bandwidth of `gpus` GPUs in the empty cluster, or 0 for fewer than two.
+
+    It is the best of a single node, a multi-node NVLink fabric, and a whole node's NICs without oversubscription. If
+    `unknown` is set, only nodes with unknown links count, and otherwise only the others.
+    """
+    table = bandwidths.rates(fleet, rule)
+    best = 0
+    fabric_gpus = np.bincount(table.fabric[table.fabric >= 0], fleet.gpus[table.fabric >= 0]).astype(np.int64)
+    fabrics = set(np.flatnonzero(fabric_gpus >= gpus).tolist())
+    for row, shape in enumerate(fleet.shapes):
+        names = {gpu.model.name for gpu in shape.machine.gpus}
+        if gpus < 2 or not names or (models and not names & set(models)):
+            continue
+        if (shape.machine.links is Links.UNKNOWN) != unknown:
+            continue
+        alone = int(shape.peak_table[gpus, -1]) if gpus <= shape.gpus else 0
+        linked = bool(fabrics & set(table.fabric[fleet.shape == row].tolist()))
+        outward = bandwidths.outward(shape, (1 << shape.gpus) - 1)
+        best = max(best, alone, int(table.link[row]) if linked else 0, outward)
+    return best
+
+
+def _losses(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, starts: Ints) -> Ints:
+    """Return each pack's fragmentation cost in milli-GPUs: row 0 for its nodes, and row 1 for the domains above them.
+
+    A pack is a candidate distribution of the pods of one role over nodes.
+    """
+    fleet = snapshot.topology
+    value = worth(fleet)
+    size = fleet.gpus[nodes]
+    free = np.bitwise_count(snapshot.free_mask[nodes]).astype(np.int64)
+    losses = np.zeros((2, len(starts)), dtype=np.int64)
+    losses[0] = np.add.reduceat(value.node[size, free] - value.node[size, free - gpus], starts)
+    opened = ((free == size) & (gpus > 0)).astype(np.int64)
+    intact = fleet.tree.sums(packs.untouched(fleet, snapshot).astype(np.int64))
+    for level in value.between:
+        vertex, run, owner = _runs(fleet, level, nodes, starts)
+        broken = np.add.reduceat(opened, run) * (vertex >= 0)
+        before = value.start[vertex] + intact[vertex]
+        np.add.at(losses[1], owner, value.domain[before] - value.domain[before - broken])
+    return losses
+
+
+def _span(fleet: topologies.Topology, nodes: Ints, starts: Ints) -> Ints:
+    """Count the nodes plus the intermediate domains, such as racks, that each candidate placement uses."""
+    span = np.diff(np.append(starts, len(nodes)))
+    for level in worth(fleet).between:
+        vertex, _, owner = _runs(fleet, level, nodes, starts)
+        np.add.at(span, owner, (vertex >= 0).astype(np.int64))
+    return span
+
+
+def _runs(fleet: topologies.Topology, level: int, nodes: Ints, starts: Ints) -> tuple[Ints, Ints, Ints]:
+    """Group the nodes of each pack by their domain at `level`; return each group's domain, first index and pack.
+
+    A pack is a candidate distribution of the pods of one role over nodes. Nodes ascend inside a pack and the nodes of a
+    domain are an interval, so every domain is one run.
+    """
+    above = fleet.tree.ancestor[level][nodes].astype(np.int64)
+    first = np.ones(len(nodes), dtype=np.bool_)
+    first[1:] = above[1:] != above[:-1]
+    first[starts] = True
+    run = np.flatnonzero(first)
+    return above[run], run, np.searchsorted(starts, run, side="right") - 1

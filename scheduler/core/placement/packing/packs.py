@@ -1,0 +1,192 @@
+"""Distributes one role's pods over the nodes of a domain, from the top of the tree down.
+
+Every function is greedy, with a total order and integer arithmetic, so that the simulator's compiled kernel can
+reproduce it. Ranks are assigned afterwards by node number, which is depth-first order, so consecutive ranks stay close
+regardless of the order in which nodes were picked.
+"""
+
+import bisect
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Literal
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.placement.feasibility import domain_capacity
+from scheduler.core.snapshot import snapshots, topologies, trees
+
+Ints = NDArray[np.int64]
+
+Manner = Literal["fewest", "even", "fullest", "in-order"]
+"""A strategy for distributing a domain's pods over its children. See `fill`."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Pack:
+    """Pods of one role per node.
+
+    Attributes
+    ----------
+    domain : int
+        Vertex that was filled.
+    nodes : ndarray of int64
+        Ascending, without duplicates: the rank order.
+    pods : ndarray of int64
+        At least one on each.
+    """
+
+    domain: int
+    nodes: Ints
+    pods: Ints
+
+
+def fill(
+    fabric_tree: trees.CompiledTree, held: domain_capacity.Capacity, domain: int, need: int, manner: Manner, dear: Ints
+) -> Pack:
+    """Distribute `need` pods over the nodes of a domain.
+
+    Parameters
+    ----------
+    need : int
+        At most ``held.whole[domain]``.
+    manner : {"fewest", "even", "fullest", "in-order"}
+        * ``fewest`` uses as few children of each domain as possible. See `fewest`.
+        * ``even`` is like ``fewest``, but gives the chosen nodes of a domain equal numbers of pods.
+        * ``fullest`` is like ``fewest`` above the nodes, and fills the nodes with the lowest `dear` first.
+        * ``in-order`` fills the children in preorder.
+    dear : ndarray of int64, shape (V,)
+        Breaks ties between domains of equal capacity, lowest first. Remaining ties go by preorder.
+
+    Notes
+    -----
+    A domain that gets exactly its capacity is filled without descending into it. That holds for nearly all racks of a
+    large gang, so only the last rack takes time.
+    """
+    family = domain_capacity.family(fabric_tree)
+    first, last = int(fabric_tree.first_node[domain]), int(fabric_tree.last_node[domain])
+    counts = np.zeros(last - first, dtype=np.int64)
+    unit = held.bounds.unit(len(fabric_tree.levels) - 1)
+    pending = [(domain, need)]
+    while pending:
+        vertex, wanted = pending.pop()
+        low, high = int(fabric_tree.first_node[vertex]), int(fabric_tree.last_node[vertex])
+        if wanted == held.before[high] - held.before[low]:
+            counts[low - first : high - first] = held.pods[low:high]
+        elif high - low == 1:
+            counts[low - first] = wanted
+        else:
+            rows, leaves = family.rows[vertex], family.above_nodes[vertex]
+            shares = deal(held.per_domain[rows], wanted, manner if leaves else _above(manner), dear[rows], unit)
+            if leaves:
+                counts[low - first : high - first] = shares
+            else:
+                chosen = np.flatnonzero(shares)
+                pending += zip(rows[chosen].tolist(), shares[chosen].tolist(), strict=True)
+    nodes = np.flatnonzero(counts)
+    return Pack(domain, nodes + first, counts[nodes])
+
+
+def deal(capacity: Ints, need: int, manner: Manner, dear: Ints, unit: int = 1) -> Ints:
+    """Return how many of `need` pods each of several domains gets.
+
+    Parameters
+    ----------
+    capacity, dear : ndarray of int64, shape (D,)
+    unit : int
+        Shares of ``even`` are multiples of it.
+    """
+    match manner:
+        case "fewest" | "even":
+            chosen = fewest(capacity, need, dear)
+            return (
+                _even(capacity, need, chosen, unit) if manner == "even" else _fill_all_but_first(capacity, need, chosen)
+            )
+        case "fullest":
+            return _in_turn(capacity, need, np.lexsort((dear,)))
+        case "in-order":
+            return _in_turn(capacity, need, np.arange(len(capacity)))
+
+
+def fewest(capacity: Ints, need: int, dear: Ints) -> list[int]:
+    """Return the indices of the fewest domains that fit `need` pods with little spare capacity, largest first.
+
+    Notes
+    -----
+    1. Sort the domains by descending capacity, then by `dear`, then by position. Take the shortest prefix that fits the
+       pods.
+    2. Visit the chosen domains largest first, and equal ones last first. Swap each for the smallest unchosen domain
+       with which the pods still fit, if that is smaller. Ties go by the order of step 1.
+
+    If one domain suffices, this is best fit.
+    """
+    order = np.lexsort((dear, -capacity))
+    sizes = capacity[order]
+    count = int(np.searchsorted(np.cumsum(sizes), need)) + 1
+    chosen: list[int] = order[:count].tolist()
+    spare = int(sizes[:count].sum()) - need
+    if not spare:
+        return chosen
+    outside: list[int] = order[count:].tolist()
+    falling: list[int] = (-sizes[count:]).tolist()
+    for turn in sorted(range(count), key=lambda i: (-int(sizes[i]), -i)):
+        own = int(sizes[turn])
+        stop = bisect.bisect_right(falling, -max(own - spare, 1))
+        if not stop or -falling[stop - 1] >= own:
+            continue
+        swap = bisect.bisect_left(falling, falling[stop - 1])
+        spare -= own + falling.pop(swap)
+        chosen[turn] = outside.pop(swap)
+        if not spare:
+            break
+    return sorted(chosen, key=lambda i: (-int(capacity[i]), int(dear[i]), i))
+
+
+def _fill_all_but_first(capacity: Ints, need: int, chosen: Sequence[int]) -> Ints:
+    """Return pod counts that fill all chosen domains but the first, which keeps all spare capacity in one piece."""
+    shares = np.zeros_like(capacity)
+    rest = list(chosen[1:])
+    shares[rest] = capacity[rest]
+    shares[chosen[0]] = need - int(shares.sum())
+    return shares
+
+
+def _even(capacity: Ints, need: int, chosen: Sequence[int], unit: int) -> Ints:
+    """Split `need` pods as evenly as capacities allow, in multiples of `unit`. Larger domains get the remainder."""
+    shares = np.zeros_like(capacity)
+    left = need // unit
+    for turn, vertex in enumerate(reversed(chosen)):
+        share = min(int(capacity[vertex]) // unit, left // (len(chosen) - turn))
+        shares[vertex] = share * unit
+        left -= share
+    return shares
+
+
+def _in_turn(capacity: Ints, need: int, order: NDArray[np.intp]) -> Ints:
+    """Return the pod count of each domain when they are filled in `order` until `need` pods are placed."""
+    shares = np.zeros_like(capacity)
+    total = np.cumsum(capacity[order])
+    shares[order] = np.clip(need - (total - capacity[order]), 0, capacity[order])
+    return shares
+
+
+def _above(manner: Manner) -> Manner:
+    """Return the packing strategy that `manner` implies for dividing pods among racks or other domains above the nodes."""
+    return "in-order" if manner == "in-order" else "fewest"
+
+
+def dearness(snapshot: snapshots.Snapshot) -> Ints:
+    """Return a tie-breaking key per domain, shape (V,), that sorts partly used domains before empty ones.
+
+    The key is the number of entirely free GPUs for a node, and the number of entirely free nodes for a larger domain.
+    """
+    fleet = snapshot.topology
+    free = np.bitwise_count(snapshot.free_mask).astype(np.int64)
+    dear = fleet.tree.sums(untouched(fleet, snapshot).astype(np.int64))
+    dear[fleet.tree.vertex] = free
+    return dear
+
+
+def untouched(fleet: topologies.Topology, snapshot: snapshots.Snapshot) -> NDArray[np.bool_]:
+    """Return which nodes have GPUs and all of them free."""
+    return np.asarray((snapshot.free_mask == fleet.all_gpus) & (fleet.gpus > 0))

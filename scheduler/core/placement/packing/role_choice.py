@@ -1,0 +1,169 @@
+"""Chooses nodes and devices for one role by the policy's domain rule, and combines roles into a `Placement`."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from scheduler.core.model import gangs
+from scheduler.core.placement import bandwidths, device_choice, placements, scorings, searches, slowdowns
+from scheduler.core.placement.feasibility import domain_capacity, node_capacity
+from scheduler.core.placement.packing import default_rule, kueue_rules, packs
+from scheduler.core.snapshot import demands, snapshots, topologies
+
+RUNNERS_UP = 3
+"""How many runner-up domains or nodes a placement lists."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Chosen:
+    """The nodes and devices chosen for one role, with the score terms and the candidates that lost."""
+
+    pack: packs.Pack
+    grants: tuple[snapshots.Grant, ...] = ()
+    terms: placements.Terms = ()
+    others: tuple[default_rule.Scored, ...] = ()
+
+
+def capacity(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, limit: domain_capacity.Bounds
+) -> domain_capacity.Capacity:
+    """Return how many pods of a role every node and domain can take now."""
+    return domain_capacity.capacity(snapshot.topology.tree, node_capacity.pods_that_fit(snapshot, pod), limit)
+
+
+def capacity_within(
+    search: searches.Search, pod: demands.Demand, limit: domain_capacity.Bounds
+) -> domain_capacity.Capacity:
+    """Return how many pods of a role the nodes of the search's domain, and the domains in it, can take now."""
+    low, high = search.interval
+    counts = np.zeros(len(search.snapshot.up), dtype=np.int32)
+    counts[low:high] = node_capacity.pods_that_fit(search.snapshot, pod, low, high)
+    return domain_capacity.capacity(search.tree, counts, limit)
+
+
+def choose(search: searches.Search, pod: demands.Demand, held: domain_capacity.Capacity, need: int) -> Chosen | None:
+    """Choose nodes for `need` pods of one role, with the packing algorithm that the ScoringPolicy selects.
+
+    Returns
+    -------
+    Chosen or None
+        None exactly when ``held`` has no domain for them.
+    """
+    rule = search.score.policy.spec.gangs.domains
+    pack: packs.Pack | None
+    match rule:
+        case "opportunity-cost":
+            ranked = default_rule.ranked(search, pod, held, need)
+            return Chosen(ranked[0].pack, (), ranked[0].price.terms, tuple(ranked[1:])) if ranked else None
+        case "tas-best-fit" | "tas-least-free":
+            pack = kueue_rules.choose(search.tree, held, need, rule == "tas-least-free", search.within)
+        case "first-fit":
+            pack = _first_fit(search, held, need)
+    return None if pack is None else Chosen(pack)
+
+
+def _first_fit(search: searches.Search, held: domain_capacity.Capacity, need: int) -> packs.Pack | None:
+    """Fill the nodes in their order inside the first domain of the required level that holds all pods."""
+    fabric_tree, within = search.tree, search.within
+    end = int(fabric_tree.end[within])
+    level = max(held.bounds.required, int(fabric_tree.level[within]))
+    able = np.flatnonzero((held.whole[within:end] >= need) & (fabric_tree.level[within:end] == level))
+    if not len(able):
+        return None
+    return packs.fill(fabric_tree, held, int(able[0]) + within, need, "in-order", np.zeros_like(held.per_domain))
+
+
+def with_grants(search: searches.Search, pod: demands.Demand, chosen: Chosen) -> Chosen:
+    """Choose devices on the nodes of `chosen`, and return a copy that includes their grants."""
+    return replace(chosen, grants=grants(search.snapshot, pod, chosen.pack, search.score))
+
+
+def grants(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, chosen: packs.Pack, score: scorings.Scoring
+) -> tuple[snapshots.Grant, ...]:
+    """Choose devices for one role's pods on their chosen nodes, and return each pod's allocation in rank order."""
+    rules = score.policy.spec.gangs
+    nodes, pods = chosen.nodes, chosen.pods
+    if rules.domains in ("tas-best-fit", "tas-least-free"):
+        order = kueue_rules.ranks(snapshot.topology.tree, nodes)
+        nodes, pods = nodes[order], pods[order]
+    return device_choice.grants_of_role(snapshot, pod, nodes.tolist(), pods.tolist(), rules.devices)
+
+
+def answer(
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    chosen: Sequence[Chosen],
+    score: scorings.Scoring,
+    tiers: bandwidths.Tiers,
+) -> placements.Placement:
+    """Combine the roles' choices into the gang's `Placement`, with its common domain, bandwidth and score terms."""
+    fleet = snapshot.topology
+    grants = tuple(grant for role in chosen for grant in role.grants)
+    nodes = [grant.node for grant in grants]
+    domain = domain_capacity.common(fleet.tree, min(nodes), max(nodes))
+    return placements.Placement(
+        gang=gang,
+        grants=grants,
+        domain=fleet.tree.names[domain],
+        level=fleet.tree.levels[int(fleet.tree.level[domain])],
+        bandwidth_mb_s=predict(fleet, grants, score, tiers),
+        terms=_sum_terms(chosen),
+        runners_up=_runners_up(fleet, chosen[0]),
+        links_assumed=bandwidths.are_assumed(fleet, grants),
+        crossing=slowdowns.of_gang(score, gang, grants),
+    )
+
+
+def _sum_terms(chosen: Sequence[Chosen]) -> placements.Terms:
+    """Add the score terms of all roles, by name."""
+    sums: dict[str, int] = {}
+    for role in chosen:
+        for name, value in role.terms:
+            sums[name] = sums.get(name, 0) + value
+    return tuple(sums.items())
+
+
+def predict(
+    fleet: topologies.Topology, grants: Sequence[snapshots.Grant], score: scorings.Scoring, tiers: bandwidths.Tiers
+) -> int:
+    """Predict the bandwidth of the collective over the whole GPUs of some grants, MB/s.
+
+    It is 0 with shares or partitions, and where the links of a node are unknown.
+    """
+    return min(link_bandwidth(fleet, grants, score, tiers), bandwidths.between_pods(fleet, grants))
+
+
+def link_bandwidth(
+    fleet: topologies.Topology,
+    grants: Sequence[snapshots.Grant],
+    score: scorings.Scoring,
+    tiers: bandwidths.Tiers,
+    joined: bool = False,
+) -> int:
+    """Return what `predict` would give if the pods on each node could use the links between their GPUs."""
+    if any(grant.mask and grant.milli != snapshots.FULL for grant in grants):
+        return 0
+    masks: dict[int, int] = {}
+    for grant in grants:
+        masks[grant.node] = masks.get(grant.node, 0) | grant.mask
+    nodes = np.array(sorted(masks), dtype=np.int64)
+    used = np.array([masks[node] for node in sorted(masks)], dtype=np.int64)
+    if bandwidths.unknown_links(fleet)[nodes[used > 0]].any():
+        return 0
+    start = np.zeros(1, dtype=np.int64)
+    return int(bandwidths.predict(fleet, score.policy.spec.gangs.devices, tiers, nodes, used, start, joined)[0])
+
+
+def _runners_up(fleet: topologies.Topology, chosen: Chosen) -> tuple[placements.Candidate, ...]:
+    """Return the best domains that were not chosen for a role, each with the score of its best candidate placement."""
+    best: dict[int, placements.Terms] = {}
+    for other in chosen.others:
+        if other.pack.domain != chosen.pack.domain:
+            best.setdefault(other.pack.domain, other.price.terms)
+    names, levels = fleet.tree.names, fleet.tree.levels
+    return tuple(
+        placements.Candidate(names[domain], levels[int(fleet.tree.level[domain])], terms)
+        for domain, terms in list(best.items())[:RUNNERS_UP]
+    )

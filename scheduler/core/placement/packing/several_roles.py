@@ -1,0 +1,256 @@
+"""Places a gang of several roles. The default domain rule compares a few placements by the price of the whole gang."""
+
+import itertools
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+import numpy as np
+
+from scheduler.core.model import gangs, requests
+from scheduler.core.placement import searches
+from scheduler.core.placement.feasibility import domain_capacity, refusals
+from scheduler.core.placement.packing import default_rule, model_prices, packs, role_choice, role_parts
+from scheduler.core.placement.packing.role_parts import ByRole, Part
+from scheduler.core.snapshot import bulk, topologies
+
+TRIES = 32
+"""The maximum number of domains to try for a multi-role gang. A single role always fits in the first candidate."""
+
+
+class _Candidate(NamedTuple):
+    """A placement of all roles, and the vertex of the domain in which it was found."""
+
+    domain: int
+    roles: ByRole
+
+
+def choose(search: searches.Search, gang: gangs.Gang, counts: Sequence[int]) -> list[role_choice.Chosen] | None:
+    """Choose nodes and devices for `counts` pods of each role, or return None. Roles without pods are left out."""
+    limit, parts = _limit(search, gang), role_parts.of_gang(search, gang, counts)
+    chosen = _cheapest(search, limit, parts, list(_of_gang(search, limit, parts)))
+    return None if chosen is None else [chosen[part.row] for part in parts]
+
+
+def fits(search: searches.Search, gang: gangs.Gang, counts: Sequence[int]) -> bool:
+    """Return whether `choose` finds a placement."""
+    return any(_of_gang(search, _limit(search, gang), role_parts.of_gang(search, gang, counts)))
+
+
+def _limit(search: searches.Search, gang: gangs.Gang) -> domain_capacity.Bounds:
+    return domain_capacity.bounds(search.tree, gang.constraint, gangs.Role("", 1, requests.PodRequest()))
+
+
+def _has_prices(search: searches.Search) -> bool:
+    return search.score.policy.spec.gangs.domains == "opportunity-cost"
+
+
+def _of_gang(search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part]) -> Iterator[_Candidate]:
+    """Yield placements with equal roles merged: at their smallest request, at their largest, and then not merged.
+
+    The first way excludes no node that a member could use. If it succeeds, the others are needed only if it is stricter,
+    or splits a role that prefers a domain of its own.
+    """
+    for _, members in itertools.groupby(_joined(parts), lambda part: part.unit):
+        group = list(members)
+        if len(group) > 1 and not _common_domains(search, _shared_limit(search, group), group):
+            return
+    if not _common_domains(search, limit, parts):
+        return
+    if _has_prices(search) and len(least := role_parts.merged(search, parts, min)) < len(parts):
+        found = None
+        for found in _candidates(search, limit, least):
+            yield found
+        if found and not any(part.is_stricter for part in least) and not _split_roles(search, parts, found):
+            return
+        most = role_parts.merged(search, parts, max)
+        if [part.pod.request for part in most] != [part.pod.request for part in least]:
+            yield from _candidates(search, limit, most)
+    yield from _candidates(search, limit, parts)
+
+
+def _candidates(search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part]) -> Iterator[_Candidate]:
+    """Yield placements: around the only part with GPUs, in the tightest domains, and in those of each GPU model."""
+    if not _has_prices(search):
+        yield from _in_tightest(search, limit, parts, 1)
+        return
+    main = [part for part in parts if part.pod.gpus] or parts
+    if len(main) == 1 and sum(part.unit == main[0].unit for part in parts) == 1:
+        if found := _around(search, limit, main[0], [part for part in parts if part is not main[0]]):
+            yield found
+        if len(parts) == 1 or (found and search.tree.level[found.domain] >= limit.preferred):
+            return
+    yield from _in_tightest(search, limit, parts, default_rule.BEAM)
+    if any(any(model_prices.weights(search, part.pod)) for part in main):
+        usable = np.all([part.pod.eligible for part in main], axis=0) * search.snapshot.topology.gpus.astype(np.int64)
+        for gpus in model_prices.alone(search.snapshot.topology, usable):
+            own = {part: replace(part, pod=replace(part.pod, eligible=part.pod.eligible * (gpus > 0))) for part in main}
+            yield from _in_tightest(search, limit, [own.get(part, part) for part in parts], default_rule.BEAM)
+
+
+def _around(
+    search: searches.Search, limit: domain_capacity.Bounds, main: Part, rest: Sequence[Part]
+) -> _Candidate | None:
+    """Place one part as if it were the whole gang, and the rest in the smallest domain around it that holds them."""
+    required, preferred = max(limit.required, main.limit.required), max(limit.preferred, main.limit.preferred)
+    chosen = role_parts.place(search, replace(main, limit=replace(main.limit, required=required, preferred=preferred)))
+    if chosen is None:
+        return None
+    domain = chosen[main.row].pack.domain
+    if not rest:
+        return _Candidate(domain, chosen)
+    beside = search.on(search.snapshot.copy())
+    bulk.take_all(beside.snapshot, [grant for role in chosen.values() for grant in role.grants])
+    while domain >= search.within and search.tree.level[domain] >= limit.required:
+        if others := _fill_domain(beside.inside(domain), rest):
+            return _Candidate(domain, chosen | others)
+        domain = int(search.tree.parent[domain])
+    return None
+
+
+def _in_tightest(
+    search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part], most: int
+) -> Iterator[_Candidate]:
+    """Yield placements in the first `most` domains of the finest level at which there is one."""
+    levels: list[int] = []
+    for domain in _common_domains(search, limit, parts)[:TRIES]:
+        if len(levels) == most or (levels and search.tree.level[domain] < levels[0]):
+            return
+        if chosen := _fill_domain(search.inside(domain), parts):
+            levels.append(search.tree.level[domain])
+            yield _Candidate(domain, chosen)
+
+
+def _cheapest(
+    search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part], found: Sequence[_Candidate]
+) -> ByRole | None:
+    """Return the first of the cheapest placements, among those that best meet the preferred levels.
+
+    Its first role carries the terms and the runners-up of the whole gang.
+    """
+    missed = [(search.tree.level[each.domain] < limit.preferred, _split_roles(search, parts, each)) for each in found]
+    found = [each for each, own in zip(found, missed, strict=True) if own == min(missed)]
+    whole = [part for part in parts if part.pod.kind is requests.RequestKind.WHOLE]
+    if not found or not whole or not _has_prices(search):
+        return found[0].roles if found else None
+    scored = [(_scored(search, whole, each), each.roles) for each in found]
+    (best, roles), *others = sorted(scored, key=lambda pair: pair[0].price.total)
+    lost = tuple(other for other, _ in others) or (roles[whole[0].row].others if _are_one(roles, whole) else ())
+    first = role_choice.Chosen(best.pack, roles[min(roles)].grants, best.price.terms, lost)
+    return {row: replace(role, terms=()) for row, role in roles.items()} | {min(roles): first}
+
+
+def _split_roles(search: searches.Search, parts: Sequence[Part], candidate: _Candidate) -> int:
+    """Count the roles that are not in one domain of the level that they prefer."""
+    split = 0
+    for part in parts:
+        nodes = [grant.node for grant in candidate.roles[part.row].grants]
+        split += int(
+            search.tree.level[domain_capacity.common(search.tree, min(nodes), max(nodes))] < part.limit.preferred
+        )
+    return split
+
+
+def _are_one(roles: ByRole, parts: Sequence[Part]) -> bool:
+    """Return whether the parts were placed as one, so that the runners-up of each are those of all."""
+    return len({roles[part.row].pack for part in parts}) == 1
+
+
+def _scored(search: searches.Search, parts: Sequence[Part], candidate: _Candidate) -> default_rule.Scored:
+    """Price the GPUs that some parts got, as if one role had requested exactly those."""
+    grants = [grant for part in parts for role in part.members or (part,) for grant in candidate.roles[role.row].grants]
+    masks = np.zeros_like(search.snapshot.free_mask)
+    np.bitwise_or.at(masks, [grant.node for grant in grants], np.array([grant.mask for grant in grants], masks.dtype))
+    nodes = np.flatnonzero(masks)
+    pack = packs.Pack(candidate.domain, nodes, np.bitwise_count(masks[nodes]).astype(np.int64))
+    return default_rule.by_price(search, replace(parts[0].pod, gpus=1, eligible=masks), [pack])[0]
+
+
+def _fill_domain(search: searches.Search, parts: Sequence[Part]) -> ByRole | None:
+    """Place the parts one by one in the searched domain, in the first order that succeeds, or return None."""
+    tries = (_fill_roles(search.on(search.snapshot.copy()), order) for order in _orders(search, parts))
+    return next(filter(None, tries), None)
+
+
+def _orders(search: searches.Search, parts: Sequence[Part]) -> Iterator[Sequence[Part]]:
+    """Yield the role orders to try: largest request first, the reverse, then fewest feasible nodes first.
+
+    The last order matters if some roles are limited to a few nodes, which the others would otherwise take. The roles of
+    a group stay adjacent.
+    """
+    hardest = _joined(sorted(parts, key=lambda part: (-part.pod.gpus, -part.pod.cpu_milli, part.row)))
+    yield hardest
+    yield hardest[::-1]
+    capacity = {part.row: role_choice.capacity_within(search, part.pod, part.limit).per_domain for part in parts}
+    scarcest = _joined(sorted(hardest, key=lambda part: int(np.count_nonzero(capacity[part.row]))))
+    if scarcest not in (hardest, hardest[::-1]):
+        yield scarcest
+
+
+def _joined(parts: Sequence[Part]) -> list[Part]:
+    """Reorder the roles so that roles which must share a domain directly follow the first of them."""
+    turns = {unit: turn for turn, unit in enumerate(dict.fromkeys(part.unit for part in parts))}
+    return sorted(parts, key=lambda part: turns[part.unit])
+
+
+def _fill_roles(search: searches.Search, order: Sequence[Part]) -> ByRole | None:
+    """Place the roles in the given order, allocating in `search.snapshot` along the way. Return None if one fails."""
+    chosen: ByRole = {}
+    for _, parts in itertools.groupby(order, lambda part: part.unit):
+        new = _fill_unit(search, list(parts))
+        if new is None:
+            return None
+        chosen |= new
+        if order[-1].row not in chosen:
+            for role in new.values():
+                bulk.take_all(search.snapshot, role.grants)
+    return chosen
+
+
+def _fill_unit(search: searches.Search, parts: Sequence[Part]) -> ByRole | None:
+    """Place one role in the searched domain, or several roles that must stay together in one domain inside it."""
+    if len(parts) == 1:
+        return role_parts.place(search, parts[0])
+    limit, parts = _shared_limit(search, parts), [replace(part, shared=None) for part in parts]
+    return _cheapest(search, limit, parts, list(_candidates(search, limit, parts)))
+
+
+def _shared_limit(search: searches.Search, group: Sequence[Part]) -> domain_capacity.Bounds:
+    """Return the topology bounds of a group of roles that must share a domain inside the searched domain."""
+    here = gangs.TopologyConstraint(search.tree.levels[search.tree.level[search.within]])
+    role = gangs.Role("", 1, requests.PodRequest(), here)
+    return domain_capacity.bounds(search.tree, group[0].shared or here, role)
+
+
+def _need_own_nodes(fleet: topologies.Topology, parts: Sequence[Part]) -> bool:
+    """Return whether every pod needs its own node, because no node has enough GPUs for any two of them."""
+    whole = (
+        part.pod.gpus * (part.pod.kind is requests.RequestKind.WHOLE)
+        for part in parts
+        for _ in range(min(part.count, 2))
+    )
+    return sum(sorted(whole)[:2]) > int(fleet.gpus.max(initial=0))
+
+
+def _common_domains(search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part]) -> list[int]:
+    """Return the domains that fit each role separately and the roles' total resources, in the order to try them."""
+    snapshot, fabric_tree, rule = search.snapshot, search.tree, search.score.policy.spec.gangs.domains
+    nodes = np.minimum(fabric_tree.first_node, len(snapshot.up) - 1)
+    able = (fabric_tree.level >= limit.required) & (fabric_tree.ancestor[limit.required][nodes] >= 0)
+    able[: search.within] = able[fabric_tree.end[search.within] :] = False
+    held = [role_choice.capacity(snapshot, part.pod, part.limit) for part in parts]
+    for part, capacity in zip(parts, held, strict=True):
+        able &= capacity.whole >= part.count
+    if _need_own_nodes(snapshot.topology, parts):  # Otherwise domains with scattered GPUs would exhaust `TRIES`.
+        usable = np.any([capacity.pods for capacity in held], axis=0).astype(np.int64)
+        able &= fabric_tree.sums(usable) >= sum(part.count for part in parts)
+    for _, _, free, need in refusals.sums(snapshot, [part.pod for part in parts], [part.count for part in parts]):
+        able &= free >= need
+    vertices = np.flatnonzero(able)
+    if rule == "first-fit":
+        return [int(vertex) for vertex in vertices[fabric_tree.level[vertices] == limit.required]]
+    if rule != "opportunity-cost":
+        level = max(limit.required, limit.preferred, 0)
+        vertices = vertices[fabric_tree.level[vertices] <= level]
+    keys = (vertices, held[0].whole[vertices], snapshot.free_in[vertices], -fabric_tree.level[vertices])
+    return [int(vertex) for vertex in vertices[np.lexsort(keys)]]

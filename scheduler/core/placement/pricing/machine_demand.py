@@ -1,0 +1,103 @@
+"""Estimates which machines the expected pods need, although they do not select them, so that other pods spare those.
+
+A pod of eight GPUs that accepts any model still needs a machine with eight GPUs, and runs well only on fast links. If
+only selectors counted, such machines would look plentiful, and small pods would fill them while other machines idle.
+"""
+
+from collections import Counter
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import devices, nodes, requests
+from scheduler.core.placement import bandwidths
+from scheduler.core.placement.pricing import targets
+from scheduler.core.snapshot import fabrics, topologies
+
+Ints = NDArray[np.int64]
+
+MAX_SPREAD = 500
+"""The most that size and links add to the pressure of one machine over another, in thousandths.
+
+Prices also hold in an idle cluster, so this must stay well below what a pod of several GPUs loses on PCIe.
+"""
+
+FABRIC_FACTOR = 2
+"""How much more a multi-node NVLink fabric draws of the pods that fill its nodes, as those of gangs do."""
+
+
+def combined(required: Ints, unselected: Ints | int) -> Ints:
+    """Add the result of `for_size_and_links` to the demand that requires each node.
+
+    Beyond `MAX_SPREAD` both parts are scaled down alike, which keeps the order of the machines.
+    """
+    return (required + unselected) * MAX_SPREAD // int(np.max(unselected, initial=MAX_SPREAD))
+
+
+def blocked_by_one_gpu(fleet: topologies.Topology, unselected: Ints | int) -> Ints:
+    """Return the pressure that a pod of one GPU pays beyond `combined`: that of the node's other GPUs.
+
+    It keeps the node from a pod that needs all of it, and loses nothing on slow links. At the pressure of a single GPU,
+    it would rather fill a gap on a machine with NVLink than open an empty PCIe machine, which large pods should avoid.
+    """
+    return combined(np.zeros(len(fleet.nodes), dtype=np.int64), unselected) * np.maximum(fleet.gpus - 1, 0)
+
+
+def for_partitions(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
+    """Return the demand of MIG pods for the nodes that have a GPU in MIG mode, in thousandths of their capacity.
+
+    A partition counts as a GPU, because it cannot start on one that another pod uses whole.
+    """
+    partitions = sum(item.count * item.pod.gpus for item in wanted.items if item.pod.mig) * devices.WHOLE_GPU_MILLI
+    able = np.array([any(gpu.mig_enabled for gpu in shape.machine.gpus) for shape in fleet.shapes], dtype=np.int64)
+    capacity = int(able[fleet.shape] @ fleet.gpus)
+    if not partitions or capacity in (0, fleet.total_gpus):
+        return np.zeros(len(fleet.nodes), dtype=np.int64)
+    total = partitions + sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
+    return able[fleet.shape] * min(MAX_SPREAD, 1000 * partitions * fleet.total_gpus // (total * capacity))
+
+
+def for_size_and_links(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
+    """Return the demand that each node's size and links draw, in thousandths of its capacity above the least of any node.
+
+    Pods of several GPUs are divided among the machines that are large enough, in proportion to how fast each is as a
+    whole. Nodes with unknown links keep an even part. On equal machines the result is zero.
+    """
+    shifted = np.zeros(len(fleet.nodes), dtype=np.int64)
+    known = _known(fleet)
+    demand: Counter[tuple[int, tuple[str, ...]]] = Counter()
+    for item in wanted.items:
+        if item.pod.kind is requests.RequestKind.WHOLE and item.pod.gpus > 1:
+            demand[item.pod.gpus, item.pod.gpu_models] += item.count * item.pod.total_gpu_milli
+    if not demand or not known.any():
+        return shifted
+    total = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
+    on_fabric = _on_fabric(fleet)
+    for (gpus, models), milli in demand.items():
+        allowed = np.array([not models or name in models for name in topologies.shape_models(fleet)])[fleet.shape]
+        rings = [int(shape.peak_table[-1, -1]) if gpus <= shape.gpus else 0 for shape in fleet.shapes]
+        factor = np.where(on_fabric & (fleet.gpus == gpus), FABRIC_FACTOR, 1)
+        among = allowed & known
+        draw = (bandwidths.pace(np.array(rings, dtype=np.int64))[fleet.shape] * factor)[among]
+        if draw.any():
+            even = 1000 * milli * fleet.total_gpus // (total * int(fleet.gpus[allowed].sum()))
+            capacity = fleet.gpus[among].astype(np.int64)
+            shifted[among] += even * draw * int(capacity.sum()) // int(draw @ capacity) - even
+    return np.where(fleet.gpus > 0, shifted - shifted[fleet.gpus > 0].min(), 0)
+
+
+def _known(fleet: topologies.Topology) -> NDArray[np.bool_]:
+    return np.array([_has_known_links(shape.machine) for shape in fleet.shapes], dtype=np.bool_)[fleet.shape]
+
+
+def _has_known_links(machine: nodes.NodeTopology) -> bool:
+    """Return whether the links between a node's GPUs are described or assumed. Public traces only count the GPUs."""
+    if machine.links is nodes.Links.STATED:
+        return bool(machine.nvlinks) or any(gpu.pcie_root for gpu in machine.gpus)
+    return machine.links is nodes.Links.ASSUMED and bool(machine.gpus)
+
+
+def _on_fabric(fleet: topologies.Topology) -> NDArray[np.bool_]:
+    """Return which nodes share an NVLink fabric with another node; a single HGX machine may report one too."""
+    fabric = fabrics.fabric_numbers(fleet) + 1
+    return np.asarray((fabric > 0) & (np.bincount(fabric)[fabric] > 1))

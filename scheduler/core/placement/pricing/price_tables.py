@@ -1,0 +1,234 @@
+"""Integer tables that value leftover GPU capacity for the expected workload, derived by linear programming.
+
+The tables are computed once per workload. Floating point is used only to derive them, and all tables are rounded to
+integers.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import lru_cache, partial
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import requests
+from scheduler.core.placement.pricing import coverings, machine_demand, targets
+from scheduler.core.snapshot import topologies
+
+MICRO = 1_000_000
+"""One GPU in micro-GPU, the unit of all prices."""
+
+WHOLE = 1000
+RESAMPLES = 20
+RESAMPLED_PODS = 10_000
+"""The pods per resample, about a large cluster's worth. With only a thousand, even the averaged duals are noisy."""
+
+SCARCE_CPU = 950
+"""CPU-only pods raise the price of CPU once the workload's CPU per GPU reaches this many thousandths of the cluster's."""
+
+QUANTILES = (1, 2, 3, 4, 5, 6, 7, 8)
+"""The deciles of the workload's CPU-per-GPU ratio at which stranded GPU capacity is measured."""
+
+STRANDED_SCALE = 1024
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Prices:
+    """Tables for node scoring that estimate how valuable free GPU and CPU capacity is to the expected workload.
+
+    Attributes
+    ----------
+    residual : ndarray of int64, shape (1001,)
+        The value to the workload, in micro-GPUs, of a GPU with r thousandths free.
+    kappa : ndarray of int64, shape (Q,)
+        The micro-GPUs that one milli-CPU supports, times 1024, at each quantile of the workload's CPU per GPU.
+    pressure : ndarray of int64, shape (N,)
+        The demand that requires the node's GPU model or its MIG mode, in thousandths of the capacity of such nodes.
+    whole : dict of int to int
+        By GPUs per node, the fraction (of 1024) of the GPU demand that needs whole nodes of that size.
+    unselected : ndarray of int64, shape (N,)
+        The demand that the node's size and links draw, in the same unit.
+    pod_pressure : ndarray of int64, shape (N,)
+        The pressure for a standalone pod, which combines the two. Gangs pay only `pressure`, because one slow machine
+        would slow all their pods.
+    machines_differ : bool
+        Whether any node has `unselected` demand.
+    """
+
+    residual: NDArray[np.int64]
+    kappa: NDArray[np.int64]
+    pressure: NDArray[np.int64]
+    whole: dict[int, int]
+    unselected: NDArray[np.int64] | int = 0
+    pod_pressure: NDArray[np.int64] = field(init=False)
+    machines_differ: bool = field(init=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "pod_pressure", machine_demand.combined(self.pressure, self.unselected))
+        object.__setattr__(self, "machines_differ", bool(np.any(self.unselected)))
+
+
+def compile_prices(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Prices:
+    """Compute the tables by which scoring values free GPU and CPU capacity for the expected workload.
+
+    A hundred sizes of fractional GPU requests take a second or two, and that part is cached per workload.
+    """
+    kappa = kappas(wanted) * 1000 // cpu_burden(fleet, wanted)
+    pressure = pressures(fleet, wanted) + machine_demand.for_partitions(fleet, wanted)
+    unselected = machine_demand.for_size_and_links(fleet, wanted)
+    return Prices(residual_values(wanted), kappa, pressure, whole_machine_shares(wanted), unselected)
+
+
+def unpriced(fleet: topologies.Topology) -> Prices:
+    """Return tables that value all free capacity at zero, for scoring rules that do not read them."""
+    nothing = np.zeros(0, dtype=np.int64)
+    return Prices(np.zeros(WHOLE + 1, dtype=np.int64), nothing, np.zeros(len(fleet.nodes), dtype=np.int64), {})
+
+
+@lru_cache(maxsize=32)
+def residual_values(wanted: targets.TargetWorkload, seed: int = 0) -> NDArray[np.int64]:
+    """Tabulate the value of a GPU with 0 to 1000 thousandths free, by the expected fractional requests that still fit.
+
+    Returns
+    -------
+    ndarray of int64, shape (1001,)
+        Micro-GPU, never falling; ``[1000]`` is one GPU.
+
+    Notes
+    -----
+    Cutting stock (Gilmore and Gomory, 1961): cover the target's shared requests with the fewest GPUs. The dual of a
+    request size is what one such request is worth; a knapsack over those duals prices every residual. Demands are
+    resampled and the tables averaged, since the duals of one demand are degenerate.
+    """
+    sizes, weights = _shared_sizes(wanted)
+    if not len(sizes):
+        return np.where(np.arange(WHOLE + 1) == WHOLE, MICRO, 0).astype(np.int64)
+    program = _covering(sizes)
+    mean = sum(share * _knapsack(sizes, program.duals(pods)) for pods, share in resampled(weights, seed))
+    table: NDArray[np.int64] = np.rint(np.asarray(mean) * MICRO).astype(np.int64)
+    table.flags.writeable = False
+    return table
+
+
+def _shared_sizes(wanted: targets.TargetWorkload) -> tuple[NDArray[np.int64], NDArray[np.float64]]:
+    """Return the distinct request sizes below a whole GPU, ascending, and their counts."""
+    counts: dict[int, int] = {}
+    for item in wanted.items:
+        if item.pod.kind is requests.RequestKind.SHARE:
+            counts[item.pod.gpu_milli] = counts.get(item.pod.gpu_milli, 0) + item.count
+    sizes = sorted(counts)
+    return np.array(sizes, dtype=np.int64), np.array([counts[s] for s in sizes], dtype=np.float64)
+
+
+def _covering(sizes: NDArray[np.int64]) -> coverings.Covering:
+    """Return the linear program that serves fractional requests of these sizes with the fewest GPUs."""
+    return coverings.Covering(partial(_best_pattern, sizes), list(np.diag(WHOLE // sizes)))
+
+
+def resampled(weights: NDArray[np.float64], seed: int) -> Iterator[tuple[NDArray[np.int64], float]]:
+    """Yield random samples of pod counts per kind, drawn from `weights`, each with its fraction of all draws."""
+    draws = np.random.default_rng(seed).multinomial(RESAMPLED_PODS, weights / weights.sum(), size=RESAMPLES)
+    for pods, count in zip(*np.unique(draws, axis=0, return_counts=True), strict=True):
+        yield pods, count / RESAMPLES
+
+
+def _knapsack(sizes: NDArray[np.int64], values: NDArray[np.float64]) -> NDArray[np.float64]:
+    """Return the highest total value of fractional requests that fit on a GPU with 0 to 1000 thousandths free.
+
+    Notes
+    -----
+    One request size at a time. Taking it any number of times is a running maximum over the residuals that differ by a
+    multiple of its size, less the value of those multiples: array operations instead of a loop over residuals.
+    """
+    best = np.zeros(WHOLE + 1)
+    for size, value in zip(sizes.tolist(), values.tolist(), strict=True):
+        rows = -(-len(best) // size)
+        padded = np.full(rows * size, -np.inf)
+        padded[: len(best)] = best
+        taken = np.arange(rows)[:, None] * value
+        best = (np.maximum.accumulate(padded.reshape(rows, size) - taken, axis=0) + taken).ravel()[: len(best)]
+    return np.maximum.accumulate(best)
+
+
+def _best_pattern(sizes: NDArray[np.int64], values: NDArray[np.float64]) -> NDArray[np.int64]:
+    """Return how many requests of each size make the most valuable filling of one GPU."""
+    best = _knapsack(sizes, values)
+    pattern = np.zeros(len(sizes), dtype=np.int64)
+    capacity = WHOLE
+    while capacity >= sizes[0] and best[capacity] > 0:
+        fits = sizes[sizes <= capacity]
+        total = np.where(values[: len(fits)] > 0, best[capacity - fits] + values[: len(fits)], 0)
+        chosen = int(np.argmax(total))
+        if total[chosen] < best[capacity] - 1e-12 or not values[chosen]:
+            capacity -= 1
+            continue
+        pattern[chosen] += 1
+        capacity -= int(sizes[chosen])
+    return pattern
+
+
+def kappas(wanted: targets.TargetWorkload) -> NDArray[np.int64]:
+    """Return the GPU capacity that one milli-CPU supports, at each of `QUANTILES` of the workload's CPU per GPU.
+
+    The unit is micro-GPUs times 1024. The array is empty if no expected pod requests both CPU and GPUs.
+    """
+    rows = [
+        (item.pod.cpu_milli / item.pod.total_gpu_milli, item.count * item.pod.total_gpu_milli)
+        for item in wanted.items
+        if item.pod.total_gpu_milli
+    ]
+    rows = sorted((ratio, weight) for ratio, weight in rows)
+    if not rows or not rows[-1][0]:
+        return np.zeros(0, dtype=np.int64)
+    ratios, weights = np.array(rows).T
+    cumulated = np.cumsum(weights) / weights.sum()
+    at = np.searchsorted(cumulated, np.array(QUANTILES) / 10)
+    kept = ratios[at][ratios[at] > 0]
+    return np.asarray(np.rint(WHOLE * STRANDED_SCALE / kept), dtype=np.int64)
+
+
+def cpu_burden(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> int:
+    """Return the factor, in thousandths and at least 1000, by which CPU-only pods raise the cost of CPU in scoring.
+
+    While the workload requests less CPU per GPU than the cluster has, CPU-only pods use what GPU pods leave over.
+    Beyond `SCARCE_CPU` they compete. Over the next 5% of the cluster's ratio, the factor rises to all pods' CPU divided
+    by the GPU pods' CPU.
+    """
+    cpu = sum(item.count * item.pod.cpu_milli for item in wanted.items)
+    beside_gpus = sum(item.count * item.pod.cpu_milli for item in wanted.items if item.pod.gpus)
+    gpu = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
+    if not gpu or not beside_gpus:
+        return 1000
+    scarcity = 1000 * cpu * fleet.total_gpus * WHOLE // (gpu * max(1, int(fleet.cpu_milli.sum())))
+    ramp = min(1000, max(0, 20 * (scarcity - SCARCE_CPU)))
+    return 1000 + ramp * (1000 * cpu // beside_gpus - 1000) // 1000
+
+
+def pressures(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> NDArray[np.int64]:
+    """Return, for each node, the expected demand that requires its GPU model, in thousandths of that model's capacity.
+
+    A request that allows several models is divided among them in proportion to their capacity.
+    """
+    if not any(item.pod.gpu_models for item in wanted.items):
+        return np.zeros(len(fleet.nodes), dtype=np.int64)
+    model = topologies.first_models(fleet)
+    capacity = {str(name): int(fleet.gpus[model == name].sum()) for name in np.unique(model) if name}
+    total = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
+    price = dict.fromkeys(capacity, 0.0)
+    for item in wanted.items:
+        named = [name for name in dict.fromkeys(item.pod.gpu_models) if name in capacity]
+        if item.pod.total_gpu_milli and named:
+            share = item.count * item.pod.total_gpu_milli / total
+            for name in named:
+                price[name] += share * fleet.total_gpus / sum(capacity[other] for other in named)
+    return np.array([round(1000 * price.get(str(name), 0.0)) for name in model], dtype=np.int64)
+
+
+def whole_machine_shares(wanted: targets.TargetWorkload) -> dict[int, int]:
+    """Return, for each pod size above one whole GPU, its fraction (of 1024) of the workload's total GPU demand."""
+    total = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
+    demand: dict[int, int] = {}
+    for item in wanted.items:
+        if item.pod.kind is requests.RequestKind.WHOLE and item.pod.gpus > 1:
+            demand[item.pod.gpus] = demand.get(item.pod.gpus, 0) + item.count * item.pod.total_gpu_milli
+    return {gpus: milli * 1024 // total for gpus, milli in sorted(demand.items())}

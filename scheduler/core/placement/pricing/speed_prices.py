@@ -1,0 +1,66 @@
+"""Prices slow GPUs, and protects fast ones for the pods that need them only as far as they are in use.
+
+Sparing a machine is free while another is as fast, so among equally fast models the pressure is constant.
+"""
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.placement import gpu_speeds
+from scheduler.core.snapshot import fleet_caches, snapshots, topologies
+
+Ints = NDArray[np.int64]
+
+STEPS = 16
+"""The use of a GPU model, and that of the cluster, are each measured in this many steps. Prices go by their sum."""
+
+PROTECTION = np.clip(250 * (np.arange(2 * STEPS + 1) - STEPS), 0, 1000)
+"""By step, the thousandths of its full pressure that a fast model has: none up to half use, and all from five eighths."""
+
+LEVERAGE = 16
+"""How many times its own pressure a model may gain to offset its speed. Rare pods thus protect little."""
+
+
+@fleet_caches.per_fleet(16)
+def slower(fleet: topologies.Topology, stated: gpu_speeds.Stated) -> Ints:
+    """Return how much longer a job runs on each node than on the fastest, as 1000 times the logarithm of the ratio.
+
+    With the logarithm, the choice between two models does not depend on a third. An unknown model pays nothing.
+    """
+    speed = gpu_speeds.of_nodes(fleet, stated)
+    speed = np.where(speed > 0, speed, 1000)
+    return np.asarray(np.rint(1000 * np.log(1000 / speed)), dtype=np.int64)
+
+
+@fleet_caches.per_fleet(1)
+def models(fleet: topologies.Topology) -> tuple[Ints, Ints]:
+    """Number the GPU models. Return each node's number, and each model's GPUs."""
+    of_shapes = np.unique([name or "" for name in topologies.shape_models(fleet)], return_inverse=True)[1]
+    model = of_shapes.astype(np.int64)[fleet.shape]
+    return model, np.bincount(model, fleet.gpus).astype(np.int64)
+
+
+def use(snapshot: snapshots.Snapshot) -> Ints:
+    """Return each node's step of use: the part of its model's GPUs that are not entirely free, plus that of all GPUs.
+
+    The cluster counts because the pods that need a model come more often when it is busy.
+    """
+    model, gpus = models(snapshot.topology)
+    used = gpus - np.bincount(model, np.bitwise_count(snapshot.free_mask)).astype(np.int64)
+    return (STEPS * used // np.maximum(gpus, 1) + STEPS * int(used.sum()) // max(1, int(gpus.sum())))[model]
+
+
+def pressure_at(steps: Ints, pressure: Ints, slow: Ints, speed_weight: int, pressure_weight: int) -> Ints:
+    """Return each node's pressure at some steps of use, from its constant `pressure` and the result of `slower`.
+
+    An idle fast model has none. At high use, the pressure also offsets its lead over the slowest model, so
+    that its last GPUs go to the pods that need them.
+    """
+    lead = speed_weight * (slow.max(initial=0) - slow)
+    full = pressure + np.minimum(lead // max(1, pressure_weight), LEVERAGE * pressure)
+    return in_force(steps, full, slow * bool(speed_weight))
+
+
+def in_force(steps: Ints, pressure: Ints, slow: Ints) -> Ints:
+    """Return the part of each node's `pressure` that applies at some steps of use. The slowest model has all of it."""
+    return np.where(slow < slow.max(initial=0), pressure * PROTECTION[steps] // 1000, pressure)

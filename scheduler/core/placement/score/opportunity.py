@@ -1,0 +1,200 @@
+"""The default pod scoring rule, which prices the capacity that a placement uses up.
+
+Costs are in nano-GPUs (micro-GPUs times a weight in thousandths). All terms are integers, and all divisions round down:
+
+fragmentation  the increase in GPU capacity that the whole expected workload cannot use
+stranded       the increase in free GPUs that lack the CPU to be used, at eight quantiles of CPU per GPU
+left           the GPUs left free on the node, divided by 8, which favours a tight fit
+open           whether all GPUs of the node were free
+value          the value to the expected workload that the pod's GPUs, or their MIG slices, lose
+gpu_left       the fraction left free on a shared GPU
+pressure       the use of a machine that other pods need for its GPU model, size or links
+left_cpu       for pods without GPUs, the node's free GPUs divided by 8
+bandwidth      a multi-GPU pod's GPUs, times the fraction of its speed that it loses against the cluster's best ring
+scarcity       grows as empty nodes run short (`opening_prices`)
+speed          the pod's GPUs, times how much longer it runs on their model (`speed_prices`)
+
+`Scoring` adds the last two, and adjusts `pressure` to the use of each model, as these depend on the whole cluster. It also
+adds `machine_demand.blocked_by_one_gpu`.
+
+FGD measures what a node can no longer run, whereas the prices measure what else the capacity could have been used for.
+The scarcity price makes the weights robust. Without it the weight `open` must be exact, and with it any weight can vary
+by a third (see ADR 3).
+"""
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import requests
+from scheduler.core.placement import bandwidths
+from scheduler.core.placement.pricing import partition_prices, price_tables
+from scheduler.core.placement.score import feasible, fragmentation, published, tables
+from scheduler.core.snapshot import demands, snapshots
+
+Ints = NDArray[np.int64]
+
+MICRO = price_tables.MICRO
+
+
+def opportunity_cost(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
+    """Score each node for a pod by the capacity that later pods would lose; return the costs and any shared GPU chosen.
+
+    Lower is better. The caller adds the penalty for using one of the last empty nodes.
+    """
+    if w.kind is requests.RequestKind.CPU:
+        return _cpu_only(t, s, w, nodes), np.full(len(nodes), -1, dtype=np.int8)
+    if w.kind is requests.RequestKind.MIG:
+        return _partition(t, s, w, nodes), np.full(len(nodes), -1, dtype=np.int8)
+    free = s.gpu_free[nodes].astype(np.int64)
+    total = free.sum(axis=1)
+    cpu = s.cpu_free[nodes]
+    need = w.total_gpu_milli
+    cost = t.weights["stranded"] * (stranded(t, cpu - w.cpu_milli, total - need) - stranded(t, cpu, total))
+    cost += t.weights["left"] * 125 * (total - need)
+    cost += t.weights["pressure"] * t.prices.pod_pressure[nodes] * need
+    cost += t.weights["open"] * MICRO * untouched(s, nodes)
+    if w.kind is requests.RequestKind.WHOLE:
+        return cost + _whole(t, s, w, free, cpu, nodes), np.full(len(nodes), -1, dtype=np.int8)
+    share, gpu = _share(t, s, w, free, cpu, nodes)
+    return cost + share, gpu
+
+
+def stranded(t: tables.Tables, cpu: Ints, free: Ints) -> Ints:
+    """Return each node's free micro-GPUs for which it has too little free CPU, averaged over the workload's quantiles."""
+    kappa = t.prices.kappa
+    if not len(kappa):
+        return np.zeros_like(free)
+    over = 1000 * price_tables.STRANDED_SCALE * free[:, None] - cpu[:, None] * kappa[None, :]
+    return np.asarray(np.maximum(over, 0).sum(axis=1) // (len(kappa) * price_tables.STRANDED_SCALE))
+
+
+def untouched(s: snapshots.Snapshot, nodes: Ints) -> NDArray[np.bool_]:
+    """Return which nodes have GPUs and all of them wholly free."""
+    every = s.topology.all_gpus[nodes]
+    return np.asarray((s.free_mask[nodes] == every) & (every > 0))
+
+
+def opening_prices(t: tables.Tables, s: snapshots.Snapshot) -> dict[int, int]:
+    """Return the scoring penalty ("price") for using a scarce empty node, in nano-GPUs, by the node's GPU count.
+
+    Notes
+    -----
+    For each node size that expected pods need whole, let D be those pods' fraction of the GPU demand, F the cluster's
+    free GPUs, and E the GPUs in empty nodes of that size. As D F approaches E, each empty node that is used blocks a
+    later whole-node pod. The price is ``(D F / E) ** 4`` GPUs times the weight, so it is negligible while empty nodes
+    are plentiful and rises smoothly but steeply as they run short.
+    """
+    fleet = s.topology
+    every = np.arange(len(fleet.nodes))
+    whole = np.bincount(fleet.gpus[untouched(s, every)], minlength=33)
+    return prices_of(t, int(s.gpu_free.sum()), whole)
+
+
+def prices_of(t: tables.Tables, free: int, whole: Ints) -> dict[int, int]:
+    """Return the scoring penalty for using an empty node, by its GPU count.
+
+    The cluster has `free` milli-GPUs free, and ``whole[size]`` empty nodes of each size.
+    """
+    if not t.prices.whole or not t.weights["scarcity"]:
+        return {}
+    return {
+        size: opening_price(t.weights["scarcity"], share, free, size * snapshots.FULL * int(whole[size]))
+        for size, share in t.prices.whole.items()
+    }
+
+
+def opening_price(weight: int, share: int, free: int, untouched_milli: int) -> int:
+    """Return the scoring penalty for using an empty node, in nano-GPUs. It rises steeply as empty nodes run short.
+
+    `share` is the part of the GPU demand, out of 1024, that needs whole nodes. `free` and `untouched_milli` are the
+    free milli-GPUs of the cluster and of its empty nodes of this size.
+    """
+    scarcity = min(1024, share * free // max(1, untouched_milli))
+    return int(weight * (scarcity**4 * MICRO >> 40))
+
+
+def _fragmentation(t: tables.Tables, free: Ints, cpu: Ints, after: Ints, w: demands.Demand, nodes: Ints) -> Ints:
+    """Return the weighted growth of fragmentation for each way in which the pod changes the GPUs, nano-GPU, (n, W)."""
+    if not t.weights["fragmentation"]:
+        return np.zeros(after.shape[:2], dtype=np.int64)
+    growth = t.whole.growth(free, cpu, after, cpu - w.cpu_milli, nodes)
+    return np.asarray(t.weights["fragmentation"] * (1000 * growth // max(1, t.whole.total)))
+
+
+def _shortfall(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Ints:
+    """Return how much slower the pod runs on each node than on the cluster's best ring, in thousandths."""
+    if w.gpus < 2:
+        return np.zeros(len(nodes), dtype=np.int64)
+    best = np.full(len(nodes), t.rings.best(w, s.topology), dtype=np.int64)
+    if (unknown := bandwidths.unknown_links(s.topology)[nodes]).any():
+        best[unknown] = t.rings.best(w, s.topology, unknown=True)
+    return np.where(best > 0, 1000 - np.minimum(1000, 1000 * t.rings.speed(s, w, nodes) // np.maximum(best, 1)), 0)
+
+
+def _whole(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, free: Ints, cpu: Ints, nodes: Ints) -> Ints:
+    """Return a whole-GPU pod's weighted cost on each node for slow links, fragmentation and the GPUs that it uses up."""
+    value = t.prices.residual
+    cost = np.full(len(nodes), t.weights["value"] * w.gpus * int(value[snapshots.FULL] - value[0]), dtype=np.int64)
+    cost += t.weights["bandwidth"] * 1000 * w.gpus * _shortfall(t, s, w, nodes)
+    after = fragmentation.states_after(free, snapshots.FULL, w.gpus)[:, None]
+    return np.asarray(cost + _fragmentation(t, free, cpu, after, w, nodes)[:, 0])
+
+
+def _share(
+    t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, free: Ints, cpu: Ints, nodes: Ints
+) -> published.Costs:
+    """Return the cost and index of each node's best GPU for a fractional request. Ties go to the lowest index."""
+    left = np.maximum(free - w.gpu_milli, 0)
+    value = t.prices.residual
+    per_gpu = t.weights["value"] * (value[free] - value[left]) + t.weights["gpu_left"] * 1000 * left
+    per_gpu += _fragmentation(t, free, cpu, fragmentation.states_after_share(free, w.gpu_milli), w, nodes)
+    enough = feasible.fits_share(s, w, nodes)
+    per_gpu = np.where(enough, per_gpu, np.iinfo(np.int64).max // 4)
+    gpu = per_gpu.argmin(axis=1)
+    return per_gpu[np.arange(len(nodes)), gpu], gpu.astype(np.int8)
+
+
+def _cpu_only(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Ints:
+    """Return the cost of a CPU-only pod on each node, based on the free GPUs that it would leave short of CPU."""
+    free = s.gpu_free[nodes].astype(np.int64)
+    total, cpu = free.sum(axis=1), s.cpu_free[nodes]
+    cost = t.weights["stranded"] * (stranded(t, cpu - w.cpu_milli, total) - stranded(t, cpu, total))
+    cost += t.weights["left_cpu"] * 125 * total
+    return np.asarray(cost + _fragmentation(t, free, cpu, free[:, None], w, nodes)[:, 0])
+
+
+def _partition(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Ints:
+    """Return the cost of a MIG pod on each node, including the value lost by the GPUs that would carry its partitions."""
+    lost, cut = np.zeros(len(nodes), dtype=np.int64), np.zeros(len(nodes), dtype=np.int64)
+    for number, shape in enumerate(s.topology.shapes):
+        here = np.flatnonzero(s.topology.shape[nodes] == number)
+        if len(here) and w.partitions[number]:
+            masks, losses = partition_prices.steps_by_layout(shape, s.topology.width, w.layouts[number])
+            lost[here], cut[here] = _instances(t.partitions[number], masks, losses, s, w, nodes[here])
+    total, cpu = s.gpu_free[nodes].sum(axis=1, dtype=np.int64), s.cpu_free[nodes]
+    left = total - cut * snapshots.FULL
+    cost = t.weights["stranded"] * (stranded(t, cpu - w.cpu_milli, left) - stranded(t, cpu, total))
+    cost += t.weights["left"] * 125 * left + t.weights["value"] * lost
+    return np.asarray(cost + t.weights["open"] * MICRO * untouched(s, nodes))
+
+
+def _instances(
+    worth: Ints, masks: Ints, losses: Ints, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints
+) -> tuple[Ints, Ints]:
+    """Simulate placing a pod's MIG instances on nodes of one hardware type, each where it fragments the GPUs least.
+
+    Return, per node, the value lost in micro-GPUs and the number of newly partitioned GPUs.
+    """
+    used = s.slices_used[nodes].astype(np.int64)
+    gpus, every = np.arange(used.shape[1])[None, :], np.arange(len(nodes))
+    able = feasible.usable(w, nodes, used.shape[1]) & ((s.gpu_free[nodes] == snapshots.FULL) | (used != 0))
+    lost, cut = np.zeros(len(nodes), dtype=np.int64), np.zeros(len(nodes), dtype=np.int64)
+    for _ in range(w.gpus):
+        key = losses[gpus, used] + (used == 0) * (1 << 40)
+        gpu = np.where(able & (masks[gpus, used] > 0), key, 1 << 60).argmin(axis=1)
+        before = used[every, gpu]
+        after = before | masks[gpu, before]
+        lost += worth[gpu, before] - worth[gpu, after]
+        cut += before == 0
+        used[every, gpu] = after
+    return lost, cut

@@ -1,0 +1,90 @@
+"""The inputs of scoring rules besides the snapshot: workload tables, prices, weights and the random seed."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.placement.pricing import partition_prices, price_tables, targets
+from scheduler.core.placement.score import fragmentation, rings
+from scheduler.core.snapshot import topologies
+
+Ints = NDArray[np.int64]
+
+SPEED_SCALE = 3.75
+"""Scales the term `bandwidth`. Lost speed varies less than bandwidth does, for which stored policies chose the weight."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Tables:
+    """The precomputed integer tables that scoring rules read, for one policy, expected workload and topology.
+
+    Attributes
+    ----------
+    popular : Fragmentation
+        Over the most popular 95 % of the target, as FGD publishes it.
+    whole : Fragmentation
+        Over the whole target.
+    partitions : ndarray of int64, shape (S, G, 512)
+        Worth of every GPU in MIG mode by its used slices, micro-GPU.
+    rings : Rings
+        How fast a pod runs on the best GPUs of every free mask; see `bandwidths.pace`.
+    thresholds : ndarray of int64, shape (99,)
+        Least fall of fragmentation (times ``popular.total``) that scores 1, 2, ... 99 in FGD.
+    """
+
+    popular: fragmentation.Fragmentation
+    whole: fragmentation.Fragmentation
+    thresholds: Ints
+    prices: price_tables.Prices
+    partitions: Ints
+    rings: rings.Rings
+    weights: Mapping[str, int]
+    seed: int
+
+    def sigmoid(self, fall: Ints) -> Ints:
+        """Convert a decrease in GPU fragmentation to the node score of Fragmentation Gradient Descent (FGD).
+
+        The score is ``trunc(100 / (1 + exp(-fall / 1000)))``.
+        """
+        return np.asarray(np.searchsorted(self.thresholds, fall, side="right"), dtype=np.int64)
+
+
+def multipliers(weights: Mapping[str, int]) -> dict[str, int]:
+    """Return the `Tables.weights` for the pod weights of a policy."""
+    return {name: round(SPEED_SCALE * weight) if name == "bandwidth" else weight for name, weight in weights.items()}
+
+
+def compile_tables(
+    fleet: topologies.Topology, wanted: targets.TargetWorkload, weights: Mapping[str, int], seed: int
+) -> Tables:
+    popular = fragmentation.compile_fragmentation(fleet, wanted.popular())
+    return Tables(
+        popular=popular,
+        whole=fragmentation.compile_fragmentation(fleet, wanted),
+        thresholds=sigmoid_thresholds(popular.total),
+        prices=price_tables.compile_prices(fleet, wanted) if any(weights.values()) else price_tables.unpriced(fleet),
+        partitions=partition_prices.of_fleet(fleet, wanted if any(weights.values()) else targets.TargetWorkload(())),
+        rings=rings.compile_rings(fleet).paced(),
+        weights=weights,
+        seed=seed,
+    )
+
+
+def sigmoid_thresholds(total: int) -> Ints:
+    """Return the least decrease in GPU fragmentation, times `total`, that earns each node score from 1 to 99.
+
+    This inverts the sigmoid of Fragmentation Gradient Descent, so that scoring only compares integers.
+    """
+    scores = np.arange(1, 100)
+    return np.asarray(np.ceil(-1000.0 * total * np.log(100.0 / scores - 1.0)), dtype=np.int64)
+
+
+def mix(seed: int, version: int, nodes: Ints) -> NDArray[np.uint64]:
+    """Hash integers (splitmix64's finaliser), equal on every platform."""
+    with np.errstate(over="ignore"):
+        x = nodes.astype(np.uint64) + np.uint64((seed * 0x9E3779B97F4A7C15 + version * 0xBF58476D1CE4E5B9) % (1 << 64))
+        x = (x ^ (x >> np.uint64(30))) * np.uint64(0xBF58476D1CE4E5B9)
+        x = (x ^ (x >> np.uint64(27))) * np.uint64(0x94D049BB133111EB)
+        return np.asarray(x ^ (x >> np.uint64(31)))

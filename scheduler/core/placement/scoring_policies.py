@@ -1,0 +1,350 @@
+"""The ScoringPolicy document, an immutable and strictly validated description of how placements are scored."""
+
+from dataclasses import dataclass, field
+from typing import Annotated, Any, Literal, NamedTuple
+
+import pydantic
+
+from scheduler.core.placement import expected_pods
+
+PodRule = Literal[
+    "opportunity-cost",
+    "fgd",
+    "best-fit",
+    "dot-product",
+    "clustering",
+    "packing",
+    "random",
+    "least-allocated",
+    "most-allocated",
+    "first-fit",
+]
+"""The rules that choose a standalone pod's node. They come from FGD (ATC'23), NodeResourcesFit and DRA's first fit."""
+
+DomainRule = Literal["opportunity-cost", "tas-best-fit", "tas-least-free", "first-fit"]
+"""The rules that choose a gang's domain, including Kueue's two topology-aware orders and DRA's first fit."""
+
+DeviceRule = Literal["best-subset", "first-fit"]
+"""The rules that choose a node's GPUs: by ring bandwidth and the GPUs left over, or by lowest free index."""
+
+Weight = Annotated[int, pydantic.Field(strict=True, ge=0, le=1_000_000)]
+
+
+POD_WEIGHTS: dict[PodRule, dict[str, int]] = {
+    "opportunity-cost": {
+        "fragmentation": 300,
+        "stranded": 4000,
+        "left": 100,
+        "open": 75,
+        "value": 5000,
+        "gpu_left": 150,
+        "pressure": 500,
+        "left_cpu": 60,
+        "bandwidth": 400,
+        "scarcity": 500,
+    }
+}
+"""The default weights of each pod rule, in thousandths. ADR 3 describes how they were found."""
+
+
+GANG_WEIGHTS: dict[DomainRule, dict[str, int]] = {
+    "opportunity-cost": {"bandwidth": 400, "nodes": 100, "domains": 50, "span": 50, "pressure": 0, "mixed": 0}
+}
+"""The default weights of the terms in `gang_prices` and `model_prices`, in thousandths.
+
+Communication takes 30-50% of a training step (Arnold, arXiv 2509.15940), so a gang at half its bandwidth wastes about a
+fifth of its GPUs. The other weights are estimates.
+
+The GPU-model weights default to 0 because decision logs of earlier releases omit them. The policy ``muster`` sets them.
+"""
+
+
+class Term(NamedTuple):
+    """Describes one weight of a ScoringPolicy, in phrases for ``kubectl explain`` and the manual."""
+
+    prefers: str
+    raise_if: str
+    measures: str
+    needs_expected_pods: bool = False
+
+    @property
+    def description(self) -> str:
+        needs = " It depends on the pod mix." if self.needs_expected_pods else ""
+        return f"Prefers {self.prefers}. Raise it if {self.raise_if}. It multiplies {self.measures}.{needs}"
+
+
+POD_TERMS = {
+    "bandwidth": Term(
+        prefers="fast GPUs with fast links between them",
+        raise_if="pods with several GPUs get slow links",
+        measures="the pod's GPUs, times 3.75, times the fraction of its speed that it loses against the best links and GPUs",
+    ),
+    "left": Term(
+        prefers="the node with the tightest fit",
+        raise_if="free GPUs are scattered over many nodes",
+        measures="the GPUs that stay free on the node, divided by 8",
+    ),
+    "open": Term(
+        prefers="nodes that are already in use",
+        raise_if="small pods take empty nodes that large pods need",
+        measures="1 if all GPUs of the node are free, and otherwise 0",
+    ),
+    "value": Term(
+        prefers="GPUs that are already shared or partitioned",
+        raise_if="shares and MIG partitions break up too many whole GPUs",
+        measures="the value that the pod's GPUs lose for later pods",
+    ),
+    "gpu_left": Term(
+        prefers="the GPU with the tightest fit for a share",
+        raise_if="many GPUs are left partly used",
+        measures="the fraction of the GPU that stays free",
+    ),
+    "left_cpu": Term(
+        prefers="nodes with few free GPUs, for a pod without GPUs",
+        raise_if="CPU-only pods use up the CPUs of nodes with free GPUs",
+        measures="the node's free GPUs, divided by 8",
+    ),
+    "fragmentation": Term(
+        prefers="nodes whose remaining GPUs stay usable for the expected pods",
+        raise_if="GPUs are free but waiting pods cannot use them",
+        measures="the increase in free GPUs that the average pod cannot use",
+        needs_expected_pods=True,
+    ),
+    "stranded": Term(
+        prefers="nodes that keep enough CPUs for their free GPUs",
+        raise_if="GPUs stay idle because their nodes have run out of CPUs",
+        measures="the increase in free GPUs for which the node has too few CPUs left",
+        needs_expected_pods=True,
+    ),
+    "pressure": Term(
+        prefers="machines that the expected pods do not need for their GPU model, size or links",
+        raise_if="small pods take the machines that gangs wait for",
+        measures="the pod's GPUs, times the demand that needs those GPUs",
+    ),
+    "scarcity": Term(
+        prefers="nodes in use, more strongly as empty nodes become scarce",
+        raise_if="pods that need a whole node wait while small pods take the last empty ones",
+        measures="the cost of using an empty node, which grows as fewer are left",
+        needs_expected_pods=True,
+    ),
+}
+GANG_TERMS = {
+    "bandwidth": Term(
+        prefers="placements on which the gang runs fast",
+        raise_if="training jobs are limited by communication",
+        measures="the gang's GPUs, times the fraction by which its predicted bandwidth is below the best in the "
+        "cluster, plus 2.5 times the run time lost to crossed levels and slower GPUs",
+    ),
+    "nodes": Term(
+        prefers="filling nodes that are already in use",
+        raise_if="gangs leave a few free GPUs on many nodes",
+        measures="the GPUs that later pods of 1, 2, 4 or 8 GPUs can no longer use",
+    ),
+    "domains": Term(
+        prefers="racks and blocks that are already in use",
+        raise_if="large gangs wait for a whole rack or block",
+        measures="the free nodes in each rack and block that later gangs can no longer use",
+    ),
+    "span": Term(
+        prefers="compact placements",
+        raise_if="gangs are spread over more nodes or racks than they need",
+        measures="the number of nodes, racks and blocks that the gang touches",
+    ),
+    "mixed": Term(
+        prefers="one GPU model for the whole gang",
+        raise_if="gangs get a mix of fast and slow GPU models",
+        measures="the gang's GPUs, times the fraction by which its slowest GPU model is slower",
+    ),
+    "pressure": Term(
+        prefers="GPU models that other pods do not depend on",
+        raise_if="gangs that could run anywhere take scarce GPU models",
+        measures="the gang's GPUs, times the demand that needs their model",
+        needs_expected_pods=True,
+    ),
+}
+
+
+def _weights(terms: dict[str, Term], defaults: dict[str, int]) -> Any:
+    """Return the pydantic field for a rule's weights, with a JSON schema that describes each weight."""
+    each = pydantic.TypeAdapter(Weight).json_schema()
+    named = {
+        name: each | {"description": f"{term.description} Default: {defaults[name]}."} for name, term in terms.items()
+    }
+    about = "The weights of the rule opportunity-cost, in thousandths. Only their ratios matter."
+    return pydantic.Field({}, description=about, json_schema_extra={"properties": dict(named)})
+
+
+class _Frozen(pydantic.BaseModel):
+    model_config = pydantic.ConfigDict(frozen=True, extra="forbid", populate_by_name=True)
+
+
+def _check_weights(rule: str, known: dict[str, int], given: dict[str, int]) -> None:
+    """Raise `ValueError` if `given` has a weight that the rule does not use."""
+    unknown = sorted(set(given) - set(known))
+    if unknown:
+        reads = f"it reads {', '.join(sorted(known))}" if known else "it reads none"
+        raise ValueError(f"rule {rule} has no weight {', '.join(unknown)}; {reads}")
+
+
+class PodScoring(_Frozen):
+    """How the node of a standalone pod is chosen."""
+
+    rule: PodRule = pydantic.Field(
+        "opportunity-cost",
+        description="opportunity-cost, the default, weighs the capacity that a placement uses up. least-allocated "
+        "spreads pods and most-allocated packs them, as in kube-scheduler. The others are published "
+        "rules, for comparison.",
+    )
+    weights: dict[str, Weight] = _weights(POD_TERMS, POD_WEIGHTS["opportunity-cost"])
+
+    @pydantic.model_validator(mode="after")
+    def _known_weights(self) -> "PodScoring":
+        _check_weights(self.rule, POD_WEIGHTS.get(self.rule, {}), self.weights)
+        return self
+
+
+class GangScoring(_Frozen):
+    """How the nodes of a gang of several pods are chosen, and the GPUs of any pod."""
+
+    domains: DomainRule = pydantic.Field(
+        "opportunity-cost",
+        description=(
+            "opportunity-cost, the default, weighs the capacity that a placement uses up. tas-best-fit and "
+            "tas-least-free order the domains in the same way as Kueue's topology-aware scheduling. first-fit takes "
+            "the first nodes that fit."
+        ),
+    )
+    devices: DeviceRule = pydantic.Field(
+        "best-subset",
+        description=(
+            "best-subset, the default, takes the GPUs of a node with the fastest links. first-fit takes the first "
+            "GPUs that fit."
+        ),
+    )
+    weights: dict[str, Weight] = _weights(GANG_TERMS, GANG_WEIGHTS["opportunity-cost"])
+
+    @pydantic.model_validator(mode="after")
+    def _known_weights(self) -> "GangScoring":
+        _check_weights(self.domains, GANG_WEIGHTS.get(self.domains, {}), self.weights)
+        return self
+
+
+class RunTime(_Frozen):
+    """How a placement changes a job's run time. Omitted settings are taken from the cluster's policy."""
+
+    crossing_percent: dict[str, Annotated[float, pydantic.Field(strict=True, ge=0, le=10_000)]] = pydantic.Field(
+        {},
+        alias="crossingPercent",
+        description=(
+            "The percentage by which a gang runs longer if it spans several domains of a topology level. Each key is "
+            "a level or its node label. The default is 30 for nvlink-domain, and 0 for other levels."
+        ),
+    )
+    gpu_speeds: dict[str, Annotated[float, pydantic.Field(strict=True, ge=0.001, le=1e9)]] = pydantic.Field(
+        {},
+        alias="gpuSpeeds",
+        description=(
+            "How fast jobs run on each GPU model. You can use any unit, as long as it is the same for all models. "
+            "The defaults come from data sheets."
+        ),
+    )
+
+    @property
+    def crossings(self) -> tuple[tuple[str, int], ...]:
+        """The stated levels with their costs in thousandths."""
+        return tuple(sorted((level, round(10 * percent)) for level, percent in self.crossing_percent.items()))
+
+    @property
+    def speeds(self) -> tuple[tuple[str, float], ...]:
+        return tuple(sorted(self.gpu_speeds.items()))
+
+    def over(self, other: "RunTime") -> "RunTime":
+        """Fill the gaps from `other`. Speeds are not merged, because their units may differ."""
+        crossing = other.crossing_percent | self.crossing_percent
+        return self.model_copy(update={"crossing_percent": crossing, "gpu_speeds": self.gpu_speeds or other.gpu_speeds})
+
+
+class Metadata(_Frozen):
+    """Name of the policy, as reports and decisions show it."""
+
+    name: Annotated[str, pydantic.Field(pattern=r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?$", max_length=63)]
+
+
+Expected = Annotated[
+    tuple[expected_pods.ExpectedPod, ...],
+    pydantic.Field(
+        alias="expectedPods",
+        max_length=expected_pods.MAX_KINDS,
+        description="The mix of pods for which capacity should stay usable. muster-sim policy expect derives it from "
+        "a trace. If omitted, the cluster's policy supplies it, or else Muster learns it from the pods that it sees.",
+    ),
+]
+
+
+class Spec(_Frozen):
+    """Scoring of standalone pods and of gangs."""
+
+    pods: PodScoring = PodScoring()
+    gangs: GangScoring = GangScoring()
+    expected: Expected = ()
+    run_time: Annotated[RunTime, pydantic.Field(alias="runTime")] = RunTime()
+
+    @pydantic.model_serializer(mode="wrap")
+    def _as_before(self, dump: pydantic.SerializerFunctionWrapHandler) -> dict[str, Any]:
+        """Omit the optional parts if empty, because earlier releases reject them and policy digests would change."""
+        omitted = () if self.expected else ("expected", "expectedPods")
+        unstated = ("run_time", "runTime") if self.run_time == RunTime() else ()
+        return {name: part for name, part in dump(self).items() if name not in (*omitted, *unstated)}
+
+
+class ScoringPolicy(_Frozen):
+    """One policy document."""
+
+    api_version: Annotated[Literal["muster.dev/v1alpha1"], pydantic.Field(alias="apiVersion")] = "muster.dev/v1alpha1"
+    kind: Literal["ScoringPolicy"] = "ScoringPolicy"
+    metadata: Metadata
+    spec: Spec = Spec()
+
+
+@dataclass(frozen=True, slots=True)
+class Assignment:
+    """The scoring policies of the cluster and its tenants, as plain dictionaries that the decision log can store.
+
+    Attributes
+    ----------
+    cluster : dict or None
+        The default policy. None selects the policy that the scoring was first compiled with.
+    named : dict of name to dict
+        The policies that workloads and tenants can select.
+    tenants : dict of tenant to name
+    """
+
+    cluster: dict[str, Any] | None = None
+    named: dict[str, dict[str, Any]] = field(default_factory=dict)
+    tenants: dict[str, str] = field(default_factory=dict)
+
+
+def plain(chosen: ScoringPolicy) -> dict[str, Any]:
+    """Return the policy as a JSON-compatible dictionary."""
+    return chosen.model_dump(mode="json", by_alias=True)
+
+
+def expecting(chosen: ScoringPolicy, pods: Expected) -> ScoringPolicy:
+    """Return a copy of the policy with `pods` as its expected pods."""
+    return chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"expected": pods})})
+
+
+def stating(chosen: ScoringPolicy, run_time: RunTime) -> ScoringPolicy:
+    """Return a copy of the policy with `run_time` as its costs of crossing and its GPU speeds."""
+    return chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"run_time": run_time})})
+
+
+def pod_weights(chosen: ScoringPolicy) -> dict[str, int]:
+    """Return a policy's weights for scoring the nodes of a standalone pod, with defaults for the unset ones."""
+    pods = chosen.spec.pods
+    return POD_WEIGHTS.get(pods.rule, {}) | pods.weights
+
+
+def gang_weights(gangs: GangScoring) -> dict[str, int]:
+    """Return a policy's weights for scoring the placements of a gang, with defaults for the unset ones."""
+    return GANG_WEIGHTS.get(gangs.domains, {}) | gangs.weights

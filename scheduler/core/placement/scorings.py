@@ -1,0 +1,346 @@
+"""Compiles a scoring policy for a topology and an expected workload, and ranks nodes for a pod."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import gangs, requests
+from scheduler.core.placement import expected_pods, placements, scoring_policies
+from scheduler.core.placement.pricing import machine_demand, speed_prices, targets
+from scheduler.core.placement.score import (
+    broken_domains,
+    cost_rows,
+    kubernetes,
+    openings,
+    opportunity,
+    published,
+    tables,
+)
+from scheduler.core.snapshot import demands, snapshots, topologies
+
+RULES: dict[scoring_policies.PodRule, cost_rows.Rule] = {
+    "opportunity-cost": opportunity.opportunity_cost,
+    "fgd": published.fgd,
+    "best-fit": published.best_fit,
+    "dot-product": published.dot_product,
+    "clustering": published.clustering,
+    "packing": published.packing,
+    "random": published.random,
+    "least-allocated": kubernetes.least_allocated,
+    "most-allocated": kubernetes.most_allocated,
+    "first-fit": kubernetes.first_fit,
+}
+
+_added_rules: dict[str, cost_rows.Rule] = {}
+"""Rules registered by `add_rule`. They are separate because the compiled replay numbers rules by position in `RULES`."""
+
+MAX_ROWS = 1024
+"""The maximum number of cached cost rows, each 60 kB at 5,000 nodes. The oldest is dropped first."""
+
+
+MAX_DEMANDS = 4096
+"""The maximum number of cached compiled requests. Temporarily excluded domains keep producing new ones."""
+
+
+@dataclass(frozen=True, slots=True)
+class NodeChoice:
+    """A node chosen for one pod, with its cost.
+
+    Attributes
+    ----------
+    gpu : int
+        The GPU for a share, or -1 for any other request.
+    cost : int
+        The scoring rule's result, lower being better. The opportunity cost is in nano-GPUs.
+    """
+
+    node: int
+    gpu: int
+    cost: int
+
+
+@dataclass(slots=True, eq=False)
+class Scoring:
+    """A scoring policy compiled for one topology, which ranks nodes for pods.
+
+    Its caches of requests and cost rows affect only speed, never a decision.
+
+    Attributes
+    ----------
+    policy : ScoringPolicy
+        The cluster's policy. `for_gang` selects others.
+    target : TargetWorkload
+        The expected workload for a policy without `expectedPods`. A live scheduler learns it.
+    compiled_with : ScoringPolicy or None
+        The original `policy`, which is restored when an assignment has no cluster policy.
+    ancestors : mapping of tenant to tenants
+        Each tenant followed by its ancestors, nearest first. A tenant inherits the nearest policy.
+    learned : bool
+        Whether `target` was learned. It then outlasts changes of the topology.
+    slower : ndarray of int64, shape (N,)
+        The result of `speed_prices.slower`. It is all zero unless `speeds_differ`.
+    """
+
+    policy: scoring_policies.ScoringPolicy
+    topology: topologies.Topology
+    target: targets.TargetWorkload
+    tables: tables.Tables
+    seed: int = 0
+    _demands: dict[requests.PodRequest, demands.Demand] = field(default_factory=dict)
+    _rows: dict[requests.PodRequest, cost_rows.Row] = field(default_factory=dict)
+    _opened: openings.Openings | None = None
+    slower: NDArray[np.int64] = field(init=False)
+    speeds_differ: bool = field(init=False)
+    assignment: scoring_policies.Assignment = field(default_factory=scoring_policies.Assignment, kw_only=True)
+    compiled_with: scoring_policies.ScoringPolicy | None = field(default=None, kw_only=True)
+    ancestors: Mapping[str, tuple[str, ...]] = field(default_factory=dict, kw_only=True)
+    learned: bool = field(default=False, kw_only=True)
+    _others: dict[str, "Scoring"] = field(default_factory=dict, init=False)
+
+    def __post_init__(self) -> None:
+        self.slower = speed_prices.slower(self.topology, self.policy.spec.run_time.speeds)
+        self.speeds_differ = bool(self.slower.any())
+
+    def for_gang(self, gang: gangs.Gang) -> "Scoring":
+        """Return the scoring under the policy that a gang names if that exists, else its tenant's, else the cluster's."""
+        named = self.assignment.named
+        if not named:
+            return self
+        inherited = filter(None, map(self.assignment.tenants.get, self.ancestors.get(gang.tenant, (gang.tenant,))))
+        name = gang.policy if gang.policy in named else next(inherited, None)
+        if name is None:
+            return self
+        if name not in self._others:
+            own = scoring_policies.ScoringPolicy.model_validate(named[name])
+            own = scoring_policies.stating(own, own.spec.run_time.over(self.policy.spec.run_time))
+            expected = own.spec.expected or self.policy.spec.expected
+            self._others[name] = self._under(scoring_policies.expecting(own, expected))
+        return self._others[name]
+
+    def fresh(self) -> "Scoring":
+        """Return the same scoring with caches of its own, for another snapshot or thread."""
+        same = self._under(self.policy)
+        same.assignment, same.ancestors, same.compiled_with = self.assignment, self.ancestors, self.compiled_with
+        same.learned = self.learned
+        return same
+
+    def with_mix(self, mix: targets.TargetWorkload) -> "Scoring":
+        """Return a scoring with a learned `target`. Policies that have `expectedPods` score as before."""
+        other = self.fresh()
+        other.target, other.learned, other._demands = mix, True, dict(self._demands)
+        if not self.policy.spec.expected:
+            other.tables = tables.compile_tables(self.topology, mix, self.tables.weights, self.seed)
+        return other
+
+    def assigned(self, assignment: scoring_policies.Assignment, ancestors: Mapping[str, tuple[str, ...]]) -> "Scoring":
+        """Return a scoring for the same topology with a new policy assignment and tenant tree, or `self` if unchanged."""
+        if (assignment, ancestors) == (self.assignment, self.ancestors):
+            return self
+        first, cluster = self.compiled_with or self.policy, assignment.cluster
+        other = self._under(scoring_policies.ScoringPolicy.model_validate(cluster) if cluster else first)
+        other.assignment, other.ancestors, other.compiled_with, other.learned = (
+            assignment,
+            ancestors,
+            first,
+            self.learned,
+        )
+        return other
+
+    def _under(self, chosen: scoring_policies.ScoringPolicy) -> "Scoring":
+        """Return a new scoring with the policy `chosen`, reusing the tables if possible.
+
+        The tables depend only on the policy's expected pods and on whether it has any nonzero weight.
+        """
+        if chosen is self.policy:
+            return Scoring(chosen, self.topology, self.target, self.tables, self.seed)
+        weights = tables.multipliers(scoring_policies.pod_weights(chosen))
+        same_pods = chosen.spec.expected == self.policy.spec.expected
+        if not same_pods or any(weights.values()) != any(self.tables.weights.values()):
+            return compile_scoring(chosen, self.topology, self.target, self.seed)
+        return Scoring(chosen, self.topology, self.target, replace(self.tables, weights=weights), self.seed)
+
+    def demand(self, pod: requests.PodRequest) -> demands.Demand:
+        """Return a pod's request resolved against the cluster, with the eligible GPUs of each node. The result is cached."""
+        demand = self._demands.get(pod)
+        if demand is None:
+            if len(self._demands) >= MAX_DEMANDS:
+                del self._demands[next(iter(self._demands))]
+            demand = self._demands[pod] = demands.compile_demand(self.topology, pod)
+        return demand
+
+    def choose(
+        self, snapshot: snapshots.Snapshot, wanted: demands.Demand, low: int = 0, high: int | None = None
+    ) -> NodeChoice | None:
+        """Return the best node in ``[low, high)`` for one pod, None if it fits nowhere. It is the first in `order`."""
+        row = self.row(snapshot, wanted)
+        cost = self._full_costs(row)[low:high]
+        least = int(cost.min(initial=cost_rows.INFEASIBLE))
+        if least >= cost_rows.INFEASIBLE:
+            return None
+        ties = low + np.flatnonzero(cost == least)
+        keys = self._rack_keys(row, ties)
+        ties = ties[keys == keys.min()]
+        node = int(ties[self.topology.tie[ties].argmin()])
+        return NodeChoice(node, int(row.gpu[node]), least)
+
+    def order(self, row: cost_rows.Row) -> NDArray[np.intp]:
+        """Return all nodes, the best for a pod first: by cost, then by `broken_domains.keys`, then by tie rank."""
+        return np.lexsort((self.topology.tie, self._rack_keys(row, np.arange(len(row.cost))), self._full_costs(row)))
+
+    def _full_costs(self, row: cost_rows.Row) -> NDArray[np.int64]:
+        """Return a row's costs with the terms that depend on the rest of the cluster."""
+        cost = sum(self._openings(row.snapshot, row.wanted), row.cost)
+        if terms := self._speed_terms(row.snapshot, row.wanted):
+            return np.where(cost < cost_rows.INFEASIBLE, sum(terms.values(), cost), cost)
+        return cost
+
+    def _prices_gpus(self, wanted: demands.Demand) -> bool:
+        return self.policy.spec.pods.rule == "opportunity-cost" and wanted.gpus > 0
+
+    def _rack_keys(self, row: cost_rows.Row, nodes: NDArray[np.int64]) -> NDArray[np.int64]:
+        return broken_domains.keys(row.snapshot, nodes) if self._prices_gpus(row.wanted) else np.zeros_like(nodes)
+
+    def _speed_terms(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> dict[str, NDArray[np.int64]]:
+        one_gpu = wanted.gpus == 1 and wanted.kind is not requests.RequestKind.MIG
+        if not (self.depends_on_use(one_gpu) and self._prices_gpus(wanted)):
+            return {}
+        terms = self.at_use(speed_prices.use(snapshot), one_gpu)
+        return {name: each * wanted.total_gpu_milli for name, each in terms.items()}
+
+    def depends_on_use(self, one_gpu: bool) -> bool:
+        """Return whether `at_use` adds anything."""
+        return self.speeds_differ or (one_gpu and self.tables.prices.machines_differ)
+
+    def at_use(self, steps: NDArray[np.int64], one_gpu: bool = False) -> dict[str, NDArray[np.int64]]:
+        """Return by term what the kind of machine adds to the cost of a milli-GPU on each node, at some steps of use."""
+        speed, pressure = (self.tables.weights.get(name, 0) for name in ("bandwidth", "pressure"))
+        constant = self.tables.prices.pod_pressure
+        current = speed_prices.pressure_at(self.protected(steps), constant, self.slower, speed, pressure)
+        if one_gpu:
+            blocked = machine_demand.blocked_by_one_gpu(self.topology, self.tables.prices.unselected)
+            current = current + speed_prices.in_force(self.protected(steps), blocked, self.slower)
+        return {"speed": speed * self.slower, "pressure": pressure * (current - constant)}
+
+    def protected(self, steps: NDArray[np.int64]) -> NDArray[np.int64]:
+        """Return the steps of use by which fast GPUs are spared. Listed pods are still to come, so their models count as full."""
+        return np.full_like(steps, 2 * speed_prices.STEPS) if self.policy.spec.expected else steps
+
+    def ranking(
+        self, snapshot: snapshots.Snapshot, wanted: demands.Demand, low: int, high: int, most: int
+    ) -> list[NodeChoice]:
+        """Return the best nodes in ``[low, high)`` for one pod, at most `most`; the first is what `choose` returns."""
+        row = self.row(snapshot, wanted)
+        cost, order = self._full_costs(row), self.order(row)
+        able = order[(low <= order) & (order < high) & (cost[order] < cost_rows.INFEASIBLE)]
+        return [NodeChoice(n, int(row.gpu[n]), int(cost[n])) for n in able[:most].tolist()]
+
+    def terms(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice) -> placements.Terms:
+        """Break the cost of a node choice down into its nonzero weighted terms, which add up to the cost.
+
+        Once the GPU is fixed, the cost is linear in the weights, so each term is the cost with all other weights set to
+        zero. A rule without weights has the single term ``cost``.
+        """
+        terms: dict[str, int] = {}
+        if self.policy.spec.pods.rule == "opportunity-cost":
+            nodes = np.array([chosen.node])
+            if chosen.gpu >= 0:
+                wanted = replace(wanted, eligible=np.full_like(wanted.eligible, 1 << chosen.gpu))
+            for name, weight in self.tables.weights.items():
+                alone = replace(self.tables, weights=dict.fromkeys(self.tables.weights, 0) | {name: weight})
+                terms[name] = int(opportunity.opportunity_cost(alone, snapshot, wanted, nodes)[0][0])
+            terms["scarcity"] = int(self.scarcity(snapshot, wanted)[chosen.node])
+            for name, each in self._speed_terms(snapshot, wanted).items():
+                terms[name] = terms.get(name, 0) + int(each[chosen.node])
+        return tuple((name, term) for name, term in terms.items() if term) or (("cost", chosen.cost),)
+
+    def grant(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice) -> snapshots.Grant:
+        """Return a standalone pod's allocation on the chosen node: the chosen GPU for a fraction, else the lowest free GPUs.
+
+        The published experiments use this rule. The engine's own rules, which consider links and NICs, are in
+        `device_choice`.
+        """
+        mask = 1 << chosen.gpu if chosen.gpu >= 0 else 0
+        free = int(snapshot.free_mask[chosen.node] & wanted.eligible[chosen.node])
+        for _ in range(wanted.gpus if chosen.gpu < 0 else 0):
+            mask |= free & -free
+            free &= free - 1
+        milli = wanted.gpu_milli if mask else 0
+        return snapshots.Grant(
+            chosen.node, mask, milli, wanted.cpu_milli, wanted.memory_mib, sharing=wanted.request.sharing
+        )
+
+    def costs(
+        self, snapshot: snapshots.Snapshot, wanted: demands.Demand, nodes: NDArray[np.int64]
+    ) -> NDArray[np.int64]:
+        """Return the cost of one pod on each of `nodes`; `cost_rows.INFEASIBLE` where it doesn't fit."""
+        return self.row(snapshot, wanted).cost[nodes]
+
+    def row(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> cost_rows.Row:
+        """Return the request's cached costs on all nodes, after rescoring the nodes that changed."""
+        row = self._rows.get(wanted.request)
+        if row is None or row.snapshot is not snapshot:
+            if row is None and len(self._rows) >= MAX_ROWS:
+                del self._rows[next(iter(self._rows))]
+            row = self._rows[wanted.request] = cost_rows.new_row(snapshot, wanted)
+        if self.policy.spec.pods.rule == "random":
+            row.version = -1  # The random costs of all nodes change with every snapshot version.
+        rule = self.policy.spec.pods.rule
+        row.refresh(RULES.get(rule) or _added_rules[rule], self.tables)
+        return row
+
+    def scarcity(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> NDArray[np.int64]:
+        """Return the pod's extra cost on each node for using a scarce empty node."""
+        nothing = np.zeros(len(snapshot.up), dtype=np.int64)
+        return sum(self._openings(snapshot, wanted), nothing)
+
+    def _openings(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> Iterator[NDArray[np.int64]]:
+        """Yield per-node penalties for putting the pod on a scarce empty node, one array for each node size above the pod's."""
+        if not self._prices_gpus(wanted):
+            return
+        if self._opened is None or self._opened.snapshot is not snapshot:
+            self._opened = openings.new_openings(snapshot)
+        self._opened.refresh()
+        for size, price in opportunity.prices_of(self.tables, self._opened.free, self._opened.whole).items():
+            smaller = wanted.kind is not requests.RequestKind.WHOLE or wanted.gpus < size
+            if price and smaller:
+                yield price * (self._opened.opens & (self.topology.gpus == size))
+
+
+def add_rule(name: str, rule: cost_rows.Rule) -> scoring_policies.ScoringPolicy:
+    """Register a custom scoring rule for standalone pods in this process, and return a policy that uses it.
+
+    Raises
+    ------
+    ValueError
+        The name belongs to a built-in rule, or is not a DNS label.
+    """
+    if name in RULES:
+        raise ValueError(f"scoring rule {name} is built in; choose another name")
+    metadata = scoring_policies.Metadata(name=name)
+    _added_rules[name] = rule
+    # Bypass validation, which allows only built-in rules.
+    pods = scoring_policies.PodScoring().model_copy(update={"rule": name})
+    return scoring_policies.ScoringPolicy(metadata=metadata, spec=scoring_policies.Spec(pods=pods))
+
+
+def compile_scoring(
+    chosen: scoring_policies.ScoringPolicy,
+    fleet: topologies.Topology,
+    expected: targets.TargetWorkload | None = None,
+    seed: int = 0,
+) -> Scoring:
+    """Compile a scoring policy for a topology.
+
+    Parameters
+    ----------
+    expected : TargetWorkload, optional
+        The expected workload if the policy has no `expectedPods`. It defaults to an empty one.
+    seed : int
+        Used only by the random baseline.
+    """
+    given = expected or targets.TargetWorkload(())
+    wanted = expected_pods.target(chosen.spec.expected, fleet) if chosen.spec.expected else given
+    weights = tables.multipliers(scoring_policies.pod_weights(chosen))
+    return Scoring(chosen, fleet, given, tables.compile_tables(fleet, wanted, weights, seed), seed)

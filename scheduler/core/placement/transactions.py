@@ -1,0 +1,53 @@
+"""Groups changes to a snapshot into a transaction that can be committed or rolled back."""
+
+from dataclasses import dataclass, field
+
+from scheduler.core.snapshot import snapshots
+
+
+@dataclass(slots=True)
+class Plan:
+    """A list of reversible changes to a snapshot.
+
+    The snapshot shows the changes at once, so that later decisions of the same plan see earlier ones. Until `commit`
+    every change can be undone, newest first.
+
+    Examples
+    --------
+    ::
+
+        plan = Plan(snapshot)
+        mark = plan.checkpoint()
+        plan.take(grant)
+        plan.rollback(mark)
+    """
+
+    snapshot: snapshots.Snapshot
+    _log: list[tuple[bool, snapshots.Grant]] = field(default_factory=list)
+
+    def take(self, grant: snapshots.Grant) -> None:
+        """Allocate a grant in the snapshot, and log the change for `rollback`."""
+        self.snapshot.take(grant)
+        self._log.append((True, grant))
+
+    def release(self, grant: snapshots.Grant) -> None:
+        """Free a grant in the snapshot, and log the change for `rollback`."""
+        self.snapshot.release(grant)
+        self._log.append((False, grant))
+
+    def checkpoint(self) -> int:
+        """Return a mark to which `rollback` can return."""
+        return len(self._log)
+
+    def rollback(self, mark: int = 0) -> None:
+        """Undo every change made after `mark`, newest first."""
+        while len(self._log) > mark:
+            taken, grant = self._log.pop()
+            if taken:
+                self.snapshot.release(grant)
+            else:
+                self.snapshot.take(grant)
+
+    def commit(self) -> None:
+        """Keep the changes: they can't be undone any more."""
+        self._log.clear()

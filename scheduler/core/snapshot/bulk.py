@@ -1,0 +1,233 @@
+"""Vectorised versions of `Snapshot.take` and `Snapshot.release`, for hundreds of grants at once.
+
+Apart from `snapshots`, only this module changes the occupancy arrays. Tests check that it gives the same results as
+applying the grants one by one.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.snapshot import snapshots, topologies
+
+Ints = NDArray[np.int64]
+
+FEW = 16
+"""With fewer grants than this, a loop is as fast as the vectorised code."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Sums:
+    """Per-node totals of the resources allocated to several pods. `once` is False if two use the same GPU or NIC."""
+
+    nodes: Ints
+    pods: Ints
+    cpu: Ints
+    memory: Ints
+    gpus: NDArray[np.uint32]
+    nics: NDArray[np.uint32]
+    once: bool
+
+
+def take_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
+    """Atomically mark the devices and other resources of several pods as allocated in the snapshot.
+
+    Raises
+    ------
+    InvariantError
+        They are not all free together; the snapshot's content is unchanged then.
+
+    Notes
+    -----
+    0.4 ms for 512 pods with whole GPUs, where allocating them one by one costs 3.5 ms. GPU fractions, partitions,
+    accelerators and other resources go one by one.
+    """
+    if not _plain(grants):
+        _take_each(snapshot, grants)
+        return
+    sums = _sums(grants)
+    if not _free(snapshot, sums):
+        raise snapshots.InvariantError(f"{len(grants)} grants are not all free together")
+    _apply(snapshot, sums, -1)
+    _tag(snapshot, grants, +1)
+
+
+def release_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
+    """Mark the devices and other resources of several pods as free in the snapshot, in bulk.
+
+    Raises
+    ------
+    InvariantError
+        A pod's resources are not allocated. Those that were freed one by one before it stay free.
+
+    Notes
+    -----
+    GPU fractions, partitions, accelerators, other resources and pods on unschedulable nodes go one by one.
+    """
+    plain = [g for g in grants if _is_plain(g) and snapshot.up[g.node]]
+    plain = plain if len(plain) >= FEW else []
+    taken = set(map(id, plain))
+    for grant in grants:
+        if id(grant) not in taken:
+            snapshot.release(grant)
+    if plain:
+        sums = _sums(plain)
+        if not _held(snapshot, sums):
+            raise snapshots.InvariantError(f"{len(plain)} grants are not all held")
+        _apply(snapshot, sums, +1)
+        _tag(snapshot, plain, -1)
+
+
+def carry_over(before: snapshots.Snapshot, fleet: topologies.Topology, source: NDArray[np.intp]) -> snapshots.Snapshot:
+    """Return a snapshot of the new topology `fleet` that keeps the occupancy of the unchanged nodes in `before`.
+
+    Parameters
+    ----------
+    source : ndarray of intp, shape (N,)
+        For each node of `fleet`, the row of the identical node in `before`. A node with -1 starts empty and
+        schedulable.
+    """
+    after = snapshots.empty(fleet)
+    new = np.flatnonzero(source >= 0)
+    old, width = source[new], min(fleet.width, before.topology.width)
+    for name in ("free_mask", "cpu_free", "memory_free", "pods_free", "nic_mask", "up", "failed_gpus", "tags"):
+        getattr(after, name)[new] = getattr(before, name)[old]
+    after.gpu_free[new, :width] = before.gpu_free[old, :width]
+    after.slices_used[new, :width] = before.slices_used[old, :width]
+    for kind in after.accelerators_free.keys() & before.accelerators_free.keys():
+        after.accelerators_free[kind][new] = before.accelerators_free[kind][old]
+    for name, used in before.resources_used.items():
+        if used[old].any():
+            after.resources_used[name] = np.zeros(len(source), dtype=np.int64)
+            after.resources_used[name][new] = used[old]
+    for mode, held in before.shared.items():
+        after.shared[mode] = np.zeros_like(after.gpu_free)
+        after.shared[mode][new, :width] = held[old, :width]
+    after.free_in[:] = fleet.tree.sums(np.bitwise_count(after.free_mask).astype(np.int64))
+    after.version = before.version + 1
+    return after
+
+
+def hold_copies(
+    snapshot: snapshots.Snapshot, grant: snapshots.Grant, nodes: Sequence[int], counts: Sequence[int]
+) -> list[bool]:
+    """Allocate the CPU, memory and pod slots of `grant` `counts[i]` times on each of the distinct `nodes[i]`.
+
+    Return for each node whether all its copies fit. A node on which they do not fit is left unchanged.
+    """
+    rows, times = np.array(nodes, dtype=np.int64), np.array(counts, dtype=np.int64)
+    amounts = (
+        (snapshot.cpu_free, grant.cpu_milli),
+        (snapshot.memory_free, grant.memory_mib),
+        (snapshot.pods_free, grant.pods),
+    )
+    fits = np.logical_and.reduce([free[rows] >= times * amount for free, amount in amounts])
+    for free, amount in amounts:
+        free[rows[fits]] -= times[fits] * amount
+    snapshot.version += 1
+    snapshot.changed[rows[fits]] = snapshot.version
+    return list(fits.tolist())
+
+
+def _plain(grants: Sequence[snapshots.Grant]) -> bool:
+    """Return whether these pod allocations can be applied vectorised: there are many, and all GPUs in them are whole."""
+    return len(grants) >= FEW and all(map(_is_plain, grants))
+
+
+def _is_plain(grant: snapshots.Grant) -> bool:
+    counted = grant.partitions or grant.accelerators or grant.resources or grant.sharing
+    return grant.milli in (0, snapshots.FULL) and not counted and grant.pods == 1
+
+
+def _take_each(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
+    """Allocate each pod's resources in the snapshot in turn. If one does not fit, undo the earlier ones and raise."""
+    for turn, grant in enumerate(grants):
+        try:
+            snapshot.take(grant)
+        except snapshots.InvariantError:
+            for taken in reversed(grants[:turn]):
+                snapshot.release(taken)
+            raise
+
+
+def _sums(grants: Sequence[snapshots.Grant]) -> _Sums:
+    columns = np.array([(g.node, g.cpu_milli, g.memory_mib, g.mask, g.nic_mask) for g in grants], dtype=np.int64)
+    nodes, row = np.unique(columns[:, 0], return_inverse=True)
+    cpu, memory = np.zeros(len(nodes), dtype=np.int64), np.zeros(len(nodes), dtype=np.int64)
+    np.add.at(cpu, row, columns[:, 1])
+    np.add.at(memory, row, columns[:, 2])
+    masks = np.zeros((2, len(nodes)), dtype=np.int64)
+    np.bitwise_or.at(masks[0], row, columns[:, 3])
+    np.bitwise_or.at(masks[1], row, columns[:, 4])
+    gpus, nics = masks.astype(np.uint32)
+    once = int(np.bitwise_count(masks).sum()) == int(np.bitwise_count(columns[:, 3:]).sum())
+    return _Sums(nodes, np.bincount(row), cpu, memory, gpus, nics, once)
+
+
+def _free(snapshot: snapshots.Snapshot, sums: _Sums) -> bool:
+    """Return whether all resources in `sums` are free, on schedulable nodes."""
+    rows = sums.nodes
+    return bool(
+        sums.once
+        and snapshot.up[rows].all()
+        and (snapshot.pods_free[rows] >= sums.pods).all()
+        and (np.maximum(snapshot.cpu_free[rows], 0) >= sums.cpu).all()
+        and (np.maximum(snapshot.memory_free[rows], 0) >= sums.memory).all()
+        and not (sums.gpus & ~snapshot.free_mask[rows]).any()
+        and not (sums.nics & ~snapshot.nic_mask[rows]).any()
+    )
+
+
+def _held(snapshot: snapshots.Snapshot, sums: _Sums) -> bool:
+    """Return whether all resources in `sums` are allocated in the snapshot, so that they can be freed."""
+    rows, fleet = sums.nodes, snapshot.topology
+    return bool(
+        sums.once
+        and (snapshot.pods_free[rows] + sums.pods <= fleet.max_pods[rows]).all()
+        and (snapshot.cpu_free[rows] + sums.cpu <= fleet.cpu_milli[rows]).all()
+        and (snapshot.memory_free[rows] + sums.memory <= fleet.memory_mib[rows]).all()
+        and not (sums.gpus & (snapshot.free_mask[rows] | snapshot.failed_gpus[rows] | ~fleet.all_gpus[rows])).any()
+        and not (sums.nics & snapshot.nic_mask[rows]).any()
+        and not (snapshot.gpu_free[rows] * _bits(snapshot, sums)).any()
+        and not (snapshot.slices_used[rows] * _bits(snapshot, sums)).any()
+    )
+
+
+def _bits(snapshot: snapshots.Snapshot, sums: _Sums) -> NDArray[np.int32]:
+    """Expand the GPU masks of `sums` into a 0/1 matrix of shape (nodes, GPUs)."""
+    columns = np.arange(snapshot.topology.width, dtype=np.uint32)
+    return (sums.gpus[:, None] >> columns & np.uint32(1)).astype(np.int32)
+
+
+def _apply(snapshot: snapshots.Snapshot, sums: _Sums, sign: int) -> None:
+    """Add `sums` to the free resources if `sign` is +1, or subtract them if it is -1."""
+    rows = sums.nodes
+    snapshot.pods_free[rows] += sign * sums.pods
+    snapshot.cpu_free[rows] += sign * sums.cpu
+    snapshot.memory_free[rows] += sign * sums.memory
+    snapshot.nic_mask[rows] ^= sums.nics
+    snapshot.free_mask[rows] ^= sums.gpus
+    snapshot.gpu_free[rows] += sign * snapshots.FULL * _bits(snapshot, sums)
+    count = sign * np.bitwise_count(sums.gpus).astype(np.int32)
+    for above in snapshot.topology.tree.ancestor:
+        domain = above[rows]
+        np.add.at(snapshot.free_in, domain[domain >= 0], count[domain >= 0])
+    snapshot.version += 1
+    snapshot.changed[rows] = snapshot.version
+
+
+def _tag(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant], sign: int) -> None:
+    """Add `sign` for each grant to `Snapshot.tags`, the per-node pod counts by GPU count. Skip pods without GPUs."""
+    where = np.array([(g.node, g.mask.bit_count()) for g in grants if g.mask], dtype=np.int64).reshape(-1, 2)
+    np.add.at(snapshot.tags, (where[:, 0], where[:, 1]), sign)
+
+
+def are_free(free: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool:
+    """Return whether all `grants` can be allocated in the snapshot, without changing it."""
+    try:
+        take_all(free.copy(), grants)
+    except snapshots.InvariantError:
+        return False
+    return not any(map(free.mixes_modes, grants))

@@ -1,0 +1,164 @@
+"""Compiles a pod's request against a topology into per-node masks of the eligible devices."""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import devices, gangs, mig_modes, requests
+from scheduler.core.snapshot import device_groups, fleet_caches, node_masks, topologies
+
+ALL_GPUS = 0xFFFF_FFFF
+"""The mask that allows every device. It is used for pods without GPUs, and for nodes with no excluded NIC."""
+
+Layouts = tuple[tuple[int, tuple[int, ...]], ...]
+"""Pairs of a GPU mask and the slice masks at which those GPUs offer a MIG profile.
+
+A node can have several pairs, because its GPUs may have different static partitions.
+"""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Demand:
+    """A pod's request, with precomputed bitmasks of the matching devices on each node of one cluster topology.
+
+    Attributes
+    ----------
+    eligible : ndarray of uint32, shape (N,)
+        Each node's GPUs whose model, MIG mode and sharing mode match the request. All bits are set for CPU-only pods,
+        and none on nodes that fail the pod's node constraints.
+    partitions : tuple of (int, ...), one entry per node hardware layout
+        For MIG requests, the slice masks at which an instance may be put, best first; otherwise (). They describe the
+        first GPU that has the profile, whereas `layouts` covers all GPUs.
+    admitted : EligibleNodes or None
+        The nodes that satisfy the pod's node constraints, or None if all do.
+    groups : DeviceGroups or None
+        The device groups that the pod's device constraints define, or None without constraints.
+    eligible_nics : ndarray of uint32, shape (N,), or None
+        Each node's NICs that match the request, or None if all do.
+    parts : tuple of (int, ndarray of uint32, shape (N,))
+        For each of the request's `gpu_parts`, its count and its matching GPUs. Only GPUs in `eligible` may be used.
+    layouts : tuple of Layouts, one entry per node hardware layout
+        Empty unless the request is for MIG partitions.
+    """
+
+    request: requests.PodRequest
+    kind: requests.RequestKind
+    cpu_milli: int
+    memory_mib: int
+    gpus: int
+    gpu_milli: int
+    nics: int
+    eligible: NDArray[np.uint32]
+    partitions: tuple[tuple[int, ...], ...] = ()
+    admitted: node_masks.EligibleNodes | None = None
+    groups: device_groups.DeviceGroups | None = None
+    eligible_nics: NDArray[np.uint32] | None = None
+    parts: tuple[tuple[int, NDArray[np.uint32]], ...] = ()
+    layouts: tuple[Layouts, ...] = ()
+
+    def suiting_nics(self, free: NDArray[np.uint32], nodes: slice | NDArray[np.int64]) -> NDArray[np.uint32]:
+        """Return, for each of `nodes`, the mask of the free NICs that match the request."""
+        return free[nodes] if self.eligible_nics is None else free[nodes] & self.eligible_nics[nodes]
+
+    @property
+    def total_gpu_milli(self) -> int:
+        """Return the milli-GPUs that one pod requests, or 0 for MIG and CPU-only pods."""
+        return self.request.total_gpu_milli
+
+
+def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Demand:
+    """Precompute which GPUs and NICs of each node match a pod's request. The caller caches it by request and topology."""
+    compiled = [_compile(shape.machine.gpus, pod) for shape in fleet.shapes]
+    eligible = np.array([mask for mask, _ in compiled], dtype=np.uint32)[fleet.shape]
+    nics = _close(fleet, pod, pod.nodes.closed, eligible)
+    parts = tuple((part.count, _suiting(fleet, part) & eligible) for part in pod.gpu_parts)
+    if parts:
+        masks = np.stack([mask for _, mask in parts])
+        eligible = np.bitwise_or.reduce(masks) * masks.all(axis=0)
+    nodes: node_masks.EligibleNodes | None = node_masks.admitted(fleet, pod.nodes)
+    if nodes is not None and nodes.both.all():
+        nodes = None
+    mig_layouts = tuple(layouts for _, layouts in compiled) if pod.mig else ()
+    return Demand(
+        request=pod,
+        kind=pod.kind,
+        cpu_milli=pod.cpu_milli,
+        memory_mib=pod.memory_mib,
+        gpus=pod.gpus,
+        gpu_milli=pod.gpu_milli,
+        nics=pod.nics,
+        eligible=eligible if nodes is None else np.where(nodes.both, eligible, np.uint32(0)),
+        partitions=tuple(layouts[0][1] if layouts else () for layouts in mig_layouts),
+        admitted=nodes,
+        groups=device_groups.groups(fleet, pod),
+        eligible_nics=nics,
+        parts=parts,
+        layouts=mig_layouts,
+    )
+
+
+@fleet_caches.per_fleet(1)
+def has_mig_mode(fleet: topologies.Topology) -> bool:
+    """Return whether any GPU of the cluster stays in MIG mode."""
+    return any(gpu.stays_in_mig_mode for shape in fleet.shapes for gpu in shape.machine.gpus)
+
+
+def with_mig_rule(fleet: topologies.Topology, gang: gangs.Gang) -> gangs.Gang:
+    """Return a gang as it is to be submitted: restricted by `mig_modes`, if that matters in this cluster."""
+    return mig_modes.restricted(gang) if has_mig_mode(fleet) else gang
+
+
+def _suiting(fleet: topologies.Topology, part: requests.GpuPart) -> NDArray[np.uint32]:
+    """Return, for each node, the mask of the GPUs that match one part of a pod's GPU request."""
+    single = requests.PodRequest(
+        gpus=1, gpu_milli=1 if part.shared else devices.WHOLE_GPU_MILLI, gpu_models=part.models
+    )
+    masks = np.array([_compile(shape.machine.gpus, single)[0] for shape in fleet.shapes], dtype=np.uint32)[fleet.shape]
+    _close(fleet, single, part.closed, masks)
+    return masks
+
+
+def _close(
+    fleet: topologies.Topology, pod: requests.PodRequest, names: Iterable[str], eligible: NDArray[np.uint32]
+) -> NDArray[np.uint32] | None:
+    """Clear the excluded GPUs in `names` from `eligible`, in place, and return per-node masks of the allowed NICs.
+
+    A name has the form ``node/device,device``. The result is None if no NIC is excluded.
+    """
+    nics: NDArray[np.uint32] | None = None
+    for name in names if pod.gpus or pod.nics else ():
+        node, _, closed = name.rpartition("/")
+        row = fleet.row.get(node)
+        if row is None:
+            continue
+        among, machine = closed.split(","), fleet.nodes[row]
+        if pod.gpus:
+            eligible[row] &= ~np.uint32(sum(1 << gpu.index for gpu in machine.gpus if gpu.name in among))
+        others = sum(1 << nic.index for nic in machine.nics if nic.device_name in among)
+        if pod.nics and others:
+            nics = np.full(len(fleet.nodes), ALL_GPUS, dtype=np.uint32) if nics is None else nics
+            nics[row] &= ~np.uint32(others)
+    return nics
+
+
+def _compile(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[int, Layouts]:
+    """Return the bitmask of a node's `gpus` that match a pod's request, and where on them its MIG profile can be placed."""
+    if pod.kind is requests.RequestKind.CPU:
+        return ALL_GPUS, ()
+    suitable = [gpu for gpu in gpus if not pod.gpu_models or gpu.model.name in pod.gpu_models]
+    if pod.kind is requests.RequestKind.SHARE:
+        suitable = [gpu for gpu in suitable if gpu.divisible]
+    if mig_modes.is_excluded_for(pod):
+        suitable = [gpu for gpu in suitable if not gpu.stays_in_mig_mode]
+    if pod.kind is not requests.RequestKind.MIG:
+        return sum(1 << gpu.index for gpu in suitable if mig_modes.can_be_whole(gpu)), ()
+    placements = [(gpu, masks) for gpu in suitable if gpu.mig_enabled and (masks := tuple(gpu.model.layouts(pod.mig)))]
+    # A profile name can mean two geometries (1g.10gb on A100-40 and A100-80). A node with both offers only the first.
+    offered = {gpu.model.name for gpu, masks in placements if masks == placements[0][1]}
+    alike: dict[tuple[int, ...], int] = {}
+    for gpu, masks in placements:
+        if gpu.model.name in offered:
+            alike[masks] = alike.get(masks, 0) | 1 << gpu.index
+    return sum(alike.values()), tuple((among, masks) for masks, among in alike.items())

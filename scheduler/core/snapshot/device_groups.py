@@ -1,0 +1,81 @@
+"""Groups a node's devices by attribute value, for DRA's `matchAttribute` and `distinctAttribute` constraints."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import devices, nodes, requests
+from scheduler.core.snapshot import fleet_caches, topologies
+
+Masks = NDArray[np.uint32]
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class DeviceGroups:
+    """Devices grouped by equal attribute values, for a pod's DRA `matchAttribute` and `distinctAttribute` constraints.
+
+    Attributes
+    ----------
+    rule : DeviceConstraint
+        The pod's first constraint, which gives the scope and the sets. The groups reflect the attributes of all
+        constraints.
+    gpus, nics : ndarray of uint32, shape (S, J)
+        The members of each group, for each node hardware layout, or 0 for groups that a layout does not have.
+    """
+
+    rule: requests.DeviceConstraint
+    gpus: Masks
+    nics: Masks
+
+    @property
+    def parts_kinds(self) -> bool:
+        """Whether a `distinctAttribute` constraint spans GPUs and NICs, so that no GPU may have the same value as a NIC."""
+        return self.rule.distinct and self.rule.gpus and self.rule.nics
+
+
+def groups(fleet: topologies.Topology, pod: requests.PodRequest) -> DeviceGroups | None:
+    """Group the devices of each node hardware layout by the attributes in a pod's DRA constraints, or return None if none."""
+    if not pod.device_constraints:
+        return None
+    attributes = tuple(rule.attribute for rule in pod.device_constraints)
+    gpus, nics = _tables(fleet, attributes)
+    return DeviceGroups(pod.device_constraints[0], gpus, nics)
+
+
+@fleet_caches.per_fleet(64)
+def _tables(fleet: topologies.Topology, attributes: tuple[str, ...]) -> tuple[Masks, Masks]:
+    """Return the GPU and NIC bitmasks of the devices with equal `attributes`, indexed by node hardware layout and group."""
+    by_shape = [_grouped(shape.machine, attributes) for shape in fleet.shapes]
+    width = max((len(groups) for groups in by_shape), default=0) or 1
+    tables = np.zeros((2, len(by_shape), width), dtype=np.uint32)
+    for shape, groups in enumerate(by_shape):
+        for turn, (gpus, nics) in enumerate(groups):
+            tables[:, shape, turn] = gpus, nics
+    return tables[0], tables[1]
+
+
+def _grouped(machine: nodes.NodeTopology, attributes: Sequence[str]) -> list[tuple[int, int]]:
+    """Return ``(GPU mask, NIC mask)`` for each group of devices with equal `attributes`, in order of first device."""
+    masks: dict[tuple[object, ...], list[int]] = {}
+    every: tuple[devices.Gpu | devices.Nic, ...] = (*machine.gpus, *machine.nics)
+    for device in every:
+        values = tuple(_value(device, attribute) for attribute in attributes)
+        if None not in values:
+            masks.setdefault(values, [0, 0])[isinstance(device, devices.Nic)] |= 1 << device.index
+    return [(gpus, nics) for gpus, nics in masks.values()]
+
+
+def _value(device: devices.Gpu | devices.Nic, attribute: str) -> object:
+    """Return an attribute of a device, None if it has none."""
+    match attribute:
+        case "pcie_root":
+            return device.pcie_root or None
+        case "numa":
+            return device.numa if device.numa >= 0 else None
+        case "model" if isinstance(device, devices.Gpu):
+            return device.model.name
+        case "gpu" if isinstance(device, devices.Gpu):
+            return device.index
+    return None

@@ -1,0 +1,21 @@
+"""The NVLink fabrics that join the nodes of a topology."""
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.snapshot import fleet_caches, topologies
+
+
+@fleet_caches.per_fleet(1)
+def fabric_numbers(fleet: topologies.Topology) -> NDArray[np.int64]:
+    """Return the NVLink fabric of each node, numbered in order of appearance; -1 for a node that reports none."""
+    numbers: dict[str, int] = {}
+    ids = [next((gpu.fabric_id for gpu in machine.gpus if gpu.fabric_id), "") for machine in fleet.nodes]
+    return np.array([numbers.setdefault(each, len(numbers)) if each else -1 for each in ids], dtype=np.int64)
+
+
+@fleet_caches.per_fleet(1)
+def joined_numbers(fleet: topologies.Topology) -> NDArray[np.int64]:
+    """Return `fabric_numbers` as if all fabrics of several nodes were one: 0 for their nodes, and -1 for the others."""
+    numbers = fabric_numbers(fleet)
+    return np.where((numbers >= 0) & (np.bincount(numbers + 1)[numbers + 1] > 1), 0, -1)

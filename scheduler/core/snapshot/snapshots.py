@@ -1,0 +1,468 @@
+"""The cluster's free resources, as a few integer arrays.
+
+Only this module and `bulk` change the arrays. Resources are allocated and freed as a `Grant`, so freeing exactly undoes
+allocating. Every change stamps its node with a new version, so that caches reread only the changed nodes.
+"""
+
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Any, cast
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import devices
+from scheduler.core.snapshot import topologies
+
+FULL = devices.WHOLE_GPU_MILLI
+
+
+class InvariantError(AssertionError):
+    """The accounting of free and allocated resources is inconsistent. This is always a scheduler bug, never bad input."""
+
+
+@dataclass(frozen=True, slots=True)
+class Grant:
+    """The node, devices and other resources allocated to one pod.
+
+    Attributes
+    ----------
+    node : int
+        The node's row.
+    mask : int
+        One bit for each GPU used: whole GPUs, the shared GPU, or the GPUs that carry the partitions.
+    milli : int
+        The thousandths allocated of each GPU in `mask`, or 0 for partitions.
+    partitions : tuple of (int, int)
+        ``(GPU, slice mask)`` of every MIG partition.
+    order : tuple of int
+        The GPUs in rank order inside the pod, along the best ring. Empty means ascending.
+    nic_mask : int
+        One bit for each allocated NIC.
+    pods : int
+        Pod slots: 1, or 0 for extra resources of a pod that is counted elsewhere.
+    resources : tuple of (str, int)
+        Other countable node resources, such as extended resources.
+    sharing : str
+        The sharing mode of its shares, as in `PodRequest`.
+    """
+
+    node: int
+    mask: int = 0
+    milli: int = 0
+    cpu_milli: int = 0
+    memory_mib: int = 0
+    partitions: tuple[tuple[int, int], ...] = ()
+    order: tuple[int, ...] = ()
+    nic_mask: int = 0
+    accelerators: tuple[tuple[str, int], ...] = ()
+    pods: int = 1
+    resources: tuple[tuple[str, int], ...] = ()
+    sharing: str = ""
+
+    @property
+    def gpus(self) -> tuple[int, ...]:
+        """The indices of the pod's GPUs in the order of its local ranks, or ascending if no order was chosen."""
+        return self.order or tuple(i for i in range(self.mask.bit_length()) if self.mask >> i & 1)
+
+    @property
+    def gpu_milli(self) -> int:
+        """Return the allocated milli-GPUs. Each memory slice of a MIG partition counts as an eighth of a GPU."""
+        return self.milli * self.mask.bit_count() + 125 * sum(slices.bit_count() for _, slices in self.partitions)
+
+    def on(self, node: int) -> "Grant":
+        """Return a copy of this pod allocation for another node.
+
+        This bypasses the frozen constructor, which is six times slower and took a third of the time to place a large
+        gang.
+        """
+        copy: Any = _UnfrozenGrant()
+        copy.node, copy.mask, copy.milli, copy.partitions = node, self.mask, self.milli, self.partitions
+        copy.cpu_milli, copy.memory_mib, copy.pods = self.cpu_milli, self.memory_mib, self.pods
+        copy.order, copy.nic_mask = self.order, self.nic_mask
+        copy.accelerators, copy.resources, copy.sharing = self.accelerators, self.resources, self.sharing
+        copy.__class__ = Grant
+        return cast(Grant, copy)
+
+    def __str__(self) -> str:
+        """Format the pod's allocation as decision logs have since 0.1.0, omitting newer fields that are empty."""
+        return repr(self).replace(", resources=()", "").replace(", sharing=''", "")
+
+
+class _UnfrozenGrant:
+    """A mutable class with the slots of `Grant`, so that an instance can be filled in and then turned into one."""
+
+    __slots__ = Grant.__slots__
+
+
+@dataclass(slots=True, eq=False)
+class Snapshot:
+    """The free and allocated resources of every node.
+
+    Attributes
+    ----------
+    gpu_free : ndarray of int32, shape (N, G)
+        The free thousandths of each GPU, or 0 for missing, failed and partitioned GPUs.
+    free_mask : ndarray of uint32, shape (N,)
+        Entirely free, usable GPUs. Bit g is set exactly when ``gpu_free[n, g] == 1000`` and the node is up.
+    slices_used : ndarray of uint16, shape (N, G)
+        MIG memory slices (and media engine) in use.
+    cpu_free, memory_free, pods_free : ndarray of int64, shape (N,)
+        Negative on an overcommitted node.
+    nic_mask : ndarray of uint32, shape (N,)
+        Free NICs.
+    up : ndarray of bool, shape (N,)
+        False for unschedulable (cordoned or failed) nodes.
+    failed_gpus : ndarray of uint32, shape (N,)
+    tags : ndarray of int16, shape (N, 18)
+        Pod counts: column 0 for pods with shares, column k for pods with k whole GPUs, column 17 for partitions.
+    free_in : ndarray of int32, shape (V,)
+        The number of entirely free GPUs in each domain, maintained by `take` and `release`.
+    changed : ndarray of int64, shape (N,)
+        The version at which each node last changed.
+    version : int
+        Incremented by every change.
+    resources_used : dict of name to ndarray of int64, shape (N,)
+        The allocated amounts of other resources. A resource that was never allocated has no entry.
+    shared : dict of sharing mode to ndarray of int32, shape (N, G)
+        The thousandths that shares of each mode hold. The default mode has no entry.
+    """
+
+    topology: topologies.Topology
+    gpu_free: NDArray[np.int32]
+    free_mask: NDArray[np.uint32]
+    slices_used: NDArray[np.uint16]
+    cpu_free: NDArray[np.int64]
+    memory_free: NDArray[np.int64]
+    pods_free: NDArray[np.int64]
+    nic_mask: NDArray[np.uint32]
+    accelerators_free: dict[str, NDArray[np.int64]]
+    up: NDArray[np.bool_]
+    failed_gpus: NDArray[np.uint32]
+    tags: NDArray[np.int16]
+    free_in: NDArray[np.int32]
+    changed: NDArray[np.int64]
+    version: int = 0
+    resources_used: dict[str, NDArray[np.int64]] = field(default_factory=dict)
+    shared: dict[str, NDArray[np.int32]] = field(default_factory=dict)
+
+    def copy(self) -> "Snapshot":
+        """Return an independent copy; the topology is shared."""
+        return Snapshot(
+            self.topology,
+            self.gpu_free.copy(),
+            self.free_mask.copy(),
+            self.slices_used.copy(),
+            self.cpu_free.copy(),
+            self.memory_free.copy(),
+            self.pods_free.copy(),
+            self.nic_mask.copy(),
+            {kind: free.copy() for kind, free in self.accelerators_free.items()},
+            self.up.copy(),
+            self.failed_gpus.copy(),
+            self.tags.copy(),
+            self.free_in.copy(),
+            self.changed.copy(),
+            self.version,
+            {name: used.copy() for name, used in self.resources_used.items()},
+            {mode: held.copy() for mode, held in self.shared.items()},
+        )
+
+    def free_for(self, sharing: str, nodes: int | slice | NDArray[np.int64] = slice(None)) -> NDArray[np.int32]:
+        """Return `gpu_free` of some nodes as a share of one mode sees it: 0 where a GPU has shares of another mode."""
+        free: NDArray[np.int32] = self.gpu_free[nodes]
+        return np.where(self.held_otherwise(sharing, nodes), 0, free) if sharing or self.shared else free
+
+    def held_otherwise(self, sharing: str, nodes: int | slice | NDArray[np.int64]) -> NDArray[np.int32]:
+        """Return the thousandths of each GPU that must be freed before a share of one mode can be on it."""
+        used: NDArray[np.int32] = FULL - self.gpu_free[nodes]
+        if not sharing:
+            return sum((held[nodes] for held in self.shared.values()), np.zeros_like(used))
+        return used - self.shared[sharing][nodes] if sharing in self.shared else used
+
+    def mixes_modes(self, grant: Grant) -> bool:
+        """Return whether a grant is a share of a GPU with shares of another mode.
+
+        `take` accepts that, because other schedulers and earlier releases allocate such claims.
+        """
+        return 0 < grant.milli < FULL and bool(self.held_otherwise(grant.sharing, grant.node)[list(grant.gpus)].any())
+
+    def resource_free(self, name: str) -> NDArray[np.int64]:
+        """Return each node's free amount of a resource other than CPU, memory, pod slots and devices."""
+        amounts, used = self.topology.resource(name), self.resources_used.get(name)
+        return amounts if used is None else amounts - used
+
+    @property
+    def free_gpus(self) -> int:
+        """Return the number of wholly free GPUs."""
+        return int(self.free_in[0])
+
+    def take(self, grant: Grant) -> None:
+        """Mark a pod's devices and other resources as allocated.
+
+        Raises
+        ------
+        InvariantError
+            Something in the grant is not free; the snapshot is unchanged then.
+        """
+        self._check_free(grant)
+        self._apply(grant, -1)
+
+    def hold(self, grant: Grant) -> None:
+        """Account for a running pod's resources, even if its node is unschedulable or short of non-device resources.
+
+        Free CPU, memory and similar amounts may become negative.
+
+        Raises
+        ------
+        InvariantError
+            A device in the grant is not free. The occupancy is left unchanged.
+        """
+        up = bool(self.up[grant.node])
+        if not up:
+            self.set_up(grant.node, True)
+        try:
+            if not self._devices_free(grant):
+                raise self._not_free(grant)
+            self._apply(grant, -1)
+        finally:
+            if not up:
+                self.set_up(grant.node, False)
+
+    def release(self, grant: Grant) -> None:
+        """Mark a pod's devices and other resources as free, exactly undoing their allocation.
+
+        Raises
+        ------
+        InvariantError
+            The grant was not allocated. The snapshot is left unchanged.
+        """
+        self._check_held(grant)
+        self._apply(grant, +1)
+
+    def set_up(self, node: int, up: bool) -> None:
+        """Mark a node schedulable or unschedulable. Existing allocations are not affected."""
+        self.up[node] = up
+        self._refresh(node)
+
+    def is_free(self, node: int, gpu: int) -> bool:
+        """Return whether a GPU is healthy and entirely unallocated."""
+        return bool(self.gpu_free[node, gpu] == FULL and not self.slices_used[node, gpu])
+
+    def set_gpu_failed(self, node: int, gpu: int, failed: bool) -> None:
+        """Mark a GPU failed or repaired. It must be empty: its pods are evicted first.
+
+        Raises
+        ------
+        InvariantError
+            A pod still holds part of the GPU.
+        """
+        bit = 1 << gpu
+        was_failed = bool(int(self.failed_gpus[node]) & bit)
+        if failed == was_failed:
+            return
+        if failed and (self.gpu_free[node, gpu] != FULL or self.slices_used[node, gpu]):
+            raise InvariantError(f"GPU {gpu} of {self.topology.nodes[node].name} fails while a pod holds it")
+        self.gpu_free[node, gpu] = 0 if failed else FULL
+        self.failed_gpus[node] = int(self.failed_gpus[node]) ^ bit
+        self._refresh(node)
+
+    def _check_free(self, grant: Grant) -> None:
+        """Raise `InvariantError` unless a pod's allocation fits. Zero CPU or memory fits even an overcommitted node."""
+        n = grant.node
+        free = (
+            (self.cpu_free[n] >= grant.cpu_milli or not grant.cpu_milli)
+            and (self.memory_free[n] >= grant.memory_mib or not grant.memory_mib)
+            and self.pods_free[n] >= grant.pods
+            and all(self.resource_free(name)[n] >= amount for name, amount in grant.resources)
+            and self._devices_free(grant)
+        )
+        if not free or not self.up[n]:
+            raise self._not_free(grant)
+
+    def _not_free(self, grant: Grant) -> InvariantError:
+        return InvariantError(f"{grant} is not free on {self.topology.nodes[grant.node].name}")
+
+    def _devices_free(self, grant: Grant) -> bool:
+        n, whole = grant.node, grant.milli == FULL
+        return (
+            grant.nic_mask & ~int(self.nic_mask[n]) == 0
+            and all(self._accelerators(kind, n) >= count for kind, count in grant.accelerators)
+            and (not whole or grant.mask & ~int(self.free_mask[n]) == 0)
+            and (whole or not grant.milli or all(self.gpu_free[n, g] >= grant.milli for g in grant.gpus))
+            and self._partitions_free(grant)
+        )
+
+    def _partitions_free(self, grant: Grant) -> bool:
+        """Return whether the grant's MIG slices are all free, on GPUs that are empty or hold only partitions."""
+        used: dict[int, int] = {}
+        for gpu, slices in grant.partitions:
+            before = used.setdefault(gpu, int(self.slices_used[grant.node, gpu]))
+            if before & slices or (not before and self.gpu_free[grant.node, gpu] != FULL):
+                return False
+            used[gpu] = before | slices
+        return True
+
+    def _accelerators(self, kind: str, n: int) -> int:
+        """Return the number of free accelerators of a kind on node `n`, or 0 if the cluster has no such kind."""
+        return int(self.accelerators_free[kind][n]) if kind in self.accelerators_free else 0
+
+    def _check_held(self, grant: Grant) -> None:
+        n = grant.node
+        machine = self.topology.nodes[n]
+        held = (
+            self.cpu_free[n] + grant.cpu_milli <= machine.cpu_milli
+            and self.memory_free[n] + grant.memory_mib <= machine.memory_mib
+            and self.pods_free[n] + grant.pods <= machine.max_pods
+            and grant.nic_mask & int(self.nic_mask[n]) == 0
+            and grant.nic_mask >> len(machine.nics) == 0
+            and all(
+                self._accelerators(kind, n) + count <= self._all_accelerators(kind, n)
+                for kind, count in grant.accelerators
+            )
+            and all(self._resource_used(name, n) >= amount for name, amount in grant.resources)
+            and (not grant.milli or all(self._shares_held(n, g) >= grant.milli for g in grant.gpus))
+            and all(int(self.slices_used[n, gpu]) & slices == slices for gpu, slices in grant.partitions)
+        )
+        if not held:
+            raise InvariantError(f"{grant} is not held on {machine.name}")
+
+    def _all_accelerators(self, kind: str, n: int) -> int:
+        """Return how many accelerators of a kind a node has."""
+        return sum(a.kind == kind for a in self.topology.nodes[n].accelerators)
+
+    def _resource_used(self, name: str, n: int) -> int:
+        return int(self.resources_used[name][n]) if name in self.resources_used else 0
+
+    def _shares_held(self, n: int, gpu: int) -> int:
+        """Return the allocated thousandths of a GPU, or 0 if it is missing, failed or partitioned."""
+        exists = gpu < self.topology.gpus[n] and not int(self.failed_gpus[n]) >> gpu & 1
+        return FULL - int(self.gpu_free[n, gpu]) if exists and not self.slices_used[n, gpu] else 0
+
+    def _apply(self, grant: Grant, sign: int) -> None:
+        """Add a pod's allocation to the free resources if `sign` is +1, or subtract it if `sign` is -1."""
+        n = grant.node
+        self.cpu_free[n] += sign * grant.cpu_milli
+        self.memory_free[n] += sign * grant.memory_mib
+        self.pods_free[n] += sign * grant.pods
+        if grant.nic_mask:
+            self.nic_mask[n] ^= np.uint32(grant.nic_mask)
+        for kind, count in grant.accelerators:
+            self.accelerators_free[kind][n] += sign * count
+        for name, amount in grant.resources:
+            if name not in self.resources_used:
+                self.resources_used[name] = np.zeros(len(self.up), dtype=np.int64)
+            self.resources_used[name][n] -= sign * amount
+        if grant.milli:
+            for g in grant.gpus:
+                self.gpu_free[n, g] += sign * grant.milli
+        if grant.sharing:
+            if grant.sharing not in self.shared:
+                self.shared[grant.sharing] = np.zeros_like(self.gpu_free)
+            self.shared[grant.sharing][n, list(grant.gpus)] -= sign * grant.milli
+        for gpu, slices in grant.partitions:
+            self.slices_used[n, gpu] ^= np.uint16(slices)
+            self.gpu_free[n, gpu] = 0 if self.slices_used[n, gpu] else FULL
+        tag = _tag(grant)
+        if tag >= 0:
+            self.tags[n, tag] -= sign
+        self._refresh(n)
+
+    def _refresh(self, n: int) -> None:
+        """Recompute node `n`'s bitmask of free GPUs and its domains' free GPU counts, and mark it as changed for caches."""
+        mask = 0
+        if self.up[n]:
+            for g, free in enumerate(self.gpu_free[n].tolist()):
+                mask |= (free == FULL) << g
+        difference = mask.bit_count() - int(self.free_mask[n]).bit_count()
+        self.free_mask[n] = mask
+        if difference:
+            parent = self.topology.tree.parent
+            vertex = int(self.topology.tree.vertex[n])
+            while vertex >= 0:
+                self.free_in[vertex] += difference
+                vertex = int(parent[vertex])
+        self.version += 1
+        self.changed[n] = self.version
+
+
+TAG_COLUMNS = 18
+TAG_PARTITION = 17
+
+
+def _tag(grant: Grant) -> int:
+    """Return the bucket in which a pod is counted on its node: its number of whole GPUs.
+
+    It is 0 for a fraction of a GPU, `TAG_PARTITION` for MIG partitions, and -1 for a pod without GPUs.
+    """
+    if grant.partitions:
+        return TAG_PARTITION
+    if not grant.mask:
+        return -1
+    return grant.mask.bit_count() if grant.milli == FULL else 0
+
+
+def empty(fleet: topologies.Topology) -> Snapshot:
+    """Return a new snapshot in which all resources are free and all nodes are schedulable."""
+    return _empty(fleet).copy()
+
+
+@lru_cache(maxsize=4)
+def _empty(fleet: topologies.Topology) -> Snapshot:
+    nodes, width = len(fleet.nodes), fleet.width
+    gpu_free = np.where(np.arange(width)[None, :] < fleet.gpus[:, None], FULL, 0).astype(np.int32)
+    return Snapshot(
+        topology=fleet,
+        gpu_free=gpu_free,
+        free_mask=fleet.all_gpus.copy(),
+        slices_used=np.zeros((nodes, width), dtype=np.uint16),
+        cpu_free=fleet.cpu_milli.copy(),
+        memory_free=fleet.memory_mib.copy(),
+        pods_free=fleet.max_pods.copy(),
+        nic_mask=((np.uint64(1) << fleet.nics.astype(np.uint64)) - np.uint64(1)).astype(np.uint32),
+        accelerators_free={kind: count.copy() for kind, count in fleet.accelerators.items()},
+        up=np.ones(nodes, dtype=np.bool_),
+        failed_gpus=np.zeros(nodes, dtype=np.uint32),
+        tags=np.zeros((nodes, TAG_COLUMNS), dtype=np.int16),
+        free_in=fleet.tree.sums(fleet.gpus.astype(np.int64)).astype(np.int32),
+        changed=np.zeros(nodes, dtype=np.int64),
+    )
+
+
+def compare(snapshot: Snapshot, other: Snapshot) -> None:
+    """Check that two snapshots of one topology have the same occupancy, ignoring their versions.
+
+    Raises
+    ------
+    InvariantError
+        The snapshots differ. The message names the first array and node that do.
+    """
+    for name in _ARRAYS:
+        mine, theirs = getattr(snapshot, name), getattr(other, name)
+        if not np.array_equal(mine, theirs):
+            row = int(np.argwhere(mine != theirs)[0][0])
+            raise InvariantError(f"{name}[{row}] is {mine[row]}, the gangs' grants make it {theirs[row]}")
+    for kind, free in snapshot.accelerators_free.items():
+        if not np.array_equal(free, other.accelerators_free[kind]):
+            raise InvariantError(f"free {kind} accelerators are not what the gangs' grants leave")
+    for name in sorted(snapshot.resources_used.keys() | other.resources_used.keys()):
+        if not np.array_equal(snapshot.resource_free(name), other.resource_free(name)):
+            raise InvariantError(f"free {name} is not what the gangs' grants leave")
+    for mode in sorted(snapshot.shared.keys() | other.shared.keys()):
+        if np.any(snapshot.shared.get(mode, 0) != other.shared.get(mode, 0)):
+            raise InvariantError(f"the shares with {mode} are not those of the gangs' grants")
+
+
+_ARRAYS = (
+    "gpu_free",
+    "free_mask",
+    "slices_used",
+    "cpu_free",
+    "memory_free",
+    "pods_free",
+    "nic_mask",
+    "up",
+    "failed_gpus",
+    "tags",
+    "free_in",
+)

@@ -1,0 +1,235 @@
+"""Lookup tables over all subsets of a node's GPUs, indexed by bit mask.
+
+The tables are computed on first use and shared by all nodes with the same wiring.
+"""
+
+from collections.abc import Callable
+from functools import cached_property, lru_cache
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.snapshot import rings, wiring
+
+Ints = NDArray[np.int64]
+
+DENSE_GPUS = 8
+"""The largest GPU count for which all best subsets are precomputed (3**8 pairs). Larger nodes search per query."""
+
+LINKS_SHIFT = 12
+BANDWIDTH_SHIFT = 40
+"""`Subsets.quality` packs, from high to low bits: ring MB/s, total NVLink MB/s (28 bits), alignment (12 bits)."""
+
+PROMISE_SHIFT = 20
+"""`Subsets.promise` packs ring bandwidth into the high bits, and alignment into the low 20 bits."""
+
+
+class Subsets:
+    """Lookup tables of how well each subset of a node's GPUs is interconnected, used to choose the best free GPUs.
+
+    All numbers are integers and all orders total, so that equal input gives equal choices on every platform.
+    """
+
+    def __init__(self, wires: wiring.Wiring) -> None:
+        self.wires = wires
+        self.gpus = len(wires.edge_mbps)
+        self._best: dict[tuple[int, int], int] = {}
+        self._rings: dict[int, tuple[int, ...]] = {}
+        self._nics: dict[tuple[int, int, int], int] = {}
+        self._nic_bandwidths: dict[int, int] = {}
+
+    def __reduce__(self) -> tuple[Callable[[wiring.Wiring], "Subsets"], tuple[wiring.Wiring]]:
+        """Unpickle so that identically wired nodes still share one instance, because caches are keyed by its identity."""
+        return subsets, (self.wires,)
+
+    @cached_property
+    def sizes(self) -> Ints:
+        """The number of GPUs in each mask, shape (2**G,)."""
+        return rings.popcounts(self.gpus)
+
+    @cached_property
+    def bandwidth(self) -> NDArray[np.int32]:
+        """For each bitmask of GPUs, the bus bandwidth of their all-reduce in MB/s, shape (2**G,).
+
+        Behind switches, or on PCIe alone, one ring fills each GPU's port. Direct NVLinks are ports of their own, so
+        rings run side by side. If the NVLinks close a ring, the narrowest cut through them is the limit. If they only
+        give each GPU a partner, a ring takes one direction of each PCIe slot, and a second ring takes the other.
+        """
+        single, nvlinks = rings.bandwidths(_square(self.wires.edge_mbps)), _square(self.wires.nvlink_mbps)
+        if self.wires.switched or not nvlinks.any():
+            return single
+        masks, inside = np.arange(1 << self.gpus), _pair_sums(self.wires.nvlink_mbps)
+        alone = _narrowest_cuts(inside, 1 << np.arange(self.gpus))
+        cuts = _narrowest_cuts(inside, masks) if self.gpus <= DENSE_GPUS else alone  # All cuts take 4**G steps.
+        both_ways = np.where((alone > 0) & (self.sizes > 2), 2 * single, single)
+        return np.maximum(both_ways, np.where(rings.bandwidths(nvlinks) > 0, cuts, 0)).astype(np.int32)
+
+    @cached_property
+    def points(self) -> Ints:
+        """For each bitmask of GPUs, a score of their PCIe and NUMA locality to each other and to their nearest NICs."""
+        return _pair_sums(self.wires.closeness) + _sums(self.wires.nic_closeness or (0,) * self.gpus)
+
+    @cached_property
+    def quality(self) -> Ints:
+        """A score per GPU bitmask that ranks sets of equal size by ring bandwidth, NVLink total, then PCIe/NUMA locality."""
+        links = _pair_sums(self.wires.nvlink_mbps)
+        quality: Ints = (self.bandwidth.astype(np.int64) << BANDWIDTH_SHIFT) + (links << LINKS_SHIFT) + self.points
+        return quality
+
+    @cached_property
+    def peak_quality(self) -> Ints:
+        """The interconnect score of the best k GPUs in each GPU bitmask, or -1 if it has fewer, shape (G + 1, 2**G)."""
+        return self._peaks(self.quality)
+
+    @cached_property
+    def peak_bandwidth(self) -> NDArray[np.int32]:
+        """The all-reduce ring bandwidth, in MB/s, of the best k GPUs in each GPU bitmask, or -1 if it has fewer."""
+        return np.where(self.peak_quality < 0, -1, self.peak_quality >> BANDWIDTH_SHIFT).astype(np.int32)
+
+    @cached_property
+    def promise(self) -> Ints:
+        """A score of how useful each bitmask of free GPUs is to later pods, shape (2**G,).
+
+        It sums, over all pod sizes, the best all-reduce ring bandwidth that those GPUs offer. Ties are broken by the
+        GPUs' PCIe and NUMA locality to each other and to NICs.
+        """
+        peaks = np.maximum(self.peak_quality, 0)
+        rings_offered = (peaks >> BANDWIDTH_SHIFT).sum(axis=0)
+        points_offered = (peaks & (1 << LINKS_SHIFT) - 1).sum(axis=0)
+        promise: Ints = (rings_offered << PROMISE_SHIFT) + points_offered
+        return promise
+
+    @cached_property
+    def best(self) -> NDArray[np.uint16]:
+        """The k best-connected GPUs in each bitmask of free GPUs, or 0 if there is none, shape (G + 1, 2**G).
+
+        Raises
+        ------
+        ValueError
+            The node has more than `DENSE_GPUS` GPUs, so the table would be too large. Use `best_of`.
+        """
+        if self.gpus > DENSE_GPUS:
+            raise ValueError(f"no dense table for {self.gpus} GPUs, only up to {DENSE_GPUS}")
+        masks = np.arange(1 << self.gpus, dtype=np.int64)
+        free, subset = np.nonzero(masks[None, :] & ~masks[:, None] == 0)
+        order = np.lexsort((-subset, self.promise[free ^ subset], self.quality[subset]))
+        table = np.zeros((self.gpus + 1, 1 << self.gpus), dtype=np.uint16)
+        # Ascending quality: of several writes to one cell NumPy keeps the last, which is the best.
+        table[self.sizes[subset[order]], free[order]] = subset[order]
+        return table
+
+    def best_of(self, k: int, free: int) -> int:
+        """Return the bitmask of the `k` best-connected GPUs in the bitmask `free`, or 0 if there are too few."""
+        if not 0 < k <= free.bit_count():
+            return 0
+        if self.gpus <= DENSE_GPUS:
+            return int(self.best[k, free])
+        if (k, free) not in self._best:
+            self._best[k, free] = self._search(k, free)
+        return self._best[k, free]
+
+    def nic_bandwidth(self, mask: int) -> int:
+        """Return the MB/s of the NICs nearest to the GPUs of a mask, at most what their PCIe slots carry."""
+        if mask not in self._nic_bandwidths:
+            wires, gpus = self.wires, [gpu for gpu in range(self.gpus) if mask >> gpu & 1]
+            near: set[int] = set()
+            for gpu in gpus:
+                usable = [(apart, n) for n, apart in enumerate(wires.nic_distance[gpu]) if wires.nic_mbps[n]]
+                near.update(n for apart, n in usable if apart == min(usable)[0])
+            slots = sum(wires.slot_mbps[gpu] for gpu in gpus)
+            self._nic_bandwidths[mask] = min(slots, sum(wires.nic_mbps[n] for n in near))
+        return self._nic_bandwidths[mask]
+
+    def ring(self, mask: int) -> tuple[int, ...]:
+        """Return the GPUs of `mask` in the order of their fastest all-reduce ring."""
+        if mask not in self._rings:
+            members = np.flatnonzero(mask >> np.arange(self.gpus) & 1)
+            order = rings.ring(_square(self.wires.edge_mbps)[np.ix_(members, members)])
+            self._rings[mask] = tuple(int(members[i]) for i in order)
+        return self._rings[mask]
+
+    def nics(self, mask: int, count: int, free: int) -> int:
+        """Return the `count` NICs of the mask `free` that suit the GPUs of `mask` best, 0 if there are fewer."""
+        if not 0 < count <= free.bit_count():
+            return 0
+        key = mask, count, free
+        if key not in self._nics:
+            self._nics[key] = _nearest_nics(self.wires, mask, count, free)
+        return self._nics[key]
+
+    def _search(self, k: int, free: int) -> int:
+        """Return the best `k` GPUs of the mask `free` by a vectorised search of all subsets of that size."""
+        masks = np.flatnonzero(self.sizes == k)
+        masks = masks[masks & ~free == 0]
+        masks = masks[self.quality[masks] == self.quality[masks].max()]
+        return int(masks[np.argmax(self.promise[free ^ masks])])
+
+    def _peaks(self, value: Ints) -> Ints:
+        """Return the maximum of `value` over the subsets of each size of every mask; -1 without any."""
+        gpus = self.gpus
+        peaks = np.full((gpus + 1, 1 << gpus), -1, dtype=np.int64)
+        masks = np.arange(1 << gpus)
+        peaks[self.sizes, masks] = value
+        for bit in range(gpus):  # fold in one GPU at a time: a mask inherits the maxima of the mask without it
+            halves = peaks.reshape(gpus + 1, -1, 2, 1 << bit)
+            np.maximum(halves[:, :, 1], halves[:, :, 0], out=halves[:, :, 1])
+        return peaks
+
+
+@lru_cache(maxsize=512)
+def subsets(wires: wiring.Wiring) -> Subsets:
+    """Return the GPU selection tables for a node's GPU and NIC interconnect. Identically wired nodes share them."""
+    return Subsets(wires)
+
+
+def _square(matrix: wiring.Matrix) -> Ints:
+    return np.array(matrix, dtype=np.int64).reshape(len(matrix), len(matrix))
+
+
+def _sums(values: tuple[int, ...]) -> Ints:
+    """Sum one value per GPU over every mask, shape (2**G,)."""
+    sums = np.zeros(1 << len(values), dtype=np.int64)
+    for bit, value in enumerate(values):
+        sums[1 << bit : 2 << bit] = sums[: 1 << bit] + value
+    return sums
+
+
+def _pair_sums(matrix: wiring.Matrix) -> Ints:
+    """Sum one value per pair of GPUs over every mask, shape (2**G,)."""
+    sums = np.zeros(1 << len(matrix), dtype=np.int64)
+    for bit, row in enumerate(matrix):
+        sums[1 << bit : 2 << bit] = sums[: 1 << bit] + _sums(row[:bit])
+    return sums
+
+
+def _narrowest_cuts(inside: Ints, sides: Ints) -> Ints:
+    """Return for every mask the least bandwidth that one of `sides` cuts. `inside` sums the links within each mask."""
+    masks = np.arange(len(inside))
+    near, far = masks & sides[:, None], masks & ~sides[:, None]
+    return np.asarray(np.where((near > 0) & (far > 0), inside - inside[near] - inside[far], inside).min(axis=0))
+
+
+def _nearest_nics(wires: wiring.Wiring, mask: int, count: int, free: int) -> int:
+    """Return the mask of `count` NICs from `free` that are nearest to the GPUs of `mask` on PCIe.
+
+    The node's best class of NICs is assigned first, each to the nearest of the GPUs that have the fewest NICs so far.
+    Among equally near NICs a GPU prefers those paired with it (its rails). Without GPUs, the fastest NICs are chosen.
+    Ties go to the lowest GPU, then the lowest NIC.
+    """
+    gpus = [g for g in range(len(wires.slot_mbps)) if mask >> g & 1]
+    held = dict.fromkeys(gpus, 0)
+    left = [n for n in range(len(wires.nic_mbps)) if free >> n & 1]
+    taken = 0
+    for _ in range(count):
+        grade = min(map(wires.grade, left))
+        best = [n for n in left if wires.grade(n) == grade]
+        pairs = [
+            (held[g], wires.nic_distance[g][n], wires.turn(g, n), -wires.nic_mbps[n], g, n) for g in gpus for n in best
+        ]
+        pairs = pairs or [(0, 0, 0, -wires.nic_mbps[n], -1, n) for n in best]
+        *_, gpu, nic = min(pairs)
+        left.remove(nic)
+        taken |= 1 << nic
+        if gpu >= 0:
+            held[gpu] += 1
+    return taken

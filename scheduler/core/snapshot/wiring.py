@@ -1,0 +1,130 @@
+"""Compiles a node's graph into matrices over its GPUs and NICs, which do not depend on their names.
+
+Nodes with equal wiring share one set of tables. Names, UUIDs, labels, CPU and memory are not part of the wiring. Only
+the order of bus IDs matters, and only which devices share a PCIe switch or root.
+"""
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from scheduler.core.model import devices, distances, node_graphs, nodes, rails
+
+CLOSENESS = {
+    distances.Distance.PIX: 10,
+    distances.Distance.PXB: 9,
+    distances.Distance.PHB: 8,
+    distances.Distance.NODE: 6,
+    distances.Distance.SYS: 0,
+}
+"""The alignment score of two devices by their PCIe distance. Closer devices score higher."""
+
+SAME_SOCKET = 4
+"""The alignment score of devices on neighbouring NUMA nodes (by SLIT distance, or on one socket)."""
+
+FULL_CLOSENESS = CLOSENESS[distances.Distance.PIX]
+
+Matrix = tuple[tuple[int, ...], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Wiring:
+    """The bandwidths and PCIe distances between a node's GPUs and NICs. It is the cache key of the GPU selection tables.
+
+    Attributes
+    ----------
+    edge_mbps : Matrix
+        Bandwidth between two GPUs: NVLinks, or else PCIe by distance, shape (G, G), 0 on the diagonal.
+    nvlink_mbps : Matrix
+        NVLinks alone.
+    closeness : Matrix
+        The PCIe and NUMA locality score of two GPUs.
+    nic_distance : Matrix
+        `Distance` of GPU and NIC, shape (G, K).
+    nic_closeness : tuple of int, length G
+        The PCIe and NUMA locality score of a GPU and its nearest NIC, or rail; () for machines without NICs.
+    nic_mbps : tuple of int, length K
+        Line rate; 0 for NICs that collectives don't use.
+    slot_mbps : tuple of int, length G
+        PCIe bandwidth of each GPU, the most that a NIC can feed it.
+    nic_grade : tuple of int, length K
+        0 for the rails, higher for each worse grade of NIC; () for machines without `has_rails`.
+    paired_nics : Matrix
+        The rails of each GPU in the order in which it takes them; () likewise.
+    switched : bool
+        Whether a GPU reaches all its peers over the same NVLinks, so that their bandwidths do not add up.
+    """
+
+    edge_mbps: Matrix
+    nvlink_mbps: Matrix
+    closeness: Matrix
+    nic_distance: Matrix
+    nic_closeness: tuple[int, ...]
+    nic_mbps: tuple[int, ...]
+    slot_mbps: tuple[int, ...]
+    nic_grade: tuple[int, ...] = ()
+    paired_nics: Matrix = ()
+    switched: bool = True
+
+    def grade(self, nic: int) -> int:
+        """Return a NIC's quality rank among its node's NICs, 0 for the best."""
+        return self.nic_grade[nic] if self.nic_grade else 0
+
+    def turn(self, gpu: int, nic: int) -> int:
+        """Return a NIC's position among the NICs paired with a GPU, in order of preference. Any other NIC sorts last."""
+        own = self.paired_nics[gpu] if self.paired_nics else ()
+        return own.index(nic) if nic in own else len(self.nic_mbps)
+
+
+def wiring(machine: nodes.NodeTopology) -> Wiring:
+    """Build a node's graph, and tabulate the routes between its devices."""
+    routes = node_graphs.Routes(node_graphs.graph(machine))
+    gpus, nics = routes.devices("gpu"), routes.devices("nic")
+    graded = machine.nics if machine.has_rails else ()
+    grades = sorted(set(map(rails.grade, graded)))
+    aligned = [nics[nic.index] for nic in rails.rails(graded)] if graded else nics
+    paired = [rails.paired(gpu, machine.gpus, graded) for gpu in machine.gpus if graded]
+
+    def points(a: str, b: str) -> int:
+        apart, numas = routes.distance(a, b), (routes.numa(a), routes.numa(b))
+        on_one_socket = apart is distances.Distance.SYS and min(numas) >= 0 and machine.numa_neighbours(*numas)
+        return SAME_SOCKET if on_one_socket else CLOSENESS[apart]
+
+    return Wiring(
+        edge_mbps=tuple(tuple(routes.mb_s(a, b) for b in gpus) for a in gpus),
+        nvlink_mbps=tuple(tuple(routes.nvlink_mb_s(a, b) for b in gpus) for a in gpus),
+        closeness=tuple(tuple(points(a, b) for b in gpus) for a in gpus),
+        nic_distance=tuple(tuple(int(routes.distance(gpu, nic)) for nic in nics) for gpu in gpus),
+        nic_closeness=tuple(max((points(gpu, nic) for nic in aligned), default=0) for gpu in gpus if nics),
+        nic_mbps=tuple(map(routes.slot_mb_s, nics)),
+        slot_mbps=tuple(map(routes.slot_mb_s, gpus)),
+        nic_grade=tuple(grades.index(rails.grade(nic)) for nic in graded),
+        paired_nics=tuple(tuple(nic.index for nic in own) for own in paired),
+        switched=routes.switched,
+    )
+
+
+def identity(machine: nodes.NodeTopology) -> tuple[object, ...]:
+    """Return a hashable key that is equal exactly for nodes with the same GPUs, NICs and interconnect layout."""
+    places = _numbers(d for group in (machine.gpus, machine.nics) for d in group)
+    gpus = tuple((g.model, g.numa, g.mig_enabled, g.mig_on_demand, g.shareable) for g in machine.gpus)
+    nics = tuple((nic.gbps, nic.numa, nic.rdma, nic.link_layer, nic.link_down, nic.driver) for nic in machine.nics)
+    paired = (_by_address(machine.gpus), _by_address(machine.nics)) if machine.has_rails else ()
+    links = tuple(sorted((min(x.a, x.b), max(x.a, x.b), x.links, x.gbps) for x in machine.nvlinks))
+    whole = machine.nvswitches, machine.numa_distances, machine.sockets, machine.links, machine.network_mb_s
+    return gpus, nics, paired, places, links, *whole
+
+
+def _by_address(group: Iterable[devices.Gpu | devices.Nic]) -> tuple[int, ...]:
+    return tuple(device.index for device in sorted(group, key=rails.address_order))
+
+
+def _numbers(devices: Iterable[distances.Position]) -> tuple[object, ...]:
+    """Describe each device's PCIe root and switches by numbers in order of first appearance, so that names do not matter."""
+    seen: dict[tuple[str, str], int] = {}
+    places: list[tuple[int, ...]] = []
+    for d in devices:
+        parts = d.pcie_switch.split("/") if d.pcie_switch else []
+        names = [(d.pcie_root, "/".join(parts[: i + 1])) for i in range(len(parts))]
+        root = seen.setdefault((d.pcie_root, ""), len(seen)) if d.pcie_root else -1
+        places.append((root, *(seen.setdefault(name, len(seen)) for name in names)))
+    return tuple(places)

@@ -1,0 +1,301 @@
+"""The extender's decisions: from plans where there is one, else from the snapshot and the engine's scoring.
+
+A pod with a plan may go to its node only. A pod without one gets from kube-scheduler's allocator the first devices that
+fit, not the best; so its nodes are compared by exactly those devices. For such a pod the extender only advises: it
+repeats no check that kube-scheduler has made, and its scores yield to soft constraints.
+"""
+
+import itertools
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.common.http import extender_messages
+from scheduler.core.model import node_constraints, reasons, requests
+from scheduler.core.placement import scorings, transactions
+from scheduler.core.placement.score import cost_rows, feasible
+from scheduler.core.snapshot import demands, node_masks, snapshots
+from scheduler.endpoints.extender import extenders, first_fit, node_names
+
+Ints = NDArray[np.int64]
+
+MAX_ROWS = 256
+"""The number of requests whose node costs are cached, evicted oldest first. Each takes 200 kB at 5,000 nodes."""
+
+NO_GPU_NODE = "muster: the node publishes no devices that Muster manages"
+DOWN = "muster: the node is cordoned or failed"
+UNSUITED = f"muster: {reasons.Reason.NO_SUCH_DEVICE.value}: the node has too few GPUs that match the pod"
+TAKEN = f"muster: {reasons.Reason.GPUS.value}: the node has too few free GPUs that match the pod"
+FULL = "muster: the node has too little free CPU or memory, or too few pod slots, NICs or accelerators"
+PLANNED = "muster: the node's free capacity is reserved for a gang that is starting"
+
+REASONS = (NO_GPU_NODE, DOWN, UNSUITED, TAKEN, FULL)
+"""Filter failure messages. There are few, because kube-scheduler aggregates identical ones."""
+
+PASSING = 3
+"""The index of the first entry of `REASONS` that preemption may resolve."""
+
+
+@dataclass(frozen=True, slots=True)
+class Holder:
+    """A unit of eviction: the UIDs of one pod or of a whole gang, and their allocations.
+
+    The gang keeps running if it loses no more than `spare` pods.
+    """
+
+    pods: tuple[str, ...]
+    grants: tuple[snapshots.Grant, ...]
+    spare: int = 0
+
+    def can_lose(self, victims: Container[str]) -> bool:
+        lost = sum(uid in victims for uid in self.pods)
+        return lost == len(self.pods) or lost <= self.spare
+
+
+@dataclass(frozen=True, slots=True)
+class QueuedPod:
+    """What limits the extender's answers about a pod in kube-scheduler's queue.
+
+    Attributes
+    ----------
+    has_claims : bool
+        Whether its GPUs come from claims. Otherwise they are a count, which kube-scheduler has checked.
+    has_preferences : bool
+        Whether kube-scheduler scores its nodes by preferred affinity or by a spread.
+    yields_on : callable
+        Returns whether it must leave capacity on a node to a gang that is not bound yet.
+    """
+
+    has_claims: bool
+    has_preferences: bool
+    tolerations: tuple[node_constraints.Toleration, ...]
+    yields_on: Callable[[str], bool]
+
+
+@dataclass(slots=True, eq=False)
+class Order:
+    """The cached ranking of all nodes for one request.
+
+    `place` has shape (N,), with 1 for the worst node and N for the best. 0 is reserved for unknown nodes.
+    """
+
+    row: cost_rows.Row
+    place: Ints
+    version: int = -1
+
+
+@dataclass(slots=True, eq=False)
+class Answers:
+    """Implements the scheduler extender's filter, prioritize and preempt. Create a new one when the topology changes.
+
+    The internal cache affects only speed, never results.
+
+    Attributes
+    ----------
+    plans : Mapping
+        The node that Muster chose, by pod UID, for all members of placed gangs.
+    held : Mapping
+        By UID, for each pod that kube-scheduler may evict, the pods that must go with it. Other gang pods must not be
+        evicted.
+    short : Container
+        Nodes that other pods may have overcommitted, so that a pod assigned there has to preempt them.
+    wanted : callable
+        Returns a pod's request for Muster's devices, or None.
+    is_standby : bool
+        A standby counts planned pods only once they are bound. So it takes kube-scheduler's word that a node is
+        overcommitted, unless a victim is planned too.
+    unhealthy : callable
+        Returns the nodes that are closed only to Muster's gangs. They pass the filter for other pods, and rank last.
+    queued : callable
+        Describes a pod in kube-scheduler's queue. Returns None for an explanation, which needs all checks.
+    """
+
+    snapshot: snapshots.Snapshot
+    score: scorings.Scoring
+    plans: Mapping[str, str]
+    held: Mapping[str, Holder]
+    wanted: Callable[[extender_messages.Pod], requests.PodRequest | None]
+    short: Container[str] = frozenset()
+    is_standby: bool = field(default=False, kw_only=True)
+    unhealthy: Callable[[], Iterable[str]] = field(default=tuple, kw_only=True)
+    queued: Callable[[extender_messages.Pod], QueuedPod | None] = field(default=lambda _: None, kw_only=True)
+    _rule: cost_rows.Rule = field(init=False)
+    _sheet: node_names.NodeAnswers = field(init=False)
+    _orders: dict[requests.PodRequest, Order] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        fleet = self.snapshot.topology
+        self._sheet = node_names.NodeAnswers([machine.name for machine in fleet.nodes])
+        self._rule = first_fit.rule(scorings.RULES[self.score.policy.spec.pods.rule], fleet)
+
+    def filter(self, pod: extender_messages.Pod, names: Sequence[str]) -> extenders.FilterVerdict:
+        """Filter nodes for a pod: only its planned node, else all but those where it would take devices of others."""
+        planned = self.plans.get(pod.metadata.uid)
+        if planned is not None:
+            return self._only(planned, names)
+        asked = self.wanted(pod)
+        if asked is None:
+            return extenders.FilterVerdict(names)
+        nodes, queued = self._sheet.rows(names), self.queued(pod)
+        lacking = np.flatnonzero(~self._fits(asked, nodes))
+        if not len(lacking):
+            return extenders.FilterVerdict(names)
+        causes = np.full(len(nodes), extenders.FITS)
+        # kube-scheduler can see its victims go before Muster does. A refusal would cost the pod its nomination, and
+        # their replacements would be preempted in turn.
+        nominated = pod.status.nominated_node_name if pod.status else None
+        if queued and not queued.has_claims:
+            causes[[at for at in lacking.tolist() if names[at] != nominated and queued.yields_on(names[at])]] = 0
+            return extenders.FilterVerdict(names, causes, (PLANNED,), 1, self._sheet.quoted(names, nodes))
+        causes[lacking] = self._causes(self.score.demand(asked), nodes[lacking])
+        causes[self._is_exempt(queued, nodes, causes)] = extenders.FITS
+        if nominated:
+            causes[self._is(nominated, names, nodes) & (causes >= PASSING)] = extenders.FITS
+        return extenders.FilterVerdict(names, causes, REASONS, PASSING, self._sheet.quoted(names, nodes))
+
+    def ranks(self, pod: extender_messages.Pod, names: Sequence[str]) -> extenders.Ranks:
+        """Rank the nodes for a pod, best highest. All ranks are equal for a pod with preferences, or without GPUs."""
+        rows_of = self._sheet.rows(names)
+        return extenders.Ranks(names, self._ranked(pod, names, rows_of), rows_of, self._sheet)
+
+    def _ranked(self, pod: extender_messages.Pod, names: Sequence[str], nodes: Ints) -> Ints:
+        planned = self.plans.get(pod.metadata.uid)
+        if planned is not None:
+            return self._is(planned, names, nodes).astype(np.int64)
+        asked = self.wanted(pod)
+        queued = self.queued(pod) if asked else None
+        # The least score, 10 points times the extender's weight, would already outweigh a spread.
+        if asked is None or (queued and queued.has_preferences) or (nodes == node_names.UNKNOWN).all():
+            return np.zeros(len(names), dtype=np.int64)
+        order, known = self._order(self.score.demand(asked)), nodes != node_names.UNKNOWN
+        places = order.place[nodes]
+        if queued:
+            # Nodes without a cost, such as those with time slices, share rank 1. Those that are down have rank 0.
+            places = np.where(order.row.cost[nodes] < cost_rows.INFEASIBLE, places, self.snapshot.up[nodes])
+            taints = node_masks.avoided_taints(self.snapshot.topology, queued.tolerations)[nodes] * known
+            places[taints > taints.min()] = 0
+        return np.where(known, places, 0)
+
+    def preempt(self, pod: extender_messages.Pod, victims: Mapping[str, Sequence[str]]) -> Mapping[str, Sequence[str]]:
+        """Filter kube-scheduler's preemption candidates, and return the victim UIDs of each remaining node.
+
+        A planned pod already has its devices, so only its node remains, with victims only if that node is
+        overcommitted. For other pods, a candidate is dropped if it evicts part of a gang or a protected gang, or if the
+        filter would still refuse it. A DaemonSet or critical pod may break a gang as a last resort, since it would
+        otherwise wait until the gang ends.
+        """
+        planned = self.plans.get(pod.metadata.uid)
+        if planned is not None:
+            return {planned: self._crowded(planned, victims[planned])} if planned in victims else {}
+        asked, held = self.wanted(pod), self._holders(victims)
+        able = {name: uids for name, uids in victims.items() if self._spares_gangs(uids, held)}
+        if not able and pod.essential:
+            able = dict(victims)
+        if asked is None:
+            return able
+        checked = {name: able[name] for name in self._refusable(self.queued(pod), asked, list(able))}
+        opened = self._opened(asked, checked, held) if checked else {}
+        return {name: uids for name, uids in able.items() if name in opened or name not in checked}
+
+    def _refusable(self, queued: QueuedPod | None, asked: requests.PodRequest, names: Sequence[str]) -> Iterable[str]:
+        """Return those of `names` that the filter refuses if the pod does not fit there."""
+        if queued and not queued.has_claims:
+            return filter(queued.yields_on, names)
+        nodes = self._sheet.rows(names)
+        return itertools.compress(names, ~self._is_exempt(queued, nodes, self._causes(self.score.demand(asked), nodes)))
+
+    def _crowded(self, node: str, uids: Sequence[str]) -> Sequence[str]:
+        """Return the proposed victims on a planned pod's node if it is overcommitted and no gang would break, else none."""
+        is_short = node in self.short or (self.is_standby and not any(uid in self.plans for uid in uids))
+        return uids if is_short and self._spares_gangs(uids, self._holders({node: uids})) else ()
+
+    def _holders(self, victims: Mapping[str, Sequence[str]]) -> dict[str, Holder]:
+        """Map each preemption victim's UID to the pods that must be evicted together, omitting unknown and protected pods."""
+        holders = ((uid, self.held.get(uid)) for uids in victims.values() for uid in uids)
+        return {uid: holder for uid, holder in holders if holder is not None}
+
+    def _spares_gangs(self, uids: Sequence[str], held: Mapping[str, Holder]) -> bool:
+        """Return whether the victims consist only of entire evictable gangs, their spare pods, and pods outside any gang."""
+        every = set(uids)
+        return all(held[uid].can_lose(every) if uid in held else uid not in self.plans for uid in every)
+
+    def _opened(
+        self, asked: requests.PodRequest, victims: Mapping[str, Sequence[str]], held: Mapping[str, Holder]
+    ) -> dict[str, Sequence[str]]:
+        """Return the nodes that can take the pod once their victims are gone, tried on a copy."""
+        trial = transactions.Plan(self.snapshot.copy())
+        names = [name for name in victims if self._sheet.row(name) != node_names.UNKNOWN]
+        nodes = self._sheet.rows(names)
+        for name, node in zip(names, nodes.tolist(), strict=True):
+            holders = {held[uid].pods: held[uid] for uid in victims[name] if uid in held}
+            for grant in (grant for holder in holders.values() for grant in holder.grants):
+                if grant.node == node:
+                    trial.release(grant)
+        fits = np.logical_or.reduce([feasible.feasible(trial.snapshot, way, nodes) for way in self._ways(asked)])
+        return {name: victims[name] for name, fit in zip(names, fits.tolist(), strict=True) if fit}
+
+    def _ways(self, asked: requests.PodRequest) -> list[demands.Demand]:
+        return [self.score.demand(way) for way in (asked, *asked.alternatives)]
+
+    def _fits(self, asked: requests.PodRequest, nodes: Ints) -> NDArray[np.bool_]:
+        """Return which nodes have free capacity for a request, or for one of its alternatives."""
+        fits = np.logical_or.reduce([self._row(way).cost < cost_rows.INFEASIBLE for way in self._ways(asked)])
+        return np.append(fits, False)[nodes]  # the extra last entry is for `UNKNOWN` (-1)
+
+    def _is_exempt(self, queued: QueuedPod | None, nodes: Ints, causes: Ints) -> NDArray[np.bool_]:
+        """Return which nodes pass whatever is free on them.
+
+        kube-scheduler offers a node only if the pod tolerates its state, and its allocator has found matching devices.
+        """
+        unhealthy = {self._sheet.row(name) for name in self.unhealthy()} - {node_names.UNKNOWN}
+        return np.asarray(np.isin(nodes, list(unhealthy)) | ((causes < PASSING) & (queued is not None)))
+
+    def _only(self, planned: str, names: Sequence[str]) -> extenders.FilterVerdict:
+        """Return a filter result in which only the planned node passes."""
+        nodes = self._sheet.rows(names)
+        reason = f"muster: the pod is assigned to node {planned}, as part of its gang"
+        causes = np.where(self._is(planned, names, nodes), extenders.FITS, 0)
+        return extenders.FilterVerdict(names, causes, (reason,), 1, self._sheet.quoted(names, nodes))
+
+    def _is(self, planned: str, names: Sequence[str], nodes: Ints) -> NDArray[np.bool_]:
+        """Return a mask over `names` that is true for the planned node, even if Muster no longer tracks that node."""
+        row = self._sheet.row(planned)
+        if row == node_names.UNKNOWN:
+            return np.array([name == planned for name in names], dtype=np.bool_)
+        return np.asarray(nodes == row)
+
+    def _causes(self, wanted: demands.Demand, nodes: Ints) -> Ints:
+        """Return for each node why the pod does not fit, as an index into the filter failure messages `REASONS`."""
+        suited = np.bitwise_count(wanted.eligible[nodes] & self.snapshot.topology.all_gpus[nodes])
+        least = wanted.gpus if wanted.kind is requests.RequestKind.WHOLE else min(wanted.gpus, 1)
+        bare = self.snapshot
+        with_capacity = (bare.cpu_free[nodes] >= wanted.cpu_milli) & (bare.memory_free[nodes] >= wanted.memory_mib)
+        with_capacity &= bare.pods_free[nodes] >= 1
+        causes = [nodes == node_names.UNKNOWN, ~bare.up[nodes], suited < least, with_capacity & (wanted.gpus > 0)]
+        return np.select(causes, [0, 1, 2, 3], 4)
+
+    def _kept(self, wanted: demands.Demand) -> Order:
+        """Get or create the cached node scores and ranking for a pod's resource request, without refreshing them."""
+        order = self._orders.get(wanted.request)
+        if order is None:
+            if len(self._orders) >= MAX_ROWS:
+                del self._orders[next(iter(self._orders))]
+            row = cost_rows.new_row(self.snapshot, wanted)
+            order = self._orders[wanted.request] = Order(row, np.zeros(len(self.snapshot.up), dtype=np.int64))
+        return order
+
+    def _row(self, wanted: demands.Demand) -> cost_rows.Row:
+        """Refresh and return each node's score (lower is better) for a pod's resource request, without ranking the nodes."""
+        row = self._kept(wanted).row
+        row.refresh(self._rule, self.score.tables)
+        return row
+
+    def _order(self, wanted: demands.Demand) -> Order:
+        """Return the ranking of all nodes for a pod's resource request, recomputing it if their scores changed."""
+        order, row = self._kept(wanted), self._row(wanted)
+        if order.version != row.version:
+            order.place[self.score.order(row)] = np.arange(len(order.place), 0, -1)
+            order.version = row.version
+        return order

@@ -1,0 +1,443 @@
+"""The pod webhook's logic, without I/O: add a scheduling gate and gang labels to new pods.
+
+A pod is gated if it requests device plugin accelerators, or if a claim requests Muster's devices or is not cached yet,
+as when a template is applied together with its pods. The leader removes the gate if all claims turn out to be for other
+devices. Not gating would be worse: without device taints, kube-scheduler would allocate Muster's devices to the pod. If
+the webhook is down, pods get no gate or labels; the taint keeps them pending until Muster adopts them. Pods without
+devices get only a gate, and only if their gang may have to wait for capacity.
+
+The logic is stateless and idempotent, because of webhook reinvocation and dry runs.
+"""
+
+import functools
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Protocol
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.common.http import admission_review, extender_messages
+from scheduler.core.model import names
+from scheduler.core.model.annotations import Contradiction, misspelt, read, unread
+from scheduler.endpoints.webhook.pod_rules import (
+    former_places,
+    idle_annotations,
+    limit_ranges,
+    model_servers,
+    pinned_spreads,
+)
+from scheduler.inputs.objects import extended_claims, pods
+from scheduler.inputs.workloads import operators
+from scheduler.inputs.workloads.groups import unread_keys
+
+CLAIM = "ResourceClaim"
+TEMPLATE = "ResourceClaimTemplate"
+
+GROUPED = operators.registry().grouping_keys
+"""Label and annotation keys that group pods. For speed, a pod without claims is checked for a gang only if it has one."""
+
+Operation = dict[str, Any]
+
+Trace = Callable[[str, str], str]
+"""Maps (decision id, existing traceparent) to the pod's traceparent, or to "" to leave it unchanged."""
+
+Warn = Callable[[JsonObject], Iterable[str]]
+"""Maps a pod spec to the warnings about its `schedulerName`."""
+
+
+class ClusterLookup(Protocol):
+    """The webhook's read-only view of the cluster cache. No method does I/O."""
+
+    def ours(self, namespace: str, kind: str, name: str) -> bool | None:
+        """Return whether a ResourceClaim or ResourceClaimTemplate requests Muster's devices, or None if unknown.
+
+        The optional method `owned` takes the same arguments, and returns whether it certainly requests devices that
+        only Muster may allocate.
+        """
+
+    def gang(self, pod: JsonObject) -> str:
+        """Return the name of the pod's GangPlacement, or "" if it cannot be determined yet.
+
+        `pod` is the object under review, with `metadata.namespace` set. Its name is "" if it uses `generateName`. The
+        optional method `accompanies` returns whether a pod without claims must wait for its gang to fit.
+
+        Raises
+        ------
+        Contradiction
+            The annotations of the pod and its owner conflict. The pod is denied.
+        ValueError
+            The pod is malformed. The webhook's failure policy admits it without a gate.
+        """
+
+    def tenant(self, namespace: str) -> str:
+        """Return a namespace's default tenant: the configured one, or else the namespace's name.
+
+        The optional method `only_tenant` returns a tenant that overrides the pods' own labels, or "".
+        """
+
+    def decision_id(self, pod: JsonObject, gang: str) -> str:
+        """Return the ID that correlates the logs and traces of a pod's gang: that of its owner or gang, else a new one."""
+
+    def claimed_resources(self, node: str = "") -> Mapping[str, str]:
+        """Return the extended resources that the webhook converts to claims, mapped to their DeviceClasses.
+
+        `node` is the pod's `nodeName`, if set. Resources that a device plugin serves there are not converted.
+
+        Optional methods: `class_of` returns the DeviceClass for any other resource, or "". `keeps_resource` returns
+        whether a namespace opted out of conversion. `plans_on_plugin` returns whether an unconverted resource gates the
+        pod.
+        """
+
+    def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
+        """Return the LimitRanges of a namespace."""
+
+
+@dataclass(frozen=True, slots=True)
+class GangMembership:
+    """The gang name, log correlation ID and traceparent ("" without tracing) that the webhook assigns to a gated pod."""
+
+    where: str
+    gang: str
+    decision_id: str
+    traceparent: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class AdmissionVerdict:
+    """The webhook's decision about a pod.
+
+    Attributes
+    ----------
+    denied : str
+        The reason for denying the pod, or "" if it is admitted.
+    patch : tuple of dict
+        JSON patch operations.
+    accompanies : bool
+        Whether the pod has no claims, and is gated only to wait for its gang.
+    """
+
+    denied: str = ""
+    patch: tuple[Operation, ...] = ()
+    warnings: tuple[str, ...] = ()
+    stamp: GangMembership | None = None
+    accompanies: bool = False
+
+    @property
+    def outcome(self) -> str:
+        """The outcome label for metrics: `denied`, `gated` or `left` (not gated)."""
+        if self.denied:
+            return "denied"
+        return "gated" if self.stamp or self.accompanies else "left"
+
+
+def untraced(decision_id: str, given: str) -> str:
+    """Return an empty traceparent. This is the `Trace` callback when tracing is off."""
+    return ""
+
+
+def review_pod(
+    lookup: ClusterLookup, body: bytes | bytearray, trace: Trace = untraced, warn: Warn = lambda _: ()
+) -> tuple[bytes, AdmissionVerdict]:
+    """Handle a pod's AdmissionReview: convert extended resources to claims, then gate and label it, or deny it.
+
+    Returns the encoded response and the verdict. Raises `BadRequest` if the body is not a review of a pod.
+    """
+    asked = admission_review.read(body)
+    if asked.operation != "CREATE" or asked.sub_resource:
+        return admission_review.allowed(asked.uid), AdmissionVerdict()
+    if asked.dry_run and (asked.kind.group, asked.kind.kind) == (names.GROUP, names.KIND):
+        notes = admission_review.whole(asked)["metadata"].get("annotations")
+        answered = tuple(_entries("annotations", notes, {names.WEBHOOK_ANSWERED: "true"}))
+        return admission_review.allowed(asked.uid, answered), AdmissionVerdict()
+    patch: tuple[Operation, ...] = ()
+    pod, whole = admission_review.pod(asked), functools.partial(admission_review.whole, asked)
+    if resources := _claimed(lookup, asked.namespace, pod.spec):
+        try:
+            limited = limit_ranges.named(lookup.limit_ranges(asked.namespace), pod, resources)
+            pod, changed, patch = _with_claims(whole(), resources, limited)
+        except (extended_claims.Unclaimable, limit_ranges.Forbidden) as error:
+            return admission_review.denied(asked.uid, str(error)), AdmissionVerdict(denied=str(error))
+        whole = functools.partial(dict, changed)
+    verdict = verdict_for(lookup, asked.namespace, pod, whole, trace)
+    if verdict.denied:
+        return admission_review.denied(asked.uid, verdict.denied), verdict
+    if shares := unread_keys.on_template(pod.metadata.annotations or {}, pod.spec.scheduler_name):
+        verdict = replace(verdict, warnings=(*shares, *verdict.warnings))
+    if pod.spec.scheduler_name not in (None, pods.DEFAULT_SCHEDULER):
+        verdict = replace(verdict, warnings=(*warn(whole()["spec"]), *verdict.warnings))
+    return admission_review.allowed(asked.uid, (*patch, *verdict.patch), verdict.warnings), verdict
+
+
+def _extended(spec: admission_review.Spec) -> Iterator[tuple[str, object]]:
+    """Yield the extended resources that the containers of a pod name, with their amounts."""
+    return (
+        (resource, amount)
+        for container in (*(spec.containers or ()), *(spec.init_containers or ()))
+        if container.resources is not None
+        for amounts in (container.resources.limits or {}, container.resources.requests or {})
+        for resource, amount in amounts.items()
+        if "/" in resource
+    )
+
+
+def _claimed(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec) -> Mapping[str, str]:
+    """Return the convertible extended resources with their DeviceClasses, or {} if the pod requests none of them."""
+    asked = {resource for resource, _ in _extended(spec)}
+    classes = dict(lookup.claimed_resources(spec.node_name))
+    if hasattr(lookup, "class_of"):  # lookups written for release 0.1.0 lack it
+        classes |= {resource: name for resource in sorted(asked) if (name := lookup.class_of(resource))}
+    if hasattr(lookup, "keeps_resource"):
+        classes = {
+            resource: name for resource, name in classes.items() if not lookup.keeps_resource(namespace, resource)
+        }
+    return {} if asked.isdisjoint(classes) else classes
+
+
+def _asks_plugin(lookup: ClusterLookup, spec: admission_review.Spec) -> bool:
+    """Return whether a pod without `nodeName` requests a device plugin resource for which Muster does the scheduling."""
+    if spec.node_name or not hasattr(lookup, "plans_on_plugin"):
+        return False
+    # The API server has written the amounts in their canonical form.
+    asked = (resource for resource, amount in _extended(spec) if str(amount) != "0")
+    return any(lookup.plans_on_plugin(resource, spec.scheduler_name) for resource in asked)
+
+
+def _with_claims(
+    pod: JsonObject, resources: Mapping[str, str], limited: Collection[str]
+) -> tuple[admission_review.Pod, JsonObject, tuple[Operation, ...]]:
+    """Convert a pod's extended resources to claims. Return the new pod as a struct and as JSON, and the patch."""
+    spec, patch = extended_claims.rewritten(pod["spec"], resources, limited)
+    changed = {**pod, "spec": spec}
+    return admission_review.from_whole(changed), changed, patch
+
+
+def opt_in_to_extender(lookup: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, AdmissionVerdict]:
+    """Handle the AdmissionReview of a pod in an unmanaged namespace, opting it in to the extender if it uses Muster.
+
+    The patch requests 0 of `names.SCORED`. kube-scheduler calls the extender only for pods that name this resource, so
+    other pods cost nothing. Every node satisfies a request for 0, even without an extender.
+
+    Returns the encoded response and the verdict. Raises `BadRequest` if the body is not a review of a pod.
+    """
+    asked = admission_review.read(body)
+    pod = admission_review.pod(asked)
+    if asked.operation != "CREATE" or asked.sub_resource or pod.spec.node_name or not pod.spec.containers:
+        return admission_review.allowed(asked.uid), AdmissionVerdict()
+    if not _is_scored(lookup, asked.namespace, pod.spec):
+        return admission_review.allowed(asked.uid), AdmissionVerdict()
+    verdict = AdmissionVerdict(patch=tuple(_mark(pod.spec.containers[0].resources)))
+    return admission_review.allowed(asked.uid, verdict.patch), verdict
+
+
+def _is_scored(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec) -> bool:
+    """Return whether the extender should score a pod of an unmanaged namespace.
+
+    The pod must claim devices that Muster owns or, if it names Muster's kube-scheduler, devices that may be Muster's.
+    """
+    claims = spec.resource_claims or ()
+    if spec.scheduler_name == names.KUBE_SCHEDULER or not hasattr(lookup, "owned"):
+        return _waits(lookup, namespace, claims)
+    return any(
+        lookup.owned(namespace, CLAIM, claim.resource_claim_name)
+        if claim.resource_claim_name
+        else lookup.owned(namespace, TEMPLATE, claim.resource_claim_template_name)
+        for claim in claims
+    )
+
+
+def _mark(resources: extender_messages.Resources | None) -> Iterator[Operation]:
+    """Yield JSON patch operations that make the first container request 0 of the marker resource `names.SCORED`.
+
+    kube-scheduler calls Muster's extender only for pods that name this resource.
+    """
+    place = ("spec", "containers", "0", "resources")
+    if resources is None:
+        yield _add(place, {"limits": {names.SCORED: "0"}, "requests": {names.SCORED: "0"}})
+        return
+    for field, amounts in (("limits", resources.limits), ("requests", resources.requests)):
+        if amounts is None:
+            yield _add((*place, field), {names.SCORED: "0"})
+        elif names.SCORED not in amounts:
+            yield _add((*place, field, names.SCORED), "0")
+
+
+def verdict_for(
+    lookup: ClusterLookup,
+    namespace: str,
+    pod: admission_review.Pod,
+    whole: Callable[[], JsonObject],
+    trace: Trace = untraced,
+) -> AdmissionVerdict:
+    """Decide whether to deny a new pod, gate and label it, or admit it unchanged.
+
+    `whole` decodes the full pod, and is called only when needed. Raises `BadRequest` for a malformed pod.
+    """
+    if not (_waits(lookup, namespace, pod.spec.resource_claims or ()) or _asks_plugin(lookup, pod.spec)):
+        verdict = _without_devices(namespace, pod.metadata, whole)
+        waits = not verdict.denied and _accompanies(lookup, pod, whole)
+        return replace(verdict, patch=tuple(_gate(pod.spec)), accompanies=True) if waits else verdict
+    if pod.spec.node_name:  # the API server rejects a gate together with nodeName
+        return AdmissionVerdict(
+            warnings=(f"this pod sets spec.nodeName ({pod.spec.node_name[:40]}), so Muster chooses only its devices",)
+        )
+    where = _where(namespace, pod.metadata)
+    annotations = pod.metadata.annotations or {}
+    try:
+        _check(pod.metadata, where)
+        entire = former_places.without(before := whole())
+        if group := model_servers.gang(entire):
+            metadata = entire["metadata"]
+            entire = {
+                **entire,
+                "metadata": {**metadata, "annotations": {**(metadata.get("annotations") or {}), **group}},
+            }
+        stamp = _stamp(lookup, where, pod.metadata, entire, trace)
+        stamps = _stamps(_tenant(lookup, namespace, pod.metadata), pod.metadata, stamp, group)
+        patch = (*_freed(before, entire), *_gate(pod.spec), *_spreads(entire["spec"]), *stamps)
+    except Contradiction as error:
+        return AdmissionVerdict(denied=str(error))
+    except ValueError as error:
+        raise extender_messages.BadRequest(f"{where}: {error}") from error
+    return AdmissionVerdict(patch=patch, warnings=unread(annotations), stamp=stamp)
+
+
+def _where(namespace: str, metadata: admission_review.Metadata) -> str:
+    return f"pod {namespace}/{metadata.name or metadata.generate_name + '*'}"
+
+
+def _without_devices(
+    namespace: str, metadata: admission_review.Metadata, whole: Callable[[], JsonObject]
+) -> AdmissionVerdict:
+    """Deny a device-less pod with misspelt or ineffective Muster annotations, or only warn if a controller owns it."""
+    annotations = metadata.annotations or {}
+    if not any(key.startswith(names.PREFIX) for key in annotations):
+        return AdmissionVerdict()
+    where, labels = _where(namespace, metadata), metadata.labels or {}
+    faults = misspelt(annotations, labels, where)
+    if not idle_annotations.may_have_devices({**labels, **annotations}, whole()["spec"]):
+        faults += idle_annotations.faults(annotations, where)
+    texts = tuple(map(str, faults))
+    return AdmissionVerdict(warnings=texts) if _is_controlled(metadata) else AdmissionVerdict(denied="; ".join(texts))
+
+
+def _accompanies(lookup: ClusterLookup, pod: admission_review.Pod, whole: Callable[[], JsonObject]) -> bool:
+    """Return whether a pod without claims must be gated with its gang. Always False for lookups written for 0.1.0."""
+    marked = {*(pod.metadata.labels or ()), *(pod.metadata.annotations or ())}
+    if (
+        pod.spec.node_name
+        or pod.spec.resource_claims
+        or marked.isdisjoint(GROUPED)
+        or not hasattr(lookup, "accompanies")
+    ):
+        return False
+    try:
+        return bool(lookup.accompanies(whole()))
+    except ValueError:
+        return False  # the API server's validation will report it
+
+
+def _is_controlled(metadata: admission_review.Metadata) -> bool:
+    return any(owner.controller for owner in metadata.owner_references or ())
+
+
+def _check(metadata: admission_review.Metadata, where: str) -> None:
+    """Raise `Contradiction` for invalid annotations and, unless a controller owns the pod, for misspelt ones.
+
+    A controller's template already exists, so denying its pods would break a running workload.
+    """
+    annotations = metadata.annotations or {}
+    read(annotations, where, whole=False)
+    faults = () if _is_controlled(metadata) else misspelt(annotations, metadata.labels or {}, where)
+    if faults:
+        raise Contradiction(faults)
+
+
+def _waits(lookup: ClusterLookup, namespace: str, claims: Sequence[extender_messages.PodClaim]) -> bool:
+    """Return whether any of the claims may request Muster's devices, so that the pod must be gated."""
+    return any(_may_be_ours(lookup, namespace, claim) for claim in claims)
+
+
+def _may_be_ours(lookup: ClusterLookup, namespace: str, claim: extender_messages.PodClaim) -> bool:
+    if claim.resource_claim_name:
+        return lookup.ours(namespace, CLAIM, claim.resource_claim_name) is not False
+    if claim.resource_claim_template_name:
+        return lookup.ours(namespace, TEMPLATE, claim.resource_claim_template_name) is not False
+    return True  # a kind of reference that is newer than this version
+
+
+def _gate(spec: admission_review.Spec) -> Iterator[Operation]:
+    gates = spec.scheduling_gates or ()
+    if spec.scheduler_name != names.SCHEDULER and all(gate.name != names.GATE for gate in gates):
+        gate = {"name": names.GATE}
+        yield _add(("spec", "schedulingGates", "-"), gate) if gates else _add(("spec", "schedulingGates"), [gate])
+
+
+def _freed(before: JsonObject, after: JsonObject) -> Iterator[Operation]:
+    """Yield JSON patch operations that strip Muster's placement annotations and node affinity from a copy of an older pod."""
+    notes = before["metadata"].get("annotations") or {}
+    for key in former_places.PLANNED:
+        if key in notes and key not in after["metadata"]["annotations"]:
+            yield {"op": "remove", "path": _pointer(("metadata", "annotations", key))}
+    if names.PLANNED_RANK in notes and "affinity" in after["spec"]:
+        yield _add(("spec", "affinity"), after["spec"]["affinity"])
+
+
+def _spreads(spec: JsonObject) -> Iterator[Operation]:
+    for index in pinned_spreads.to_ignore(spec) if spec.get("schedulerName") != names.SCHEDULER else ():
+        yield _add(("spec", "topologySpreadConstraints", str(index), "nodeAffinityPolicy"), "Ignore")
+
+
+def _stamp(
+    lookup: ClusterLookup, where: str, metadata: admission_review.Metadata, whole: JsonObject, trace: Trace
+) -> GangMembership:
+    """Determine a pod's gang, log correlation ID and traceparent, reusing the ID and trace in its annotations."""
+    annotations, gang = metadata.annotations or {}, lookup.gang(whole)
+    decision_id = annotations.get(names.DECISION) or lookup.decision_id(whole, gang)
+    given = annotations.get(names.TRACEPARENT, "")
+    return GangMembership(where, gang, decision_id, trace(decision_id, given) or given)
+
+
+def _tenant(lookup: ClusterLookup, namespace: str, metadata: admission_review.Metadata) -> str:
+    """Return a pod's tenant: the one that its namespace enforces, else its label, else the namespace's default."""
+    only = lookup.only_tenant(namespace) if hasattr(lookup, "only_tenant") else ""
+    return only or (metadata.labels or {}).get(names.TENANT) or lookup.tenant(namespace)
+
+
+def _stamps(
+    tenant: str,
+    metadata: admission_review.Metadata,
+    stamp: GangMembership,
+    group: Mapping[str, str],
+) -> Iterator[Operation]:
+    """Yield JSON patch operations for a pod's gang and tenant labels, and its decision and trace annotations.
+
+    A user-supplied gang label is overwritten or removed, so that a pod cannot join someone else's gang.
+    """
+    labels = metadata.labels or {}
+    wanted = {names.GANG: stamp.gang} if stamp.gang else {}
+    wanted[names.TENANT] = tenant
+    if not stamp.gang and names.GANG in labels:
+        yield {"op": "remove", "path": _pointer(("metadata", "labels", names.GANG))}
+    yield from _entries("labels", metadata.labels, wanted)
+    notes = {names.DECISION: stamp.decision_id, **group}
+    if stamp.traceparent:
+        notes[names.TRACEPARENT] = stamp.traceparent
+    yield from _entries("annotations", metadata.annotations, notes)
+
+
+def _entries(field: str, there: Mapping[str, str] | None, wanted: Mapping[str, str]) -> Iterator[Operation]:
+    """Yield JSON patch operations that merge `wanted` into a metadata map, creating the map if `there` is None."""
+    if there is None and wanted:
+        yield _add(("metadata", field), dict(wanted))
+        return
+    for key, value in wanted.items():
+        if there is None or there.get(key) != value:
+            yield _add(("metadata", field, key), value)
+
+
+def _add(path: Sequence[str], value: Any) -> Operation:
+    return {"op": "add", "path": _pointer(path), "value": value}
+
+
+def _pointer(path: Sequence[str]) -> str:
+    """Return a JSON pointer (RFC 6901), in which ~ and / of a key are written ~0 and ~1."""
+    return "".join("/" + part.replace("~", "~0").replace("/", "~1") for part in path)

@@ -1,0 +1,129 @@
+"""The HTTP routes and metrics of Muster's admission webhooks."""
+
+import time
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass
+
+import prometheus_client
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.common.http import admission_review, extender_messages, request_bodies
+from scheduler.endpoints import server
+from scheduler.endpoints.webhook import admission, bypass_review, document_review, owner_review, scheduler_review
+
+PATH = "/mutate-pods"
+MARK_PATH = "/mark-pods"
+OWNERS_PATH = "/review-owners"
+DOCUMENTS_PATH = "/review-documents"
+BYPASSES_PATH = "/review-bypasses"
+
+OUTCOMES = ("gated", "left", "denied")
+
+Decide = Callable[[bytes | bytearray], tuple[bytes, admission.AdmissionVerdict | None]]
+"""Maps a review's body to the encoded response, and a verdict if the review counts in the metric of outcomes."""
+
+Admitted = Callable[[str, str, float, Mapping[str, str]], None]
+"""Called for each gated pod: decision id, traceparent, when the review came (monotonic clock), attributes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Webhook:
+    """Serves the API server's AdmissionReviews from the cluster cache."""
+
+    lookup: admission.ClusterLookup
+    seconds: prometheus_client.Histogram
+    answers: prometheus_client.Counter
+    reviews: prometheus_client.Counter
+    trace: admission.Trace = admission.untraced
+    admitted: Admitted = lambda *_: None
+    documents: Callable[[], document_review.Present | None] = lambda: None
+    may_suspend: Callable[[], bool] = lambda: False
+
+    @classmethod
+    def new(
+        cls,
+        lookup: admission.ClusterLookup,
+        registry: prometheus_client.CollectorRegistry,
+        trace: admission.Trace = admission.untraced,
+        admitted: Admitted = lambda *_: None,
+    ) -> "Webhook":
+        """Create a webhook and register its metrics in `registry`."""
+        seconds = prometheus_client.Histogram(
+            "muster_admission_duration_seconds",
+            "Time that the webhook takes to answer an admission review.",
+            buckets=server.BUCKETS,
+            registry=registry,
+        )
+        answers = prometheus_client.Counter(
+            "muster_admission_answers", "Responses of the webhook by HTTP status.", ["code"], registry=registry
+        )
+        reviews = prometheus_client.Counter(
+            "muster_admission_reviews",
+            "Pods that the webhook reviewed, by outcome: gated, left (unchanged) or denied.",
+            ["outcome"],
+            registry=registry,
+        )
+        answers.labels("200")
+        for outcome in OUTCOMES:
+            reviews.labels(outcome)
+        return cls(lookup, seconds, answers, reviews, trace, admitted)
+
+    def route(self) -> Route:
+        """Return the route of the webhook that gates pods."""
+        return Route(PATH, self.mutate_pods, methods=["POST"])
+
+    def routes(self) -> tuple[Route, ...]:
+        """Return the routes of all webhooks."""
+        marks = Route(MARK_PATH, self.mark_pods, methods=["POST"])
+        owners = Route(OWNERS_PATH, self.review_owners, methods=["POST"])
+        documents = Route(DOCUMENTS_PATH, self.review_documents, methods=["POST"])
+        return self.route(), marks, owners, documents, Route(BYPASSES_PATH, self.review_bypasses, methods=["POST"])
+
+    async def mutate_pods(self, request: Request) -> Response:
+        """Gate the pods of managed namespaces that request Muster's devices."""
+        return await self._answer(request, lambda body: admission.review_pod(self.lookup, body, self.trace, self._warn))
+
+    async def mark_pods(self, request: Request) -> Response:
+        """Opt pods of unmanaged namespaces in to the extender if they use Muster's devices."""
+        return await self._answer(request, lambda body: admission.opt_in_to_extender(self.lookup, body))
+
+    async def review_owners(self, request: Request) -> Response:
+        """Validate the Muster annotations of Jobs and other workloads."""
+        return await self._answer(request, lambda body: owner_review.decided(body, self._warn, self.may_suspend()))
+
+    async def review_documents(self, request: Request) -> Response:
+        """Validate a muster.dev custom resource."""
+        return await self._answer(request, lambda body: (document_review.decided(self.documents(), body), None))
+
+    async def review_bypasses(self, request: Request) -> Response:
+        """Refuse a pod that would escape quotas, time limits or reservations."""
+        return await self._answer(request, lambda body: (bypass_review.decided(self.documents(), body), None))
+
+    async def _answer(self, request: Request, decide: Decide) -> Response:
+        """Serve an AdmissionReview through `decide`, and record metrics and traces. A malformed review gets a 400."""
+        try:
+            body = await request_bodies.read(request, admission_review.MAX_BYTES)
+            begin, came = time.perf_counter(), time.monotonic()
+            response, verdict = decide(body)
+        except extender_messages.BadRequest as error:
+            return self._refuse(str(error))
+        except ClientDisconnect:
+            return self._refuse("the client closed the connection before it had sent the whole body")
+        self.seconds.observe(time.perf_counter() - begin)
+        self.answers.labels("200").inc()
+        if verdict is not None:
+            self.reviews.labels(verdict.outcome).inc()
+        if verdict is not None and verdict.stamp is not None:
+            stamp = verdict.stamp
+            self.admitted(stamp.decision_id, stamp.traceparent, came, {"pod": stamp.where, "muster.gang": stamp.gang})
+        return Response(response, media_type="application/json")
+
+    def _warn(self, spec: JsonObject) -> Iterator[str]:
+        return scheduler_review.warnings(self.documents(), spec)
+
+    def _refuse(self, problem: str) -> Response:
+        self.answers.labels("400").inc()
+        return server.error_response(400, problem)

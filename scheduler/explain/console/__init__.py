@@ -1,1 +1,0 @@
-"""Queries that only the web console uses: the GPU map, the overview lists, and the blockers of a gang."""

@@ -1,0 +1,422 @@
+"""Derives a pod's `PodRequest` from its claims, claim templates and extended resources."""
+
+import itertools
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Protocol
+
+import msgspec
+
+from scheduler.core.model import devices, levels, names, node_constraints, requests
+from scheduler.core.model.claims import Partition
+from scheduler.inputs.claims import (
+    claim_drivers,
+    claim_sizes,
+    constraints,
+    device_catalog,
+    gpu_layouts,
+    named_nics,
+    needs,
+    passthrough_requests,
+    plugin_requests,
+    request_configs,
+)
+from scheduler.inputs.claims.needs import RequestError
+from scheduler.inputs.objects import device_classes, extended_claims, node_selection, pods, sharing_configs
+from scheduler.inputs.objects.claims import Claim, Request, Spec, read_spec
+
+Key = tuple[str, str]
+"""A namespace and a name, as the mirror keys objects."""
+
+Specs = Mapping[str, Spec]
+
+Amounts = tuple[tuple[str, int], ...]
+
+
+class Fleet(Protocol):
+    """The part of the `Fleet` inventory's interface that is needed to derive requests."""
+
+    def catalog(self) -> device_catalog.Catalog:
+        """Return the distinct published devices."""
+
+    def offered(self, resource: str) -> int:
+        """Return the smallest amount of an extended resource on any GPU node."""
+
+
+def asked(pod: pods.Pod, claims: Mapping[Key, Claim], templates: Mapping[Key, Spec]) -> dict[str, Spec]:
+    """Return the spec of each of a pod's claims, by claim name, in the pod's order.
+
+    A claim that does not exist yet is read from its template, under the name of the pod's entry. Templates for extended
+    resources need not exist, because the leader creates them when a pod refers to them.
+
+    Raises
+    ------
+    RequestError
+        Neither the claim nor its template exists. The error is transient (`passing`).
+    """
+    specs: dict[str, Spec] = {}
+    for ref in pod.claims:
+        made = claims.get((pod.namespace, ref.claim)) if ref.claim else None
+        if made is not None:
+            specs[ref.claim] = made.spec
+        elif ref.template and (pod.namespace, ref.template) in templates:
+            specs[ref.claim or ref.name] = templates[pod.namespace, ref.template]
+        elif (coming := extended_claims.template(ref.template)) is not None:
+            specs[ref.claim or ref.name] = read_spec(coming["spec"]["spec"])
+        else:
+            what = f"ResourceClaimTemplate {ref.template}" if ref.template else f"ResourceClaim {ref.claim}"
+            raise RequestError(f"pod {pod.key}", f"spec.resourceClaims {ref.name}: there is no {what}", passing=True)
+    return specs
+
+
+MAX_CHOICES = 32
+"""The maximum number of combinations of alternatives per pod. One prioritised list has at most eight entries."""
+
+MAX_DEVICES = 1 << 16
+"""The most devices of one kind in a request. No node has as many, and larger counts would overflow in the engine."""
+
+MAX_CACHED = 4096
+"""The maximum number of distinct claim sets and pod templates whose requests a catalog caches."""
+
+
+def of(
+    pod: pods.Pod, specs: Specs, classes: Mapping[str, device_classes.DeviceClass], fleet: Fleet
+) -> requests.PodRequest:
+    """Build the pod's complete request for devices and node resources, including any `firstAvailable` alternatives.
+
+    Parameters
+    ----------
+    specs : dict of claim name to Spec
+        The result of `asked`.
+    classes : dict of name to DeviceClass
+
+    Raises
+    ------
+    RequestError
+        The message names the claim, the request and the remedy. If `passing` is true, the cluster lacks something that
+        may still appear. Otherwise the pod must change.
+    """
+    catalog = fleet.catalog()
+    of_devices = msgspec.json.encode((tuple(specs.values()), pod.extended, classes))
+    of_node = msgspec.json.encode((pod.cpu_milli, pod.memory_mib, pod.nodes, pod.resources, pod.caps))
+
+    def for_devices() -> tuple[requests.PodRequest, ...]:
+        # The key omits the names of the pod and its claims. They appear only in errors, which are not cached.
+        return _device_requests(f"pod {pod.key}", specs, pod.extended, classes, catalog)
+
+    def for_pod() -> tuple[requests.PodRequest, ...]:
+        every = _cached(catalog, of_devices, for_devices)
+        if named := pod.nodes.named_nodes:
+            _check_named_nodes(named, every, specs, classes, catalog)
+        ways = (_for_pod(way, pod) for way in every)
+        preferred, *others = itertools.islice(dict.fromkeys(ways), MAX_CHOICES)
+        return (replace(preferred, alternatives=tuple(others), mixes=True) if others else preferred,)
+
+    return _cached(catalog, of_devices + of_node, for_pod)[0]
+
+
+def _check_named_nodes(
+    named: frozenset[str],
+    ways: Sequence[requests.PodRequest],
+    specs: Specs,
+    classes: needs.Classes,
+    catalog: device_catalog.Catalog,
+) -> None:
+    """Raise `RequestError` if a pod is pinned to nodes whose counted cards Muster cannot plan for its claims.
+
+    `ways` merely skip such nodes, so the engine would blame the pod's node selector.
+    """
+    machines = [own for alike in catalog.machines for own in alike if own.topology.name in named]
+    if not any(own.topology.accelerators for own in machines):
+        return
+    for machine, way in itertools.product((own.topology for own in machines), ways):
+        has_cards = Counter(dict(way.accelerators)) <= Counter(card.kind for card in machine.accelerators)
+        has_gpus = not way.gpu_models or any(gpu.model.name in way.gpu_models for gpu in machine.gpus)
+        if has_cards and has_gpus and machine.name not in way.nodes.closed:
+            return
+    planned, _ = claim_drivers.split(specs, classes, catalog)
+    there = device_catalog.of(machines, catalog.drivers)
+    try:
+        constraints.of(planned, choices(planned, classes, there)[0], there)
+    except RequestError as error:
+        if not error.passing:
+            raise
+
+
+def _cached(
+    catalog: device_catalog.Catalog, key: bytes, derive: Callable[[], tuple[requests.PodRequest, ...]]
+) -> tuple[requests.PodRequest, ...]:
+    """Return the result of `derive`, cached in the catalog. `key` must cover all its inputs except the catalog."""
+    if (known := catalog.pod_requests.get(key)) is None:
+        known = derive()
+        if len(catalog.pod_requests) >= MAX_CACHED:
+            catalog.pod_requests.clear()
+        catalog.pod_requests[key] = known
+    return known
+
+
+def _device_requests(
+    where: str,
+    specs: Specs,
+    extended: Amounts,
+    classes: Mapping[str, device_classes.DeviceClass],
+    catalog: device_catalog.Catalog,
+) -> tuple[requests.PodRequest, ...]:
+    """Translate claims and extended resources into alternative requests, best first, or raise `RequestError`.
+
+    The result is the same for all pods of a template.
+    """
+    planned, left = claim_drivers.split(specs, classes, catalog)
+    passthrough_requests.check_apart(planned, left, classes, catalog)
+    limits = claim_drivers.limits(left, classes, catalog)
+    of_plugins = tuple(
+        each for each in extended if each[1] and plugin_requests.is_left_to_plugin(each[0], classes, catalog)
+    )
+    of_classes, counted = _of_resources(tuple(each for each in extended if each not in of_plugins), classes, catalog)
+    merged: list[requests.PodRequest] = []
+    every = list(itertools.product(choices(planned, classes, catalog), itertools.product(*of_classes)))
+    possible = [(choice, more) for choice, more in every if gpu_layouts.are_possible((*choice, *more), catalog)]
+    for choice, by_class in possible or every:
+        try:
+            wanted = named_nics.joined(claim_sizes.narrowed(choice, catalog), catalog)
+            rules = constraints.of(planned, wanted, catalog)
+            together = _together(wanted) if constraints.on_one_gpu(planned, wanted) else wanted
+            layouts = gpu_layouts.of(planned, [*together, *by_class], catalog)
+            if not layouts:
+                request_configs.check_daemons((need,) for need in wanted if need.config for _ in range(need.rows))
+            able = request_configs.requirements([*wanted, *by_class], catalog)
+            ways = [_laid_out(where, together, rules, layout) for layout in layouts]
+            ways = ways or [_merged(where, [*together, *by_class], rules)]
+            merged += [replace(way, nodes=replace(way.nodes, selector=able)) for way in ways]
+        except RequestError:
+            if not merged:
+                raise
+    if of_plugins:
+        merged = _with_plugin_devices(where, merged[0], of_plugins, catalog)
+    if any(max(way.gpus, way.nics, *(count for _, count in way.accelerators)) > MAX_DEVICES for way in merged):
+        raise RequestError(where, f"requests more than {MAX_DEVICES} devices: request at most those of one node")
+    return tuple(
+        replace(
+            way,
+            nodes=replace(way.nodes, selector=(*way.nodes.selector, *limits.closed)),
+            resources=tuple(sorted((*counted, *limits.resources))),
+            caps=((levels.HOSTNAME, limits.most),) if limits.most else (),
+            device_tolerations=device_tolerations(planned),
+        )
+        for way in dict.fromkeys(merged)
+    )
+
+
+def _with_plugin_devices(
+    where: str, claimed: requests.PodRequest, amounts: Amounts, catalog: device_catalog.Catalog
+) -> list[requests.PodRequest]:
+    """Return the variants of `claimed` with device-plugin resources added. Raise `RequestError` if it already has GPUs."""
+    if claimed.gpus:
+        raise RequestError(
+            f"{where}: resources.requests {amounts[0][0]}",
+            "GPUs of a device plugin beside claims can't be planned by Muster: request all of them with claims",
+        )
+    return list(plugin_requests.added(claimed, amounts, catalog)) or [plugin_requests.unserved(claimed, amounts)]
+
+
+def _for_pod(way: requests.PodRequest, pod: pods.Pod) -> requests.PodRequest:
+    """Add the pod's CPU, memory, other resources and node constraints to a request derived from its devices."""
+    nodes, caps = pod.nodes, dict(pod.caps)
+    if way.nodes.selector:
+        nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, *way.nodes.selector})))
+    if way.nodes.closed:
+        nodes = replace(nodes, closed=tuple(sorted({*nodes.closed, *way.nodes.closed})))
+    caps |= {label: min(most, caps.get(label, most)) for label, most in way.caps}
+    return replace(
+        way,
+        cpu_milli=pod.cpu_milli,
+        memory_mib=pod.memory_mib,
+        nodes=nodes,
+        resources=tuple(sorted((*pod.resources, *way.resources))),
+        caps=tuple(sorted(caps.items())),
+    )
+
+
+def device_tolerations(specs: Specs) -> tuple[node_constraints.Toleration, ...]:
+    """Return the device tolerations common to all of a pod's requests, except for the taint reserving devices for Muster."""
+    asked = [
+        alternative
+        for spec in specs.values()
+        for request in spec.requests
+        for alternative in request.alternatives or (request,)
+    ]
+    several = [node_selection.device_tolerations(request.tolerations) for request in asked if not request.admin]
+    return tuple(each for each in node_constraints.tolerated_by_each(several) if each.key != names.OWNED)
+
+
+def choices(
+    specs: Specs, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
+) -> tuple[tuple[needs.Need, ...], ...]:
+    """Return the ways to satisfy the claims, each with one device option per request, in kube-scheduler's order of trying.
+
+    Raise `RequestError` if a request cannot be planned.
+    """
+    able = {name: constraints.with_attributes(name, spec, classes, catalog) for name, spec in specs.items()}
+    each = [request for name, spec in able.items() for request in needs.choices_of(name, spec, classes, catalog)]
+    each = [tuple(request_configs.applied(need, specs[need.claim], classes, catalog) for need in ways) for ways in each]
+    of_gpus = [
+        place
+        for place, ways in enumerate(each)
+        if any(need.kind in ("gpu", "mig") and not need.is_for_cards for need in ways)
+    ]
+    for place in of_gpus:
+        each[place] = needs.as_published(each[place], catalog, only=len(of_gpus) == 1)
+    every = itertools.islice(_combinations(specs, each, catalog), MAX_CHOICES**2)
+    possible = (way for way in every if gpu_layouts.are_possible(way, catalog))
+    suitable = (constraints.on_suitable_nodes(specs, way, catalog) for way in possible)
+    allowed = (way for way in suitable if way is not None)
+    return tuple(itertools.islice(allowed, MAX_CHOICES)) or (tuple(ways[0] for ways in each),)
+
+
+def _combinations(
+    specs: Specs, each: Sequence[Sequence[needs.Need]], catalog: device_catalog.Catalog
+) -> Iterable[tuple[needs.Need, ...]]:
+    """Return the combinations of one device option per request, in order, without those whose MIG profiles are incompatible.
+
+    They are pruned after each request, because four requests for any profile have thousands of mostly useless
+    combinations.
+    """
+    if not any(need.wanted.profile for ways in each for need in ways):
+        return itertools.product(*each)
+    parts = (device.real for shape in catalog.shapes for device in shape.devices.values() if len(each) > 1)
+    models = {id(part.gpu.model): part.gpu.model for part in parts if isinstance(part, Partition)}.values()
+    begun: list[tuple[needs.Need, ...]] = [()]
+    for ways in each:
+        distinct: dict[frozenset[tuple[object, int]], tuple[needs.Need, ...]] = {}
+        for way in ((*before, need) for before in begun for need in ways):
+            if (key := _unordered(way)) not in distinct and _profiles_agree(specs, way, models):
+                distinct[key] = way
+        begun = list(distinct.values())[: MAX_CHOICES**2]
+    return begun
+
+
+def _unordered(wanted: Sequence[needs.Need]) -> frozenset[tuple[object, int]]:
+    """Return a key that is equal for combinations which differ only in which request got which MIG profile."""
+    kinds = ((need.sort, need.count, need.models, need.closed) if need.wanted.profile else need for need in wanted)
+    return frozenset(Counter(kinds).items())
+
+
+def _profiles_agree(specs: Specs, wanted: Sequence[needs.Need], models: Iterable[devices.GpuModel]) -> bool:
+    """Return whether the profiles chosen for multi-profile MIG requests are all equal, or are tied to one GPU and fit it."""
+    parts = [need for need in wanted if need.kind == "mig"]
+    if not any(need.wanted.profile for need in parts) or len({need.sort for need in parts}) == 1:
+        return True
+    return constraints.on_one_gpu(specs, wanted) and any(model.layouts(_beside(parts)) for model in models)
+
+
+def _beside(parts: Sequence[needs.Need]) -> str:
+    """Join the profiles of all requested partitions into one combined profile name for a single GPU."""
+    return devices.BESIDE.join(sorted(need.sort for need in parts for _ in range(need.count)))
+
+
+def _of_resources(
+    extended: Amounts, classes: Mapping[str, device_classes.DeviceClass], catalog: device_catalog.Catalog
+) -> tuple[list[list[needs.Need]], list[tuple[str, int]]]:
+    """Split extended resources into device options for those that a DeviceClass backs, and plain amounts for the others.
+
+    Raise `RequestError` if a class's devices cannot be planned.
+    """
+    devices_of: list[list[needs.Need]] = []
+    counted: list[tuple[str, int]] = []
+    for resource, count in extended:
+        own = device_classes.of_resource(classes.values(), resource)
+        if not count:
+            continue
+        if own is not None:
+            request = Request(resource, own.name, count=count)
+            ways = needs.exact_choices("", request, classes, catalog)
+            ways = ways if ways[0].is_for_cards else ways[:1]
+            devices_of.append([request_configs.applied(need, Spec((request,)), classes, catalog) for need in ways])
+        else:
+            counted.append((resource, count))
+    return devices_of, counted
+
+
+def _together(wanted: Sequence[needs.Need]) -> list[needs.Need]:
+    """Merge a pod's MIG requests into one request for a combined profile on a single GPU, and keep its other requests."""
+    parts = [need for need in wanted if need.kind == "mig"]
+    closed = tuple(sorted({name for need in parts for name in need.closed}))
+    joined = replace(parts[0], count=1, sort=_beside(parts), models=needs.narrowed(parts), closed=closed)
+    return [joined, *(need for need in wanted if need.kind != "mig")]
+
+
+def _laid_out(
+    where: str,
+    wanted: Sequence[needs.Need],
+    rules: tuple[requests.DeviceConstraint, ...],
+    layout: gpu_layouts.Layout,
+) -> requests.PodRequest:
+    """Merge a pod's device requests into one, with `layout` assigning them to GPUs. Raise `RequestError` if unsupported."""
+    gpus, parts = [need for need in wanted if need.kind == "gpu"], layout.parts
+    problem = ""
+    if len(parts) > requests.MAX_PARTS:
+        problem = f"are for more than {requests.MAX_PARTS} different sets of GPUs: name several in one request"
+    elif any(rule.gpus and (rule.distinct or rule.sets > 1) for rule in rules):
+        problem = "can be planned by Muster only with a matchAttribute for all of them: remove the other constraints"
+    if problem:
+        raise RequestError(where, f"the GPUs of {needs.listed(gpus)} {problem}, or use two pods")
+    rest = _merged(where, [need for need in wanted if need.kind != "gpu"], ())
+    closed = {*rest.nodes.closed, *(name for need in gpus for name in need.closed if "/" not in name)}
+    models = {model for part in parts for model in part.models} if all(part.models for part in parts) else ()
+    return replace(
+        rest,
+        gpus=len(layout.loads),
+        gpu_milli=layout.milli,
+        gpu_models=tuple(sorted(models)),
+        gpu_parts=parts,
+        sharing=layout.sharing,
+        nodes=replace(rest.nodes, closed=tuple(sorted(closed))),
+        device_constraints=rules,
+    )
+
+
+def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceConstraint, ...]) -> requests.PodRequest:
+    """Merge the device requests of a pod's claims into the single request that the placement engine takes.
+
+    Raises
+    ------
+    RequestError
+        The needs mix MIG profiles, mix partitions with GPUs, or select different GPUs or NICs of a node.
+    """
+    gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
+    kinds = {(need.kind, need.sort, need.milli) for need in gpus}
+    count, models = sum(need.count for need in gpus), needs.narrowed(gpus)
+    if len(kinds) > 1:
+        listed = needs.listed(gpus, lambda need: f" ({_described(need)})")
+        remedy = "use one kind, or two pods"
+        if all(need.kind == "mig" for need in gpus):
+            remedy += ", or keep them on one GPU by one claim with matchAttribute on parentUUID"
+        raise RequestError(where, f"{listed} can't be planned by Muster in one pod: {remedy}")
+    for alike, name_of in ((gpus, "GPUs"), ([need for need in wanted if need.kind == "nic"], "NICs")):
+        if len({tuple(name for name in need.closed if "/" in name) for need in alike}) > 1:
+            problem = f"{needs.listed(alike)} are for different {name_of} of a node: can't be planned by Muster"
+            raise RequestError(where, f"{problem}; write one request for all of them, or use two pods")
+    kind, profile, milli = next(iter(kinds), ("", "", devices.WHOLE_GPU_MILLI))
+    closed = {node for need in wanted for node in need.closed}
+    cards = sum((Counter(dict(need.cards)) for need in wanted), Counter[str]())
+    return requests.PodRequest(
+        gpus=count,
+        gpu_milli=milli,
+        sharing=gpus[0].sharing if gpus else "",
+        no_mig_mode=any(sharing_configs.interval_of(need.config) for need in gpus),
+        mig=profile if kind == "mig" else "",
+        nics=sum(need.count for need in wanted if need.kind == "nic"),
+        gpu_models=models or (),
+        accelerators=tuple(sorted(cards.items())),
+        nodes=node_constraints.NodeConstraints(closed=tuple(sorted(closed))),
+        device_constraints=rules,
+    )
+
+
+def _described(need: needs.Need) -> str:
+    if need.is_for_cards:
+        return " or ".join(need.models or ())
+    if need.kind == "mig":
+        return f"partitions {need.sort}"
+    return "whole GPUs" if need.milli == devices.WHOLE_GPU_MILLI else f"{need.milli} milli of a GPU"

@@ -1,0 +1,130 @@
+"""What depends on a gap in the mirror: a kind that cannot be listed, or an object that is left out."""
+
+import contextlib
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.core.model.causes import Cause
+from scheduler.inputs.cluster import mirror
+from scheduler.inputs.objects import kueue, pods, volumes
+from scheduler.inputs.workloads import identities, interfaces, observed_gangs, operators, services, watched_kinds
+
+OF_CHECK = (kueue.CHECKS, kueue.FLAVORS, kueue.WORKLOADS, "workloads.raw", "topologies")
+"""The kinds that Kueue's admission check needs for every answer."""
+
+NO_GANG_NEEDS = frozenset(
+    {
+        # Kubernetes enforces these itself.
+        *("limitranges", "resourcequotas", "runtimeclasses", "priorityclasses"),
+        *("csinodes", "csidrivers", "csistoragecapacities", "volumeattachments"),
+        # These only improve decisions.
+        *("deployments", "statefulsets", "sandboxwarmpools", "revisions", "scoringpolicies.muster.dev", kueue.QUEUES),
+        # A gang waits for these anyway.
+        *("templates", "classes", "slices"),
+        # See `lacks_budgets` and `OF_CHECK`.
+        *("budgets", kueue.CHECKS, kueue.FLAVORS),
+    }
+)
+
+
+def _is_of_kueue(pod: pods.Pod) -> bool:
+    return any(key.startswith(f"{kueue.GROUP}/") for key in (*pod.labels, *pod.annotations))
+
+
+NEEDED_BY: dict[str, Callable[[pods.Pod], object]] = {
+    **dict.fromkeys(volumes.KINDS, lambda pod: pod.volumes),
+    **dict.fromkeys((kueue.WORKLOADS, "workloads.raw", "topologies"), _is_of_kueue),
+    "taintrules": lambda pod: pod.claims,
+    "inferencepools": services.membership,
+}
+"""Which pods need a kind. Those of an operator need its kinds, and all pods with devices need any other."""
+
+
+def of_gang(store: mirror.Mirror, gang: observed_gangs.Identity, members: Sequence[pods.Pod]) -> Cause | None:
+    """Return a gap without which no decision about a gang is safe, or None."""
+    for kind in sorted(store.unavailable):
+        if _need(kind, members):
+            return Cause.of("KindUnavailable", kind=kind)
+    for (kind, (namespace, name)), item in store.left_out.items():
+        if namespace in ("", gang.namespace) and _need_object(kind, item, gang, members):
+            return Cause.of("ObjectLeftOut", kind=kind, name=name)
+    return None
+
+
+def of_check(store: mirror.Mirror, workload: kueue.Workload) -> Cause | None:
+    """Return a kind without which no devices can be reserved for one of Kueue's Workloads, or None."""
+    templates = [podset.template for podset in workload.podsets]
+    lacking = (kind for kind in sorted(store.unavailable) if kind in OF_CHECK or _need(kind, templates))
+    return next((Cause.of("KindUnavailable", kind=kind) for kind in lacking), None)
+
+
+def lacks_budgets(store: mirror.Mirror, namespace: str) -> bool:
+    """Return whether a namespace may have PodDisruptionBudgets that the mirror lacks."""
+    return "budgets" in store.unavailable or any(
+        (kind, key[0]) == ("budgets", namespace) for kind, key in store.left_out
+    )
+
+
+def uncounted_nodes(store: mirror.Mirror) -> Iterator[tuple[str, str]]:
+    """Yield (node, kind) for each object without which the free capacity of a node is unknown."""
+    for (kind, (_, name)), item in store.left_out.items():
+        status = item.get("status") or {}
+        if kind == "nodes":
+            yield name, kind
+        elif kind == "pods" and status.get("phase") not in ("Succeeded", "Failed"):
+            yield (item.get("spec") or {}).get("nodeName") or "", kind
+        elif kind == "claims":
+            rows = ((status.get("allocation") or {}).get("devices") or {}).get("results") or ()
+            yield from ((row.get("pool", ""), kind) for row in rows)
+
+
+def _need(kind: str, members: Sequence[pods.Pod]) -> bool:
+    if kind in NO_GANG_NEEDS:
+        return False
+    if kind in NEEDED_BY:
+        return any(map(NEEDED_BY[kind], members))
+    readers = [each for each in operators.registry().all if any(watch.store == kind for watch in each.watches)]
+    return any(any(_is_of(each, pod) for each in readers) if readers else pod.has_devices for pod in members)
+
+
+def _is_of(operator: interfaces.Operator, pod: pods.Pod) -> bool:
+    if operator.watches[0].affects in (watched_kinds.Affects.MEMBERS, watched_kinds.Affects.NAMESPACE):
+        return bool(pod.group)
+    if isinstance(operator, interfaces.WorkloadOperator):  # Kubeflow's operators share their labels.
+        return bool(operator.owner_name(pod))
+    return any(key in pod.labels or key in pod.annotations for key in operator.grouping_keys)
+
+
+def _need_object(kind: str, item: JsonObject, gang: observed_gangs.Identity, members: Sequence[pods.Pod]) -> bool:
+    name, watch = item["metadata"]["name"], operators.registry().stores.get(kind)
+    match kind:
+        case "nodes":
+            return any(pod.place == name and not pod.finished for pod in members)
+        case "namespaces":
+            return bool(gang.namespace == name)
+        case "claims":
+            return any(ref.claim == name for pod in members for ref in pod.claims)
+        case "pods":
+            return _may_belong(item, gang)
+    if watch and watch.affects is watched_kinds.Affects.OWNED:
+        members = [pod for pod in members if name in (gang.owner, pod.owner.name)]
+    return _need(kind, members)
+
+
+def _may_belong(item: JsonObject, gang: observed_gangs.Identity) -> bool:
+    """Return whether a pod may be a member of a gang. It cannot be decoded as usual, and even this may fail."""
+    with contextlib.suppress(Exception):
+        metadata = item["metadata"]
+        own = identities.of(
+            replace(
+                pods.read({"metadata": {"namespace": gang.namespace, "name": ""}}),
+                name=metadata["name"],
+                labels=metadata.get("labels") or {},
+                annotations=metadata.get("annotations") or {},
+                owner=pods.controller(metadata),
+            )
+        )
+        if isinstance(operators.of(gang), interfaces.WorkloadOperator) or gang.kind == identities.ANNOTATED:
+            return own == gang
+    return gang.kind != identities.STANDALONE

@@ -1,0 +1,88 @@
+"""Collects the objects and the pods with devices of each service."""
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+
+from scheduler.core.model import plugin_resources
+from scheduler.core.model.gangs import ServiceName
+from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster.indexes import pod_sets
+from scheduler.inputs.objects import pods, service_specs
+from scheduler.inputs.workloads import operators, services
+
+
+@dataclass(slots=True, eq=False)
+class ServiceIndex:
+    """The one place that knows which services exist, and which replicas they want and have."""
+
+    store: mirror.Mirror
+    _specs: dict[ServiceName, service_specs.ServiceSpec] = field(default_factory=dict)
+    _pods: dict[ServiceName, set[mirror.Key]] = field(default_factory=dict)
+    _assembled: dict[ServiceName, services.Service] = field(default_factory=dict)
+
+    def __getitem__(self, name: ServiceName) -> services.Service:
+        if name not in self._pods:
+            return services.Service(name, self.spec(name), (), ())
+        if name not in self._assembled:
+            self._assembled[name] = self._assemble(name)
+        return self._assembled[name]
+
+    def spec(self, name: ServiceName) -> service_specs.ServiceSpec | None:
+        return self._specs.get(name)
+
+    def with_templates(self) -> list[services.Service]:
+        """Return the services whose replicas are single pods with devices, also if they have none now."""
+        return [self[name] for name in sorted(self._specs) if self._specs[name].template]
+
+    def with_pods(self) -> list[ServiceName]:
+        return sorted(self._pods)
+
+    def change(self, change: mirror.Change) -> list[mirror.Key]:
+        """Apply a change of any kind, and return the pods whose `Replica` it changes."""
+        if change.kind == "pods":
+            for pod, there in ((change.before, False), (change.after, True)):
+                if name := of_pod(pod):
+                    pod_sets.enter(self._pods, name, change.key, there)
+                    self._assembled.pop(name, None)
+            return []
+        if (name := of_object(change)) is None:
+            return []
+        before, after = self._specs.pop(name, None), change.after
+        self._assembled.pop(name, None)
+        if after is None:
+            return []
+        if change.kind not in services.STORES:
+            after = operators.registry().workloads[name.kind].service_spec(after)
+        self._specs[name] = after
+        if after.pool != (before.pool if before else ""):
+            return sorted(self._pods.get(name, ()))
+        every = self._pods.get(name, ()) if after.enough != (before.enough if before else 0) else ()
+        return sorted(key for key in every if (pod := self.store["pods"].get(key)) and not pod.node)
+
+    def _assemble(self, name: ServiceName) -> services.Service:
+        every = [self.store["pods"][key] for key in sorted(self._pods[name])]
+        members, revisions = defaultdict(list), {}
+        for pod in every:
+            if not pod.deleting and (own := services.membership(pod)):
+                members[own.replica].append(pod)
+                revisions[own.replica] = own.revision
+        replicas = [services.Replica(key, revisions[key], tuple(own)) for key, own in members.items()]
+        return services.Service(name, self.spec(name), replicas, [pod for pod in every if pod.deleting])
+
+
+def uses_devices(pod: pods.Pod) -> bool:
+    """Return whether a pod has claims or requests accelerators, also if kube-scheduler has turned these into a claim."""
+    return bool(pod.claims or (pod.extended and plugin_resources.accelerators(pod.extended)))
+
+
+def of_pod(pod: pods.Pod | None) -> ServiceName | None:
+    """Return the service for which a pod holds or requests devices, if any."""
+    own = services.membership(pod) if pod is not None and uses_devices(pod) and not pod.gone else None
+    return own.service if own else None
+
+
+def of_object(change: mirror.Change) -> ServiceName | None:
+    """Return the service that a changed object defines, if any."""
+    of_operators = (each.kind for each in operators.registry().serving if each.watches[0].store == change.kind)
+    kind = services.STORES.get(change.kind) or next(of_operators, "")
+    return services.named(change.key[0], kind, change.key[1]) if kind else None

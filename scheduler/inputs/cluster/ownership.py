@@ -1,0 +1,329 @@
+"""Applies `ownership_rules` to decide which pods and claims Muster handles, and why other pods cannot get its devices."""
+
+import functools
+import operator
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from scheduler.core.model import names
+from scheduler.core.model.claims import DRIVER
+from scheduler.inputs.claims import claim_drivers, needs, passthrough_requests, plugin_requests
+from scheduler.inputs.cluster import caches, claimed_resources, ownership_rules
+from scheduler.inputs.objects import claims, device_classes, extended_claims, node_selection, pods
+from scheduler.inputs.workloads import operators
+
+
+def concerns(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
+    """Return whether a claim requests devices that Muster allocates, or None if that depends on a missing DeviceClass."""
+    answers = [
+        _ours(exact, cache)
+        for request in spec.requests
+        for exact in (request.alternatives or (request,))
+        if not exact.admin
+    ]
+    if any(answers):
+        return True
+    return None if None in answers else False
+
+
+def _ours(request: claims.Request, cache: caches.ClusterCache) -> bool | None:
+    """Return whether a request's selectors name a driver that Muster allocates for, or match such a driver's devices.
+
+    Return None if the DeviceClass does not exist yet.
+    """
+    device_class: device_classes.DeviceClass | None = cache.store["classes"].get(("", request.device_class))
+    classes = {} if device_class is None else {device_class.name: device_class}
+    return claim_drivers.planned(request, classes, cache.live.catalog())
+
+
+def planned_claims(pod: pods.Pod, cache: caches.ClusterCache) -> list[pods.ClaimRef]:
+    """Return a pod's claims that Muster may have to allocate, omitting claims that are certainly for other drivers."""
+    refs = []
+    for ref in pod.claims:
+        claim = cache.claim(pod.namespace, ref.claim) if ref.claim else None
+        if claim is None or concerns(claim.spec, cache) is not False:
+            refs.append(ref)
+    return refs
+
+
+OTHER_SCHEDULERS = tuple(name for each in operators.registry().schedulers for name in each.scheduler_names)
+"""The ``schedulerName`` values of other gang schedulers. Muster neither gates nor pins their pods."""
+
+
+def foreign(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether Muster leaves the placement of this pod to another scheduler."""
+    on_plugin = asks_plugin(pod, cache) and (is_given(pod, cache) or pod.ungated or pod.uid in cache.plans.planned)
+    return not on_plugin and has_foreign_claims(pod, cache)
+
+
+def asks_plugin(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether a pod requests device-plugin accelerators and does not use another gang scheduler."""
+    if not pod.plugin_devices or pod.scheduler in OTHER_SCHEDULERS:
+        return False
+    if pod.place:
+        return True
+    classes, catalog = cache.device_classes(), cache.live.catalog()
+    return any(plugin_requests.is_left_to_plugin(name, classes, catalog) for name, _ in pod.plugin_devices)
+
+
+def is_gated_for_plugin(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether Muster chooses or has chosen the node of a device-plugin pod. Only gated pods can be pinned to a node."""
+    return (names.GATE in pod.gates or pod.ungated or pod.uid in cache.plans.planned) and asks_plugin(pod, cache)
+
+
+def has_foreign_claims(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether Muster allocates none of the pod's claims. This is also true for a pod without claims."""
+    return wants_other_devices(pod, cache) or not (is_given(pod, cache) or _is_adopted(pod, cache))
+
+
+def wants_other_devices(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether none of a pod's claims requests devices that Muster allocates, or it uses another gang scheduler."""
+    if not pod.claims or pod.scheduler in OTHER_SCHEDULERS:
+        return True
+    specs = []
+    for ref in pod.claims:
+        made = cache.claim(pod.namespace, ref.claim) if ref.claim else None
+        spec = made.spec if made else cache.store["templates"].get((pod.namespace, ref.template))
+        if spec is None:
+            return False
+        specs.append(spec)
+    return all(concerns(spec, cache) is False for spec in specs)
+
+
+def is_given(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether a pod opted in to Muster, through a managed namespace or Muster's scheduling gate."""
+    return names.GATE in pod.gates or cache.managed(pod.namespace)
+
+
+def _is_adopted(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether Muster allocates, or has allocated, the devices of a pod in an unmanaged namespace."""
+    if pod.ungated or pod.uid in cache.plans.planned:
+        return True
+    made = [cache.claim(pod.namespace, ref.claim) if ref.claim else None for ref in planned_claims(pod, cache)]
+    allocated = [claim for claim in made if claim is not None and claim.rows is not None]
+    if allocated and len(allocated) == len(made):
+        return any(claim.uuids or names.TERM in (claim.annotations or ()) for claim in allocated)
+    wanted = planned_requests(pod, cache)
+    nodes = candidates((request for request in wanted if not ownership_rules.tolerates(request)), cache)
+    if pod.node:  # a pod with `nodeName` bypasses scheduling and can only use that node
+        return pod.node in nodes.owned
+    if nodes.owned and nodes.unowned:
+        nodes = ownership_rules.Candidates(selected(nodes.owned, pod, cache), selected(nodes.unowned, pod, cache))
+    return ownership_rules.adopts(nodes, bool(pod.unbound) and _is_all_unschedulable(pod, cache))
+
+
+def _is_all_unschedulable(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether every pod with claims in this pod's gang is unschedulable for kube-scheduler or was ungated by Muster."""
+    gang = cache.gang_of(pod)
+    if gang is None:
+        return True
+
+    def find() -> bool:
+        members = (other for other in cache.gangs.members(gang.key) if other.claims and not other.gone)
+        return all(other.unbound or other.ungated for other in members)
+
+    return cache.once(("unschedulable", gang.key), find)
+
+
+def candidates(wanted: Iterable[claims.Request], cache: caches.ClusterCache) -> ownership_rules.Candidates:
+    """Return the nodes with devices that match any of the requests, split by whether a taint reserves them for Muster."""
+    each = [
+        cache.live.candidates(device_classes.selectors_of(request, {device_class.name: device_class}))
+        for request in wanted
+        if (device_class := cache.store["classes"].get(("", request.device_class)))
+    ]
+    return functools.reduce(operator.or_, each) if each else ownership_rules.Candidates()
+
+
+def selected(nodes: frozenset[str], pod: pods.Pod, cache: caches.ClusterCache) -> frozenset[str]:
+    """Return the subset of `nodes` that matches the pod's node selector and required node affinity."""
+    if not (terms := node_selection.asked_by(pod.nodes)):
+        return nodes
+    present = filter(None, map(cache.live.node, nodes))
+    return frozenset(node.name for node in present if node_selection.selects(terms, node.name, dict(node.labels)))
+
+
+def asks_for_owned(spec: claims.Spec, cache: caches.ClusterCache) -> bool:
+    """Return whether a claim matches devices that a taint reserves for Muster, or that come from Muster's driver."""
+    wanted = [way for request in spec.requests for way in request.alternatives or (request,) if not way.admin]
+    nodes = candidates(wanted, cache)
+    machines = map(cache.live.machine, nodes.unowned)
+    return bool(nodes.owned) or any(machine is not None and machine.driver == DRIVER for machine in machines)
+
+
+def backed(pod: pods.Pod, cache: caches.ClusterCache) -> tuple[str, device_classes.DeviceClass] | None:
+    """Return (resource, DeviceClass) for an extended resource of the pod that only Muster's DRA devices can satisfy, or None."""
+    if not pod.extended:
+        return None
+    classes = [device_class for _, device_class in sorted(cache.store["classes"].items())]
+    for resource, count in pod.extended:
+        own = _missed(pod, resource, cache) or (None if pod.node else device_classes.of_resource(classes, resource))
+        if own is None or not count or _served(pod, resource, cache):
+            continue
+        request = claims.Request(resource, own.name, count=count)
+        if _ours(request, cache) and (is_given(pod, cache) or candidates((request,), cache).only_owned):
+            return resource, own
+    return None
+
+
+def _served(pod: pods.Pod, resource: str, cache: caches.ClusterCache) -> bool:
+    """Return whether a pod can get, or already got, an extended resource without Muster.
+
+    A device plugin serves the resource on nodes that advertise it. For a pod with `nodeName`, only that node counts.
+    """
+    if not pod.node:
+        return cache.live.anywhere(resource)
+    node = cache.live.node(pod.node)
+    return node is None or resource in dict(node.extended) or resource in pod.claimed
+
+
+def _missed(pod: pods.Pod, resource: str, cache: caches.ClusterCache) -> device_classes.DeviceClass | None:
+    """Return the DeviceClass that the webhook is configured to claim for a pod's extended resource, or None."""
+    if not cache.managed(pod.namespace) or cache.keeps_resource(pod.namespace, resource):
+        return None
+    device_class: device_classes.DeviceClass | None = cache.store["classes"].get(
+        ("", extended_claims.class_of(cache.options.claimed.get(resource, "")))
+    )
+    return device_class
+
+
+def class_of(resource: str, cache: caches.ClusterCache) -> str:
+    """Return the DeviceClass to claim for an extended resource that is not configured, or "" if it is not converted."""
+    return claimed_resources.unlisted_class(resource, cache.store["classes"], cache.live)
+
+
+def missed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether a pod can never start because the webhook failed to convert its extended resources to claims."""
+    resource_class = None if pod.node or not cache.managed(pod.namespace) else backed(pod, cache)
+    if resource_class is None:
+        return False
+    return _missed(pod, resource_class[0], cache) is not None or bool(class_of(resource_class[0], cache))
+
+
+def watched(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
+    """Yield (claim or template name, request) for a pod's admin-access requests for devices that Muster allocates.
+
+    Such a request does not consume the device, and kube-scheduler allocates it.
+    """
+    return ((claim, request) for claim, request in _requests(pod, cache) if request.admin)
+
+
+def planned_requests(pod: pods.Pod, cache: caches.ClusterCache) -> list[claims.Request]:
+    """Return a pod's non-admin requests for devices that Muster allocates, with `firstAvailable` lists flattened."""
+    return [request for _, request in _requests(pod, cache) if not request.admin]
+
+
+def _requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
+    """Yield (claim or template name, request) for each request or alternative for devices that Muster allocates."""
+    return ((claim, way) for claim, way in _ways(pod, cache) if _ours(way, cache))
+
+
+def _ways(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
+    return ((claim, way) for claim, request in all_requests(pod, cache) for way in request.alternatives or (request,))
+
+
+def all_requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
+    """Yield (claim or template name, request) for every device request of a pod."""
+    for ref in pod.claims:
+        made = cache.claim(pod.namespace, ref.claim) if ref.claim else None
+        spec = made.spec if made else cache.store["templates"].get((pod.namespace, ref.template))
+        yield from ((ref.template or ref.claim, request) for request in (spec.requests if spec else ()))
+
+
+def barred(pod: pods.Pod, cache: caches.ClusterCache) -> str:
+    """Return a message if a taint reserves all matching devices for Muster but another scheduler must allocate them, else "".
+
+    kube-scheduler respects taints for admin access too, and the spec of a claim is immutable.
+    """
+    if pod.node:
+        return ""
+    elsewhere = pod.scheduler in OTHER_SCHEDULERS
+    for claim, request in _ways(pod, cache):
+        if not (request.admin or elsewhere) or ownership_rules.tolerates(request) or not _ours(request, cache):
+            continue
+        if not candidates((request,), cache).only_owned:
+            continue
+        if elsewhere:
+            return (
+                f"spec.schedulerName: {pod.scheduler} places pods itself and may ignore the taint {TAINT} on "
+                f"Muster's devices: the ValidatingAdmissionPolicy {names.OWNED_POLICY} refuses its allocations, and "
+                "without that policy it can take devices that Muster is allocating, or faulty ones; write "
+                "schedulerName: default-scheduler, since an operator may fill in an empty one, or request devices "
+                "of another class"
+            )
+        return (
+            f"claim {claim}, request {request.name}: adminAccess has no effect without a toleration of the taint "
+            f"{TAINT}; {TOLERATE}"
+        )
+    for claim, request in all_requests(pod, cache):
+        if all(_lacks_toleration(way, cache) for way in request.alternatives or (request,)):
+            return (
+                f"claim {claim}, request {request.name}: kube-scheduler allocates GPUs for virtual machines, and all of "
+                f"them have the taint {TAINT}; {TOLERATE}"
+            )
+    return ""
+
+
+def _lacks_toleration(request: claims.Request, cache: caches.ClusterCache) -> bool:
+    """Return whether a passthrough GPU request fails only for not tolerating the taint that reserves devices for Muster."""
+    device_class: device_classes.DeviceClass | None = cache.store["classes"].get(("", request.device_class))
+    classes = {device_class.name: device_class} if device_class else {}
+    if not classes or not passthrough_requests.are_meant(device_classes.selectors_of(request, classes)):
+        return False
+    tolerant = replace(request, tolerations=(*request.tolerations, {"key": names.OWNED, "operator": "Exists"}))
+    kinds = map(claim_drivers.kind_of, (request, tolerant))
+    plain, tolerating = (claim_drivers.supply(kind, classes, cache.live.catalog()).groups for kind in kinds)
+    return bool(tolerating) and not plain
+
+
+def check_claims(pod: pods.Pod, cache: caches.ClusterCache) -> None:
+    """Reject a pod that requests Muster's DRA devices as an extended resource, because plans can only allocate claims.
+
+    Also reject a pod with a claim that kube-scheduler can never allocate, because it would hold its other devices
+    without running.
+
+    Raises
+    ------
+    RequestError
+        Names the resource and the remedy.
+    """
+    if problem := barred(pod, cache):
+        raise needs.RequestError(f"pod {pod.key}", problem)
+    resource_class = backed(pod, cache)
+    if resource_class is not None:
+        resource, own = resource_class
+        if _missed(pod, resource, cache) is not None:
+            raise needs.RequestError(
+                f"pod {pod.key}: resources.requests {resource}",
+                "did not become a claim, since Muster's webhook did not answer when the pod was created. Muster replaces the "
+                "pod when the webhook answers again, if its controller allows that; otherwise delete the pod or recreate its job",
+            )
+        remedy = (
+            f"recreate the pod in a namespace with the label {names.MANAGED}=true, where Muster's webhook gives it a "
+            "claim"
+            if class_of(resource, cache)
+            else f"have {resource}={own.name} added to the scheduler's --extended-resources for new pods of managed namespaces"
+        )
+        raise needs.RequestError(
+            f"pod {pod.key}: resources.requests {resource}",
+            f"is provided by DeviceClass {own.name}, whose devices Muster allocates only through claims: name a "
+            f"ResourceClaimTemplate with a request of class {own.name} in spec.resourceClaims instead, or {remedy}",
+        )
+
+
+def left_alone(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether an ungated pod leaves the allocation of its devices to kube-scheduler.
+
+    It does if all its requests tolerate the taint that reserves devices for Muster.
+    """
+    made = [cache.claim(pod.namespace, ref.claim) for ref in pod.claims if ref.claim]
+    specs = [claim.spec for claim in made if claim is not None]
+    if names.GATE in pod.gates or not specs or len(specs) < len(pod.claims):
+        return False
+    asked = [exact for spec in specs for request in spec.requests for exact in (request.alternatives or (request,))]
+    return all(map(ownership_rules.tolerates, asked))
+
+
+TAINT = f"{names.OWNED}:NoSchedule"
+
+TOLERATE = f"write a claim or template with tolerations: [{{key: {names.OWNED}, operator: Exists}}] in the request"

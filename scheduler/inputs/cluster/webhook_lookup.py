@@ -1,0 +1,157 @@
+"""The admission webhook's queries against the cluster cache: who allocates a claim, and which gang a pod belongs to."""
+
+import uuid
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.core.model import names, plugin_resources
+from scheduler.inputs.claims import plugin_requests
+from scheduler.inputs.cluster import caches, claimed_resources, ownership
+from scheduler.inputs.objects import claims, device_classes, pods
+from scheduler.inputs.workloads import identities, operators, outlines
+
+CLAIM = "ResourceClaim"
+
+IDS = uuid.UUID("6f0d3c9e-6f2b-5d0e-9d5a-0f1f6f5f9a11")
+"""The UUID namespace for decision IDs (RFC 9562, version 5)."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Claimed:
+    """A membership test for the extended resources that Muster schedules.
+
+    They cannot be enumerated, because a DeviceClass may not exist yet.
+    """
+
+    holds: Callable[[str], bool]
+
+    def __contains__(self, resource: object) -> bool:
+        return isinstance(resource, str) and self.holds(resource)
+
+
+@dataclass(slots=True, eq=False)
+class WebhookLookup:
+    """Answers the admission webhook's queries from the in-memory cache, without side effects.
+
+    Parameters
+    ----------
+    cache : callable
+        Returns the cluster cache, or None until it has synced.
+    classes : mapping
+        The DeviceClass of each extended resource that is converted to a claim.
+    """
+
+    cache: Callable[[], caches.ClusterCache | None]
+    classes: Mapping[str, str] = field(default_factory=dict)
+
+    def claimed_resources(self, node: str = "") -> Mapping[str, str]:
+        """Return the DeviceClass of each extended resource to convert, except resources that a device plugin serves on `node`."""
+        cache = self.cache()
+        return self.classes if cache is None else claimed_resources.listed(self.classes, node, cache.live)
+
+    def may_suspend(self) -> bool:
+        """Return whether the scheduler may suspend Jobs. Until the cache has synced, assume the chart's default."""
+        cache = self.cache()
+        return cache is None or cache.admission.may_suspend
+
+    def class_of(self, resource: str) -> str:
+        """Return the DeviceClass to claim for a resource that is not listed in `classes`, or "" if listed or not converted."""
+        cache = self.cache()
+        if resource in self.classes:
+            return ""
+        return device_classes.implied(resource) if cache is None else ownership.class_of(resource, cache)
+
+    def keeps_resource(self, namespace: str, resource: str) -> bool:
+        """Return whether a namespace opts out of converting this extended resource to a claim."""
+        cache = self.cache()
+        return cache is not None and cache.keeps_resource(namespace, resource)
+
+    def plans_on_plugin(self, resource: str, scheduler: str) -> bool:
+        """Return whether Muster chooses the node for a pod that requests `resource` from a device plugin and uses `scheduler`."""
+        cache = self.cache()
+        if scheduler in ownership.OTHER_SCHEDULERS or not plugin_resources.is_accelerator(resource):
+            return False
+        return cache is None or plugin_requests.is_left_to_plugin(
+            resource, cache.device_classes(), cache.live.catalog()
+        )
+
+    def _is_planned(self, resource: str) -> bool:
+        if plugin_resources.is_accelerator(resource):
+            return True
+        return resource in self.classes or ("/" in resource and bool(self.class_of(resource)))
+
+    def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
+        cache = self.cache()
+        return () if cache is None else cache.limit_ranges(namespace)
+
+    def ours(self, namespace: str, kind: str, name: str) -> bool | None:
+        """Return whether a claim or claim template requests devices that Muster allocates, or None if that is unknown."""
+        cache = self.cache()
+        spec = _spec(cache, namespace, kind, name) if cache else None
+        return None if cache is None or spec is None else ownership.concerns(spec, cache)
+
+    def owned(self, namespace: str, kind: str, name: str) -> bool:
+        """Return whether a cached claim or claim template matches devices that only Muster may allocate."""
+        cache = self.cache()
+        spec = _spec(cache, namespace, kind, name) if cache else None
+        return cache is not None and spec is not None and ownership.asks_for_owned(spec, cache)
+
+    def gang(self, pod: Mapping[str, Any]) -> str:
+        """Return the name of the pod's GangPlacement, or "" if the pod is standalone or its gang cannot be determined yet."""
+        cache = self.cache()
+        objects = outlines.NOTHING if cache is None else cache.gangs.objects
+        identity = identities.gang_of(pods.read(pod), objects) if pod["metadata"].get("name") is not None else None
+        return identity.name if identity is not None and identity.kind != "Pod" else ""
+
+    def accompanies(self, pod: Mapping[str, Any]) -> bool:
+        """Return whether a pod without claims should be gated until the rest of its gang gets devices."""
+        cache, read = self.cache(), pods.read(pod)
+        # kube-scheduler already holds back the pods of a native PodGroup.
+        if cache is None or read.scheduler in ownership.OTHER_SCHEDULERS or read.group:
+            return False
+        objects, claimed = cache.gangs.objects, _Claimed(self._is_planned)
+        identity = identities.gang_of(read, objects)
+        return identity is not None and operators.of(identity).awaits_devices(identity, read, claimed, objects)
+
+    def tenant(self, namespace: str, named: str = "") -> str:
+        """Resolve a pod's tenant from its namespace and the tenant that it requests in `named`, if any."""
+        cache = self.cache()
+        return named or namespace if cache is None else cache.tenant(namespace, named)
+
+    def only_tenant(self, namespace: str) -> str:
+        """Return the tenant that a namespace's label forces on all of its pods, or "" if there is none."""
+        cache = self.cache()
+        labels = cache.store["namespaces"].get(("", namespace)) if cache is not None else None
+        return str((labels or {}).get(names.ONLY_TENANT, ""))
+
+    def decision_id(self, pod: Mapping[str, Any], gang: str) -> str:
+        """Return the ID that links a gang's placement and traces.
+
+        It is the same for all its pods on every webhook replica.
+
+        A standalone pod gets a random ID.
+
+        The ID is derived from the owner's UID and the gang's name, because a gang's pods are created before any of them
+        reaches the cache. An ownerless gang that reuses a name gets the old ID, unless the user supplies one.
+        """
+        if not gang:
+            return uuid.uuid4().hex
+        metadata = pod["metadata"]
+        labelled = (each.owner_uid(metadata.get("labels") or {}) for each in operators.registry().gangs.values())
+        owner = next(filter(None, labelled), "") or pods.controller(metadata).uid
+        return shared_id(owner, metadata.get("namespace", ""), gang)
+
+
+def _spec(cache: caches.ClusterCache, namespace: str, kind: str, name: str) -> claims.Spec | None:
+    if kind != CLAIM:
+        template: claims.Spec | None = cache.store["templates"].get((namespace, name))
+        return template
+    claim: claims.Claim | None = cache.store["claims"].get((namespace, name))
+    return claim.spec if claim else None
+
+
+def shared_id(owner: str, namespace: str, gang: str) -> str:
+    """Derive the ID that correlates a gang's placement and traces from its namespace, its name and its owner's UID."""
+    return uuid.uuid5(IDS, f"{owner}/{namespace}/{gang}").hex

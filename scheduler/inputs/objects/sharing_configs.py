@@ -1,0 +1,300 @@
+"""Opaque configurations of claims and device classes: how a device is shared, and what its containers see.
+
+The scheduler and the driver both read them here, so that the one plans nothing that the other refuses. They are decoded
+strictly: an unknown field or value is an error that names the place, never ignored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Annotated, Any, Literal, NamedTuple
+
+import orjson
+import pydantic
+
+from scheduler.core.model import claims, devices, nodes, quantities
+from scheduler.core.model.resource_slices import nvidia_reader
+
+API_VERSION = "gpu.muster.dev/v1alpha1"
+NVIDIA_API_VERSION = "resource.nvidia.com/v1beta1"
+MAX_PARAMETERS = 10 * 1024  # bytes of one opaque configuration, OpaqueParametersMaxLength
+
+MPS = "MPS"
+"""The sharing mode of all shares under MPS. Their limits are set in each container, and so need not agree."""
+
+
+class ConfigError(ValueError):
+    """A configuration is malformed or does not fit its device; the message names the field."""
+
+
+INTERVALS = ("Default", "Short", "Medium", "Long")
+"""Lengths of a time slice, as the driver of the GPU counts them from 0."""
+
+
+def _whole_mib(text: str) -> str:
+    """Check a limit of pinned memory: MPS takes whole MiB."""
+    try:
+        size = quantities.mib(text)
+    except quantities.QuantityError as error:
+        raise ValueError(str(error)) from error
+    if size < 1:
+        raise ValueError(f"{text} is less than 1Mi")
+    return text
+
+
+Memory = Annotated[str, pydantic.Field(max_length=32), pydantic.AfterValidator(_whole_mib)]
+
+
+class _Strict(pydantic.BaseModel):
+    model_config = pydantic.ConfigDict(frozen=True, extra="forbid", strict=True)
+
+
+class TimeSlicingConfig(_Strict):
+    """Processes of all containers take turns on the GPU."""
+
+    interval: Literal["Default", "Short", "Medium", "Long"] = "Default"
+
+
+class MpsConfig(_Strict):
+    """Processes run side by side under an MPS control daemon.
+
+    The pinned memory limit holds for each device; one by UUID or position wins over the default.
+    """
+
+    default_active_thread_percentage: int | None = pydantic.Field(
+        None, ge=1, le=100, alias="defaultActiveThreadPercentage"
+    )
+    default_pinned_device_memory_limit: Memory | None = pydantic.Field(None, alias="defaultPinnedDeviceMemoryLimit")
+    pinned_device_memory_limits: dict[str, Memory] = pydantic.Field(
+        default_factory=dict, max_length=claims.MAX_RESULTS, alias="pinnedDeviceMemoryLimits"
+    )
+
+
+class Sharing(_Strict):
+    """How several processes share one device."""
+
+    strategy: Literal["TimeSlicing", "MPS"]
+    time_slicing: TimeSlicingConfig | None = pydantic.Field(None, alias="timeSlicingConfig")
+    mps: MpsConfig | None = pydantic.Field(None, alias="mpsConfig")
+
+    @pydantic.model_validator(mode="after")
+    def _only_of_the_strategy(self) -> Sharing:
+        if self.strategy == "MPS" and self.time_slicing is not None:
+            raise ValueError("timeSlicingConfig is not allowed with strategy MPS")
+        if self.strategy == "TimeSlicing" and self.mps is not None:
+            raise ValueError("mpsConfig is not allowed with strategy TimeSlicing")
+        return self
+
+
+class MigSharing(Sharing):
+    """A MIG device has no time slices of its own length."""
+
+    @pydantic.model_validator(mode="after")
+    def _no_interval(self) -> MigSharing:
+        if self.time_slicing is not None:
+            raise ValueError("timeSlicingConfig is not allowed for MIG devices, whose interval cannot be set")
+        return self
+
+
+class GpuConfig(_Strict):
+    """Configuration of whole and shared GPUs.
+
+    ``deviceOrder: Plan`` shows the GPUs to CUDA in the order of the allocation, by CUDA_VISIBLE_DEVICES. A container
+    that uses several claims or GPU requests needs ``Pci``: variables of one name do not add up.
+    """
+
+    api_version: Literal["gpu.muster.dev/v1alpha1"] = pydantic.Field(alias="apiVersion")
+    kind: Literal["GpuConfig"]
+    sharing: Sharing | None = None
+    device_order: Literal["Plan", "Pci"] = pydantic.Field("Plan", alias="deviceOrder")
+
+
+class MigDeviceConfig(_Strict):
+    """Configuration of MIG devices."""
+
+    api_version: Literal["gpu.muster.dev/v1alpha1"] = pydantic.Field(alias="apiVersion")
+    kind: Literal["MigDeviceConfig"]
+    sharing: MigSharing | None = None
+    device_order: Literal["Plan", "Pci"] = pydantic.Field("Plan", alias="deviceOrder")
+
+
+Config = GpuConfig | MigDeviceConfig
+Kind = type[GpuConfig] | type[MigDeviceConfig]
+
+KINDS: dict[str, Kind] = {"GpuConfig": GpuConfig, "MigDeviceConfig": MigDeviceConfig}
+
+
+class Entry(NamedTuple):
+    """A decoded configuration, with its `place` for messages. Without `requests` it is for all."""
+
+    place: str
+    requests: Sequence[str]
+    config: Config
+
+
+def names(requests: Sequence[str], request: str) -> bool:
+    """Return whether the requests of a configuration include one, or the request above a subrequest."""
+    return request in requests or request.partition("/")[0] in requests
+
+
+def is_for(row: Mapping[str, Any], driver: str, requests: Iterable[str]) -> bool:
+    """Return whether Muster's driver reads a configuration: its own, and NVIDIA's for the `requests` that it serves."""
+    addressee, named = (row.get("opaque") or {}).get("driver"), row.get("requests")
+    if addressee == nvidia_reader.DRIVER:
+        return not named or any(names(named, request) for request in requests)
+    return bool(addressee == driver)
+
+
+def precedence(source: str, parameters: Mapping[str, Any]) -> tuple[bool, bool]:
+    """Return the key that sorts the winner last: the claim's after the class's, then Muster's after NVIDIA's."""
+    return source != "FromClass", parameters.get("apiVersion") == API_VERSION
+
+
+def entries(rows: Iterable[tuple[str, Mapping[str, Any]]], request: str) -> list[Entry]:
+    """Decode what Muster's driver reads for a request, given the API objects with their places; raises `ConfigError`."""
+    found = []
+    for place, row in rows:
+        if is_for(row, claims.DRIVER, (request,)) and names(row.get("requests") or (request,), request):
+            parameters = row["opaque"].get("parameters")
+            entry = Entry(place, row.get("requests") or (), decode(parameters, place))
+            found.append((precedence(row.get("source", ""), parameters), entry))
+    return [entry for _, entry in sorted(found, key=lambda pair: pair[0])]
+
+
+def decode(parameters: object, place: str) -> Config:
+    """Decode the parameters of one configuration; raises `ConfigError`."""
+    place = f"{place}.opaque.parameters"
+    if not isinstance(parameters, Mapping):
+        raise ConfigError(f"{place} must be an object with apiVersion and kind")
+    if len(orjson.dumps(parameters)) > MAX_PARAMETERS:
+        raise ConfigError(f"{place}: more than {MAX_PARAMETERS} bytes")
+    version, kind = parameters.get("apiVersion"), parameters.get("kind")
+    if version not in (API_VERSION, NVIDIA_API_VERSION):
+        raise ConfigError(f"{place}.apiVersion: {version!r} is not known; use {API_VERSION!r}")
+    if not isinstance(kind, str) or kind not in KINDS:
+        raise ConfigError(f"{place}.kind: {kind!r} is not known; use one of {', '.join(KINDS)}")
+    try:
+        return KINDS[kind].model_validate(
+            dict(parameters) if version == API_VERSION else _translated(parameters, place)
+        )
+    except pydantic.ValidationError as error:
+        raise ConfigError("; ".join(f"{place}{_path(e['loc'])}: {e['msg']}" for e in error.errors())) from error
+
+
+def _translated(parameters: Mapping[str, Any], place: str) -> dict[str, Any]:
+    """Return parameters for NVIDIA's driver as Muster's. Unknown fields stay, and are then refused."""
+    own = {**parameters, "apiVersion": API_VERSION}
+    match parameters:
+        case {"sharing": {"mpsConfig": {**mps}} as sharing}:
+            if mps.pop("multiUser", True) is not True:
+                raise ConfigError(
+                    f"{place}.sharing.mpsConfig.multiUser: Muster's MPS daemons serve all users; remove the field"
+                )
+            if "defaultPerDevicePinnedMemoryLimit" in mps:
+                mps["pinnedDeviceMemoryLimits"] = mps.pop("defaultPerDevicePinnedMemoryLimit")
+            own["sharing"] = {**sharing, "mpsConfig": mps}
+    return own
+
+
+def effective(request: str, device: str, given: Sequence[Entry], kinds: tuple[Kind, ...]) -> Config | None:
+    """Return the configuration of a device that takes `kinds`: the last that names its request, or is for all.
+
+    Raises
+    ------
+    ConfigError
+        A configuration names the request but is for another kind of device.
+    """
+    for place, requests, config in reversed(given):
+        named = names(requests, request)
+        if type(config) in kinds and (named or not requests):
+            return config
+        if named and not kinds:
+            raise ConfigError(f"{place}: request {request!r} is for {device}, which takes none")
+        if named:
+            raise ConfigError(
+                f"{place}.opaque.parameters.kind: {config.kind} is for request {request!r}, whose device {device}"
+                f" takes {kinds[0].__name__}"
+            )
+    return None
+
+
+def kinds_of(device: claims.Device) -> tuple[Kind, ...]:
+    """Return the kinds of configuration that a device takes."""
+    if isinstance(device, devices.Gpu) and not device.is_card:
+        return (GpuConfig, MigDeviceConfig) if device.stays_in_mig_mode else (GpuConfig,)
+    return (MigDeviceConfig,) if isinstance(device, claims.Partition) else ()
+
+
+def mps_of(config: Config | None) -> MpsConfig | None:
+    """Return the settings of MPS, or None if a configuration does not ask for MPS."""
+    if config is None or config.sharing is None or config.sharing.strategy != MPS:
+        return None
+    return config.sharing.mps or MpsConfig()
+
+
+def interval_of(config: Config | None) -> int:
+    """Return the length of the time slices that a configuration sets; 0 is the default, the only one in MIG mode."""
+    return interval(config.sharing.time_slicing) if config and config.sharing and config.sharing.time_slicing else 0
+
+
+def mode(time_slices: int, *, mps: bool) -> str:
+    """Return the sharing mode: what a share sets for its whole GPU. Only shares of one mode can be on a GPU."""
+    if mps:
+        return MPS
+    return f"{INTERVALS[time_slices]} time slices" if time_slices else ""
+
+
+def mode_of(config: Config | None) -> str:
+    """Return the sharing mode of a share with a configuration."""
+    return mode(interval_of(config), mps=mps_of(config) is not None)
+
+
+def programs(*, mps: bool) -> tuple[str, ...]:
+    """Return the programs that a node needs for MPS, or else for time slices of another length than the default."""
+    return (nodes.SMI, nodes.MPS_CONTROL) if mps else (nodes.SMI,)
+
+
+def programs_of(config: Config | None) -> tuple[str, ...]:
+    """Return the programs that a node needs to apply a configuration."""
+    return programs(mps=mps_of(config) is not None) if mode_of(config) else ()
+
+
+def one_daemon(uses: Iterable[tuple[Config | None, str]]) -> MpsConfig | None:
+    """Return the MPS settings of a claim, whose processes can reach only one control daemon.
+
+    Parameters
+    ----------
+    uses : iterable of (Config, str)
+        For each device of the claim its configuration, and the GPU of which it is a share, or "".
+
+    Raises
+    ------
+    ConfigError
+        The claim would need several daemons, or limits a device that it does not have.
+    """
+    served = [(mps, gpu) for config, gpu in uses if (mps := mps_of(config)) is not None]
+    if not served:
+        return None
+    settings, shared = served[0]
+    if any(mps != settings for mps, _ in served):
+        raise ConfigError("two different mpsConfig in one claim; all its devices have one MPS control daemon")
+    if any(gpu != shared for _, gpu in served):
+        raise ConfigError("MPS on several shared GPUs in one claim is not possible; ask for whole GPUs")
+    positions = [str(position) for position in range(1 if shared else len(served))]
+    for key in settings.pinned_device_memory_limits:
+        if key not in positions and not key.startswith(("GPU-", "MIG-")):
+            raise ConfigError(
+                f"mpsConfig.pinnedDeviceMemoryLimits: {key} is no device of the claim; use a UUID, or a position"
+                f" below {len(positions)}"
+            )
+    return settings
+
+
+def interval(config: TimeSlicingConfig) -> int:
+    """Return the number of a length of time slices."""
+    return INTERVALS.index(config.interval)
+
+
+def _path(place: tuple[int | str, ...]) -> str:
+    """Write a place in a document as users do."""
+    return "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in place if step != "")

@@ -1,0 +1,583 @@
+"""The plugin interfaces for workload integrations ("operators"). Subclass one and list its module in `operators`.
+
+- `Operator`: any project. It may add watches, holds, and facts about its pods in gangs that other operators define.
+- `GangOperator`: defines a kind of gang. It needs `kind`, `prefix`, `owner_name` and `outline`.
+- `WorkloadOperator`: the owner object has pod templates, like a Job. It needs `kind`, `prefix`, `watches` and
+  `outline`.
+- `GroupOperator`: the gang consists of the pods that reference a group with a minimum.
+- `BatchScheduler`: another scheduler whose labels and PodGroups Muster honors.
+
+All other members have defaults. Operators are stateless, and read the cluster only through `outlines.Objects`.
+
+A stage is a part of a workload that is scheduled as its own gang, because its pods are created after those of an
+earlier part.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from enum import Enum, auto
+from typing import Any, NamedTuple
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.core.model.gangs import ServiceName
+from scheduler.inputs.objects import job_suspensions, kueue, pod_spreading, pods, service_specs
+from scheduler.inputs.workloads import gang_names, holds, observed_gangs, outlines, watched_kinds
+from scheduler.inputs.workloads.groups import group_objects, task_minimums
+
+
+class Replacement(Enum):
+    """Whether a gang's pods will be recreated after all of them are gone.
+
+    ``UNKNOWN``: the owner is not watched, and may restart or finish. ``AT_ONCE``: each pod's controller replaces it, if
+    that controller still exists. ``SOON``: the owner exists and still needs the pods.
+    """
+
+    NONE = auto()
+    UNKNOWN = auto()
+    AT_ONCE = auto()
+    SOON = auto()
+
+
+class Controllers(NamedTuple):
+    """The controllers of a gang's pods.
+
+    `names` holds (kind, name) pairs, `complete` means that every pod has a controller, and `renamed` means that the
+    gang is a standalone pod whose replacement gets another name.
+    """
+
+    names: Collection[tuple[str, str]]
+    complete: bool
+    renamed: bool
+
+
+class Membership(NamedTuple):
+    """A pod's service, the name of its replica, which is unique in the namespace, and its revision or ""."""
+
+    service: ServiceName
+    replica: str
+    revision: str
+
+
+class UnwatchedJob(NamedTuple):
+    """Describes a job kind that needs gang scheduling, and that the Kueue admission check sees only through its Workload.
+
+    The check adds a gang name to the pod templates. This works regardless of any PodGroup that the operator adds, and
+    without permission to watch the kind.
+    """
+
+    keeps_pod_names: bool
+    """Whether the job recreates a lost pod under the same name."""
+    late_pod_set: str = ""
+    """A single-pod pod set that the gang must not wait for, because it may be created only after the others are ready."""
+
+
+class Operator:
+    """The base class of an integration with a project whose pods Muster places."""
+
+    watches: tuple[watched_kinds.WatchedKind[Any], ...] = ()
+    unwatched_jobs: Mapping[str, UnwatchedJob] = {}
+    """The project's job kinds that the admission check reads only through their Workloads, keyed by kind."""
+    gang_holds: tuple[holds.Hold, ...] = ()
+    pod_holds: tuple[holds.PodHold, ...] = ()
+    grouping_keys: tuple[str, ...] = ()
+    """Labels and annotations which show the webhook that a pod without claims may have to wait for its gang."""
+    task_labels: tuple[str, ...] = ()
+    """Labels whose values distinguish masters, heads and drivers from workers."""
+    exclusive_labels: Mapping[str, tuple[str, str, str]] = {}
+    """Maps each label that the project uses for exclusive placement to (enabling annotation, owner kind, unit name)."""
+
+    def is_cleanup(self, pod: pods.Pod) -> bool:
+        """Return whether a pod runs after the rest of its workload, and is therefore standalone regardless of its labels."""
+        return False
+
+    def creates_peers(self, pod: pods.Pod) -> bool:
+        """Return whether the pod is known to create the other pods of its gang, so that it must not wait for them."""
+        return False
+
+    def stands_alone(self, pod: pods.Pod) -> bool:
+        """Return whether a pod without devices and the rest of its gang each keep running if the other is preempted."""
+        return False
+
+    def is_irreplaceable(self, pod: pods.Pod) -> bool:
+        """Return whether losing this pod ends its job or loses the job's state, even though the pod has a controller."""
+        return False
+
+    def subgroup(self, pod: pods.Pod) -> str | None:
+        """Return the subgroup for which the project's webhook added affinity terms to a pod, or None."""
+        return None
+
+    def is_subgroup_term(self, term: pod_spreading.AffinityTerm) -> bool:
+        """Return whether the project's webhook added this affinity term to place a subgroup."""
+        return False
+
+    def refine(self, members: Sequence[pods.Pod], needs: task_minimums.Needs) -> task_minimums.Needs:
+        """Return a group's start requirements, extended with tasks that can only be inferred from its pods."""
+        return needs
+
+    def explains_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
+        """Return whether a PodGroup's ``minResources`` needs no warning, because it is honored or redundant."""
+        return False
+
+    def is_executor(self, pod: pods.Pod) -> bool:
+        """Return whether a pod was created by a driver pod, which holds its resources while it waits for such pods."""
+        return False
+
+    def executors(self, driver: pods.Pod, objects: outlines.Objects) -> Iterable[pods.Pod] | None:
+        """Return the executor pods that an active driver pod has created, or None if the pod is not such a driver."""
+        return None
+
+    def minimum_advice(self, workload: observed_gangs.ObservedGang) -> str:
+        """Return a message suffix ("; ...") on why a waiting gang needs more pods than its group's minimum, or ""."""
+        return ""
+
+    def missing_pods_advice(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
+        """Return a message suffix ("; ...") on why a group's missing pods may never be created, or ""."""
+        return ""
+
+
+class GangOperator(Operator, ABC):
+    """An integration that defines how the pods of one kind of workload or pod group form a gang."""
+
+    kind: str
+    """The `Identity.kind` of the operator's gangs, and the `WatchedKind.kind` of their owner objects, if any."""
+    prefix: str
+    """The prefix of the operator's gang names."""
+    suffix = ""
+    """A regular expression for the part of a gang name that follows the owner's name and a dash."""
+    kueue_kinds: tuple[str, ...] = ()
+    """The owner kinds of the Kueue Workloads that represent this operator's gangs."""
+
+    has_templates = False
+    """Whether the owner object has pod templates. See `WorkloadOperator`."""
+    is_job = False
+    """The owner runs to completion: it can be suspended, may name a prebuilt Workload, and backs off after a lost pod."""
+    serves = False
+    """Whether the gangs are services that run until they are deleted."""
+    uniform = False
+    """Whether all pods come from one template and can work independently."""
+    whole_roles = False
+    """Whether each role is a group of its own, whose initial pods must start together."""
+    role_minimums = False
+    """``min-member`` on a pod template is the minimum of that role."""
+    recreates_controllers = False
+    """Whether a restart recreates the pods' controllers, so that a new controller UID does not imply a new workload."""
+    is_group = False
+    """Whether the gang is a pod group with a minimum but no fixed size. See `GroupOperator`."""
+    nested = False
+    """The roles are PodGroups, each with its own minimum."""
+    native = False
+    """Whether kube-scheduler also enforces the group. It binds no pod below the minimum, and ignores finished pods."""
+    of_batch_scheduler = False
+    """Whether the pods declare their group with the labels or annotations of another scheduler."""
+    provisional = False
+    """Whether the gang may turn out to be part of another scheduler's pod group."""
+    gates_members = False
+    """Whether pods without devices also stay gated until the group reaches its minimum."""
+    minimum_field = ""
+    """The path of the owner's field that holds the gang's minimum."""
+    failure_events = "FailedCreate"
+    """The reason of the Events that explain why the owner cannot create pods."""
+    expects_followers = False
+    """Whether it is an error for a leader pod to run for long without its follower pods."""
+    first_pod_leads = False
+    """Whether the other pods cannot work without the pod of rank 0, whatever the gang's minimum."""
+    keeps_companions = False
+    """Whether pods without devices keep running when the gang is evicted."""
+
+    @property
+    def has_minimum(self) -> bool:
+        """Return whether the gang is a group with one minimum for all its pods."""
+        return self.is_group and not self.nested
+
+    @abstractmethod
+    def owner_name(self, pod: pods.Pod) -> str:
+        """Return the name of a pod's owner or group; "" if the pod is not this operator's."""
+
+    @abstractmethod
+    def outline(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> tuple[outlines.GangOutline, ...]:
+        """Describe a gang's roles and constraints, or those of each gang in order if the workload starts in stages.
+
+        Raise `NotYet` if a required object does not exist yet, and `BadInput` if the workload is invalid.
+        """
+
+    def identity(self, namespace: str, owner: str) -> observed_gangs.Identity:
+        """Return the identity of an owner's gang."""
+        return observed_gangs.Identity(namespace, gang_names.fitting(f"{self.prefix}-{owner}"), self.kind, owner)
+
+    def identify(self, pod: pods.Pod, owner: str) -> observed_gangs.Identity | None:
+        """Return the gang identity of one of this operator's pods, or None while the pod lacks a required label."""
+        return self.identity(pod.namespace, owner)
+
+    def first_stage(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
+        """If the workload starts as several gangs in sequence, return the first one's identity. Otherwise return `identity`."""
+        return identity
+
+    def is_part(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+        """Return whether the pod's owner is only one part of a larger gang."""
+        return False
+
+    def is_independent(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+        """Return whether the pod works independently of its owner's other pods, and is therefore a standalone pod."""
+        return False
+
+    def is_readable(self, objects: outlines.Objects) -> bool:
+        """Return whether Muster can watch this operator's owner objects. If not, their pods are treated as ownerless."""
+        return True
+
+    def has_device_templates(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        """Return whether the owner has pod templates that request devices, even if those pods come later or join another gang."""
+        return False
+
+    def adopt(self, own: "GangOperator", pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity | None:
+        """Take over a pod that the operator `own` identified: return this operator's gang if the pod belongs there, or None."""
+        return None
+
+    def workload_owner(self, metadata: JsonObject) -> pods.Owner | None:
+        """Return the job that a Kueue Workload represents if it differs from the Workload's controller, else None."""
+        return None
+
+    def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
+        """Return the gang of a Kueue Workload; None if that is not this operator's."""
+        namespace = item["metadata"].get("namespace", "")
+        return self.identity(namespace, owner.name) if owner.kind in self.kueue_kinds else None
+
+    def owner(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> JsonObject | None:
+        """Return the object that describes a gang, None if there is none."""
+        return objects.get(self.kind, identity.namespace, identity.owner)
+
+    def described(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> JsonObject:
+        """Return an object with the labels, annotations and spec that apply to all pods of a gang, by default its owner."""
+        return self.owner(identity, objects) or {}
+
+    def owner_uid(self, labels: Mapping[str, str]) -> str:
+        """Return the gang owner's UID from a pod's labels if that owner is not the pod's direct controller, else ""."""
+        return ""
+
+    def owns_group(self, identity: observed_gangs.Identity, pod: pods.Pod, group: str) -> bool:
+        """Return whether the name of a pod's group shows that it was created for this gang alone."""
+        return group == identity.owner
+
+    def linked_groups(self, identity: observed_gangs.Identity) -> Sequence[str]:
+        """Return the names of the linked pod groups that form a gang, or () unless there are several."""
+        return ()
+
+    def awaits_devices(
+        self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects
+    ) -> bool:
+        """Return whether a pod without claims should be gated because other pods of its gang may need devices.
+
+        `claimed` contains the extended resources that count as device requests.
+        """
+        return self.gates_members
+
+    def blocked_stages(self, stages: Sequence[outlines.GangOutline]) -> Collection[observed_gangs.Identity]:
+        """Of the gangs that a workload starts in sequence, return those that must wait until the first is placed."""
+        return ()
+
+    def followers(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity | None:
+        """Return the later gang whose pods must share a domain with pod `index` of `role` in the gang `leader`, or None."""
+        return None
+
+    def lacking(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
+        """Return how many pods a running group lacks to reach its minimum. Succeeded pods count toward the minimum."""
+        return 0
+
+    def disagreement(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> str:
+        """Return a message if the pods of a group declare different minimums, else ""."""
+        return ""
+
+    def replacement(
+        self, identity: observed_gangs.Identity, controllers: Controllers, objects: outlines.Objects
+    ) -> Replacement:
+        """Return whether a gang's pods will be recreated after all of them are gone."""
+        return Replacement.UNKNOWN
+
+    def may_restart(
+        self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: outlines.Objects
+    ) -> bool:
+        """Return whether there are signs that a job will restart, when it is unknown whether its owner will recreate the pods."""
+        return False
+
+    def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        """Return whether the owner still exists and would recreate the gang's missing pods from its templates."""
+        return False
+
+    def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        """Return whether the owner was stopped before its end, as Kueue does to evict it."""
+        return self.is_job and job_suspensions.is_suspended(self.owner(identity, objects) or {})
+
+    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
+        """Return a message if the owner has finished or is about to, else ""."""
+        return ""
+
+    def stopped_by(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
+        """Return a message if the owner is gone, being deleted, finished or suspended, else ""."""
+        if not self.watches:
+            return ""
+        if (item := self.owner(identity, objects)) is None:
+            return f"{identity.where} is gone"
+        if "deletionTimestamp" in item["metadata"]:
+            return f"{identity.where} is being deleted"
+        suspended = f"{identity.where} is suspended" if self.is_suspended(identity, objects) else ""
+        return self.ending(identity, item, objects) or suspended
+
+    def has_older_replicas(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> bool:
+        """Return whether devices are held by old replicas that a rolling update replaces only after this replica starts."""
+        return False
+
+    def obstacle(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
+        """Describe a user's change that prevents the owner from creating the right number of pods, or return ""."""
+        return ""
+
+    def former_pods(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> list[pods.Pod]:
+        """Return the pods from before a restart that have to be gone before the owner creates new ones."""
+        return []
+
+    def follower_advice(self, stage: observed_gangs.Identity, follower: pods.Pod, objects: outlines.Objects) -> str:
+        """Return a message suffix ("; ...") on why the owner may not create pods that start after their leader, or ""."""
+        return ""
+
+    def unranked(self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str) -> tuple[str, bool]:
+        """Return a message explaining why a pod has no rank in its gang's plan, and whether that is an error.
+
+        `problem` is the error of the pod's PodGroup, or the result of `obstacle`.
+        """
+        why = f"{identity.where} does not need a pod with this index now, or another pod already has the index"
+        return f"pod {pod.name} has no rank and keeps its gate: {why}; delete the pod, or scale the {self.kind}", True
+
+
+class WorkloadOperator(GangOperator):
+    """An operator whose owner object has pod templates and recreates lost pods.
+
+    Its gangs can be predicted before their pods exist, which what-if and the Kueue admission check rely on.
+    """
+
+    has_templates = True
+    spec_types: Mapping[str, str] = {}
+    """The schema with which what-if finds misspelt fields (see `manifest_fields`). The root type is `kind` plus "Spec"."""
+    counts_deleted_pods = False
+    """Whether each deleted pod costs the owner a retry, even if it has never started."""
+    revision_label = ""
+    """The label that distinguishes the pods of a service's revisions."""
+    retry_advice = ""
+    """What lets the owner survive an eviction, if `fails_by_eviction` can be true."""
+    reviewed_kinds: tuple[str, ...] = ()
+    """The kinds that the webhook checks with `missing_fields`."""
+    pod_set_names: Mapping[str, str] = {}
+    """Maps role names to Kueue pod set names, where they differ."""
+
+    def owner_name(self, pod: pods.Pod) -> str:
+        """Return the name of the pod's controller if it has this operator's kind and API group, else ""."""
+        ours = pod.owner.kind == self.kind and pod.owner.api_version.partition("/")[0] == self.watches[0].group
+        return pod.owner.name if ours else ""
+
+    def gangs(self, namespace: str, name: str, item: JsonObject) -> Iterator[observed_gangs.Identity]:
+        """Yield the gangs that an owner will have."""
+        yield self.identity(namespace, name)
+
+    def has_no_end(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+        """Return whether the controller of a pod, which is of this kind, runs until it is deleted."""
+        return False
+
+    def has_replica_pods(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        """Return whether each pod of a gang serves requests by itself, so that one node should not have them all."""
+        return False
+
+    def membership(self, pod: pods.Pod) -> Membership | None:
+        """If the operator `serves`, return the replica that one of its pods is part of. By default each gang is one."""
+        owner = self.owner_name(pod)
+        identity = self.identify(pod, owner) if owner else None
+        if identity is None:
+            return None
+        revision = pod.labels.get(self.revision_label, "")
+        return Membership(ServiceName(pod.namespace, self.kind, owner), identity.name, revision)
+
+    def service_spec(self, item: JsonObject) -> service_specs.ServiceSpec:
+        """If the operator `serves`, return which replicas an owner wants."""
+        return service_specs.read(item)
+
+    def created_by(self, item: JsonObject) -> JsonObject | None:
+        """If `item` is a higher-level object that creates this operator's kind, return its template for that, else None."""
+        return None
+
+    def later_templates(self, item: JsonObject) -> Iterable[JsonObject]:
+        """Return the templates for which capacity may be reserved before any of their pods exists."""
+        return ()
+
+    def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
+        """Return placeholder values for the labels that controllers will add to identify a pod's workload and its Job."""
+        return identity.owner, ""
+
+    def missing_fields(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
+        """Return the fields that must be added to a controller's spec for it to survive the eviction of its pods."""
+        return ()
+
+    def has_deadline(self, item: JsonObject) -> bool:
+        """Return whether an owner fails at a fixed time, which a restart does not postpone."""
+        return bool((item.get("spec") or {}).get("activeDeadlineSeconds"))
+
+    def fails_by_eviction(
+        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
+    ) -> bool:
+        """Return whether evicting these directly owned pods could fail the owner, or leave it fewer than `spare` retries."""
+        return False
+
+    def restarts_failed_job(
+        self,
+        identity: observed_gangs.Identity,
+        objects: outlines.Objects,
+        evicted: Sequence[pods.Pod] = (),
+        spare: int = 0,
+    ) -> bool:
+        """Return whether the owner is certain to restart, with `spare` restarts left, if the Job of these pods fails."""
+        return False
+
+    def pod_sets(
+        self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
+    ) -> tuple[kueue.PodSet, ...]:
+        """Return the pod sets of a readmitted Kueue Workload, with their counts reduced by the pods that have finished."""
+        return admitted
+
+    def as_admitted(self, item: JsonObject, workload: kueue.Workload) -> JsonObject:
+        """Return the owner as Kueue will rewrite it when it admits a Workload."""
+        return item
+
+    def replacement(
+        self, identity: observed_gangs.Identity, controllers: Controllers, objects: outlines.Objects
+    ) -> Replacement:
+        return Replacement.SOON if self.wants(identity, objects) else Replacement.NONE
+
+    def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        return not self.stopped_by(stage, objects)
+
+
+class GroupOperator(GangOperator):
+    """An operator whose gang is the existing pods that name a group. The group has a minimum, but no size."""
+
+    is_group = True
+
+    def exists(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        """Return whether the group's API object exists and is not being deleted."""
+        item = self.owner(identity, objects)
+        return item is not None and "deletionTimestamp" not in item["metadata"]
+
+    def replacement(
+        self, identity: observed_gangs.Identity, controllers: Controllers, objects: outlines.Objects
+    ) -> Replacement:
+        if not self.exists(identity, objects):
+            return Replacement.NONE
+        return Replacement.SOON if controllers.complete else Replacement.UNKNOWN
+
+
+class BatchScheduler(Operator):
+    """An integration that reads another batch scheduler's labels and PodGroups, so that its workloads run unchanged."""
+
+    scheduler_names: tuple[str, ...] = ()
+    """The scheduler's ``schedulerName`` values. It places those gangs itself, so Muster neither gates nor pins them."""
+    pod_group: type[group_objects.PodGroup] | None = None
+    group_label = ""
+    """The pod label that names this scheduler's PodGroup. It takes precedence over all other schedulers' keys."""
+    group_keys: tuple[str, ...] = ()
+    """Pod keys that name this scheduler's PodGroup, used if the pod declares no minimum itself."""
+    name_keys: tuple[str, ...] = ()
+    minimum_keys: tuple[str, ...] = ()
+    """The labels or annotations with which a pod declares its group's name (`name_keys`) and minimum."""
+    subgroup_label = ""
+    """The label that names an optional subgroup, without which the other pods may start."""
+    link_key = ""
+    """An annotation that lists groups which start together."""
+    owner_keys: tuple[str, ...] = ()
+    """Keys that this scheduler also reads from Deployments and other owners that Muster does not watch."""
+    protection_keys: tuple[str, ...] = ()
+    topology_keys: tuple[str, ...] = ()
+    """Keys from which this scheduler would derive a PodGroup's topology constraint."""
+    cooldown_key = ""
+    """The key that protects a pod from preemption for a period after it starts."""
+    domain = ""
+    known_keys: tuple[str, ...] = ()
+    ignored_keys = ""
+    """A pattern for controller-written keys. Other unrecognized keys under `domain` cause a warning Event."""
+
+    def group_of(self, labels: Mapping[str, str], notes: Mapping[str, str]) -> group_objects.GroupLabel | None:
+        """Return the pod group declared in labels or annotations (`notes`) other than by a plain name in `name_keys`, or None."""
+        named = (group_objects.GroupLabel(key, notes[key], False) for key in self.group_keys if notes.get(key))
+        return next(named, None)
+
+    def minimum(self, pod: pods.Pod) -> int:
+        """Return the group minimum that a pod declares in a scheduler-specific format, or 0.
+
+        Plain counts use `minimum_keys`.
+        """
+        return 0
+
+    def job_minimum(self, notes: Mapping[str, str]) -> int | None:
+        """Return the gang minimum declared in a Job's annotations, or None."""
+        return None
+
+    def linked(self, pod: pods.Pod, objects: outlines.Objects) -> list[str]:
+        """Return the sorted names of the groups that must start with a pod's group, including it, or [] if it is unlinked."""
+        return []
+
+    def needs(
+        self,
+        identity: observed_gangs.Identity,
+        members: Sequence[pods.Pod],
+        beside: Sequence[pods.Pod],
+        objects: outlines.Objects,
+    ) -> task_minimums.Needs | None:
+        """Return a group's start requirements if a single PodGroup or minimum cannot express them, else None."""
+        return None
+
+    def check(self, group: group_objects.PodGroup) -> None:
+        """Raise `BadInput` for a PodGroup that could never start."""
+
+    def level(self, members: Sequence[pods.Pod], objects: outlines.Objects) -> str:
+        """Return the topology level that this scheduler's annotations require for a group, or ""."""
+        return ""
+
+    def queue(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
+        """Return this scheduler's queue key and the queue name found in `items`, which lists a pod's owners and then the pod."""
+        return "", None
+
+    def protects(self, item: JsonObject) -> bool:
+        """Return whether an object forbids the eviction of its pods."""
+        return self.guarantees(item)
+
+    def guarantees(self, item: JsonObject) -> bool:
+        """Return whether an object marks its pods non-preemptible in a way that also forbids them to borrow quota."""
+        return False
+
+    def prefers_to_stay(self, pod: pods.Pod) -> bool:
+        """Return whether a pod should be preempted only as a last resort."""
+        return False
+
+    def cooldown_s(self, pod: pods.Pod) -> float:
+        """Return how many seconds a pod is protected from preemption after it starts."""
+        return 0.0
+
+    def preemption_delay_s(self, pod: pods.Pod, objects: outlines.Objects) -> float:
+        """Return how many seconds after the creation of its oldest pod a gang must wait before preempting others."""
+        return 0.0
+
+    def grace_s(self, members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None) -> float:
+        """Return the grace period in seconds before a gang that has lost pods may be evicted. Infinity means never."""
+        return 0.0
+
+    def unread(
+        self, workload: observed_gangs.ObservedGang, sources: Sequence[group_objects.Source], objects: outlines.Objects
+    ) -> Iterable[str]:
+        """Return a warning for each recognized label or annotation of this scheduler that is set but does not affect the gang."""
+        return ()
+
+    def unread_on_template(self, notes: Mapping[str, str], scheduler: str | None) -> Iterable[str]:
+        """Return the webhook's warnings about the annotations of a pod or template."""
+        return ()
+
+    def partly_read(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Mapping[str, str]:
+        """Return the labels and annotations outside `known_keys` that affect a gang, each with a warning or "".
+
+        The warning describes the part of the value that Muster ignores.
+        """
+        return {}

@@ -1,0 +1,66 @@
+"""The coscheduling plugin of scheduler-plugins: PodGroups of scheduling.x-k8s.io, and the labels of its early releases."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import interfaces, observed_gangs, outlines, recreated_owners, watched_kinds
+from scheduler.inputs.workloads.groups import batch_pod_groups, group_objects, group_outlines, group_rules
+
+KIND = "SigsPodGroup"
+GROUP = "scheduling.x-k8s.io/pod-group"
+"""The pod label that names a coscheduling PodGroup."""
+
+
+class PodGroup(group_objects.PodGroup):
+    """A PodGroup of the coscheduling plugin (scheduling.x-k8s.io)."""
+
+    watch = watched_kinds.WatchedKind(
+        "scheduling.x-k8s.io",
+        "podgroups",
+        ("v1alpha1",),
+        "The pods that name one are a gang.",
+        KIND,
+        "podgroups.x-k8s.io",
+        watched_kinds.Affects.LABELLED,
+    )
+
+    def unread(self, planned: bool, members: Sequence[pods.Pod] = ()) -> Iterator[str]:
+        """Report no ignored fields, because the other fields of this kind do not affect where or when pods start."""
+        return iter(())
+
+
+class Coscheduling(interfaces.GroupOperator, interfaces.BatchScheduler):
+    """The operator that forms a gang from the pods of a coscheduling PodGroup."""
+
+    kind, prefix = KIND, "sigs-podgroup"
+    watches, pod_group, group_label = (PodGroup.watch,), PodGroup, GROUP
+    name_keys = ("pod-group.scheduling.sigs.k8s.io/name", "pod-group.scheduling.x-k8s.io/name")
+    minimum_keys = ("pod-group.scheduling.sigs.k8s.io/min-available", "pod-group.scheduling.x-k8s.io/min-available")
+    grouping_keys = (GROUP, *name_keys)
+    provisional = gates_members = True
+    minimum_field = "spec.minMember"
+
+    def owner_name(self, pod: pods.Pod) -> str:
+        return pod.labels.get(GROUP, "")
+
+    def outline(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> tuple[outlines.GangOutline, ...]:
+        item = outlines.required(objects, KIND, identity.namespace, identity.owner)
+        group = PodGroup(identity.namespace, identity.owner, item)
+        if not any(member.ungated for member in members if not member.gone):
+            batch_pod_groups.check(group)
+        least = group_outlines.remaining(
+            group.least(), identity.namespace, group_rules.sigs(identity.owner), members, objects
+        )
+        edited, members = item["metadata"].get("generation") != 1, recreated_owners.without_former(members, item)
+        whole = group_outlines.of_any_pods(identity, members, group.where, least, edited=edited)
+        return (replace(whole, owner=group.reference, item=item),)
+
+    def lacking(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
+        if (item := self.owner(identity, objects)) is None:
+            return 0
+        least = int((item.get("spec") or {}).get("minMember") or 1)
+        least = group_outlines.remaining(least, identity.namespace, group_rules.sigs(identity.owner), members, objects)
+        return group_outlines.below(least, recreated_owners.without_former(members, item))

@@ -1,0 +1,557 @@
+"""Treats a Job as a gang of the unfinished pods that it runs concurrently.
+
+``parallelism`` pods run at a time. ``spec.scheduling`` (Kubernetes 1.37) may set a topology level and a minimum. A Job
+is a gang even without a gang policy, because a pod that starts alone would hold devices while waiting for its peers.
+
+With more ``completions``, the pods are standalone unless the Job declares a gang (see `independent_pods`). The next
+index then replaces a finished one, so the gang keeps its size until the last indexes start.
+"""
+
+import bisect
+import itertools
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
+from scheduler.core.model import names
+from scheduler.inputs.objects import job_suspensions, kueue, pods
+from scheduler.inputs.workloads import (
+    disruptions,
+    identities,
+    independent_pods,
+    interfaces,
+    kueue_domains,
+    launch_commands,
+    observed_gangs,
+    operators,
+    outlines,
+    ranks,
+    watched_kinds,
+    well_known,
+)
+from scheduler.inputs.workloads.groups import batch_pod_groups, group_labels, group_objects, group_rules
+
+KIND = "Job"
+
+OWN_SIZES = (names.MIN_MEMBER, names.SEGMENT_SIZE, well_known.KUEUE_SLICE_SIZE, well_known.KUEUE_SLICE_LAYERS)
+"""Annotations that set how many of a Job's pods must start together."""
+
+
+DISRUPTED = "DisruptionTarget"
+"""The condition of pods that are evicted."""
+
+IGNORING_RULE = f"{{action: Ignore, onPodConditions: [{{type: {DISRUPTED}}}]}}"
+POLICY = f"podFailurePolicy.rules: [{IGNORING_RULE}]"
+NEVER = "restartPolicy: Never (a podFailurePolicy needs it)"
+COMPLETIONS = "completions (without it, no pod is recreated once another has succeeded)"
+PER_INDEX = "backoffLimitPerIndex"
+INDEX_FAILURES = "batch.kubernetes.io/job-index-failure-count"
+
+SIGNALLED = (1, 137, 143)
+"""The exit codes of an evicted container: those of SIGKILL and SIGTERM, and that with which torchrun answers SIGTERM."""
+
+
+@dataclass(frozen=True, slots=True)
+class RemainingPods:
+    """The pods that a Job must run now, given what has already finished.
+
+    Attributes
+    ----------
+    slots : tuple of int
+        The completion indexes that must run now. For a non-indexed Job, consecutive numbers from 0.
+    stride : int
+        The number of indexes that the Job can ever use.
+    full : int
+        The number of concurrent pods before any has finished.
+    """
+
+    slots: tuple[int, ...]
+    indexed_pods: tuple[outlines.IndexedPod, ...]
+    indexed: bool
+    stride: int
+    full: int
+
+
+def share(job: JsonObject | None) -> tuple[str, int]:
+    """Return the key (`group_rules.key_of`) of the pod group in a Job's template, and the Job's parallelism."""
+    spec = (job or {}).get("spec") or {}
+    template = spec.get("template") or {}
+    named = group_labels.named(outlines.labels(template), outlines.annotations(template))
+    return group_rules.of_template(template) or group_rules.marked(named), spec.get("parallelism", 1)
+
+
+def _without_counts(job: JsonDict) -> JsonDict:
+    """Strip a Job's resourceVersion and live pod counts, so that starting pods do not change the cached object."""
+    metadata = {key: value for key, value in job["metadata"].items() if key not in ("managedFields", "resourceVersion")}
+    status = {
+        key: value for key, value in (job.get("status") or {}).items() if key not in ("active", "ready", "terminating")
+    }
+    return {**job, "metadata": metadata, "status": status}
+
+
+class Job(interfaces.WorkloadOperator):
+    """The operator that treats each batch/v1 Job as a gang."""
+
+    kind, prefix = KIND, "job"
+    watches = (
+        watched_kinds.WatchedKind(
+            "batch",
+            "jobs",
+            ("v1",),
+            "Each is a gang, or a part of one.",
+            KIND,
+            read=_without_counts,
+            required=True,
+            pod_group=share,
+            failure=watched_kinds.Failure("FailureTarget"),  # the controller adds Failed once the pods are gone
+            suspends=True,
+        ),
+    )
+    kueue_kinds, reviewed_kinds = (KIND,), (KIND, "CronJob")
+    is_job = uniform = counts_deleted_pods = True
+    retry_advice = f"raise its backoffLimit, or recreate it with {POLICY}"
+    spec_types = {
+        "Job": "metadata:Metadata spec:JobSpec",
+        "JobSpec": "activeDeadlineSeconds backoffLimit backoffLimitPerIndex completionMode completions managedBy "
+        "manualSelector maxFailedIndexes parallelism podFailurePolicy podReplacementPolicy scheduling selector successPolicy "
+        "suspend template:PodTemplate ttlSecondsAfterFinished",
+    }
+
+    def identify(self, pod: pods.Pod, owner: str) -> observed_gangs.Identity | None:
+        """Return the Job's gang, or the gang of a differently named PodGroup in the pod's label, as for an MPIJob launcher."""
+        if group_labels.by_label(pod) in ("", owner):
+            return self.identity(pod.namespace, owner)
+        return identities.of(replace(pod, owner=pods.Owner(), group=""))
+
+    def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
+        """Return the gang of a batch/v1 Job's Workload. Ignore custom kinds that are also called Job, such as Volcano's."""
+        return None if "." in owner.api_version else super().identify_workload(item, owner)
+
+    def is_part(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+        """Return whether the pod's Job is only part of a gang: its pod group needs more pods, or starts with other groups."""
+        if not pod.group:
+            return _is_labelled_part(pod, objects)
+        own = objects.get(well_known.POD_GROUP, pod.namespace, pod.group)
+        if own is None:
+            return False
+        parent = (own.get("spec") or {}).get("parentCompositePodGroupName")
+        if parent and outlines.gang_rule(objects.get(well_known.COMPOSITE_POD_GROUP, pod.namespace, parent) or {}):
+            return True
+        group, count = share(objects.get(KIND, pod.namespace, pod.owner.name))
+        return group == pod.group and 0 < count < (outlines.gang_rule(own).get("minCount") or 0)
+
+    def is_independent(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+        # kube-scheduler binds the pods of a native PodGroup together, whatever its policy.
+        item = None if pod.group else objects.get(KIND, pod.namespace, pod.owner.name)
+        return item is not None and independent_pods.are_standalone(item, pod.annotations)
+
+    def outline(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> tuple[outlines.GangOutline, ...]:
+        """Describe the gang of a Job that is not part of a larger workload."""
+        item = outlines.required(objects, KIND, identity.namespace, identity.owner)
+        where = f"Job {identity.namespace}/{identity.owner}"
+        spec = item.get("spec") or {}
+        uid = item["metadata"].get("uid", "")
+        status, own = item.get("status") or {}, [member for member in members if member.owner.uid in (uid, "")]
+        left = work(spec, status, own, where, objects.surplus(identity))
+        if 0 < (granted := _granted(own, uid, objects)) < len(left.slots):
+            own = [member for member in own if well_known.KUEUE_ELASTIC_GATE not in member.gates]
+            left = replace(work({**defaulted(spec), "parallelism": granted}, status, own, where), stride=left.stride)
+        if 0 < (places := _places(left, objects)) < len(left.slots):
+            let_in = [member for member in own if well_known.KUEUE_TOPOLOGY_GATE not in member.gates]
+            left = replace(work({**defaulted(spec), "parallelism": places}, status, let_in, where), full=left.full)
+        part = outlines.RoleOutline(
+            role="pods",
+            where=f"{where}, spec.template",
+            slots=left.slots,
+            indexed_pods=left.indexed_pods,
+            numbered=left.indexed,
+            full=left.full,
+            numbers=left.slots if left.indexed else ranks.numbers_left(members, len(left.slots)),
+            span=left.stride,
+            template=spec.get("template") or {},
+        )
+        owner = outlines.owner_of(item, "batch/v1", KIND)
+        scheduling = spec.get("scheduling") or {}
+        gang = (scheduling.get("schedulingPolicy") or {}).get("gang") or {}
+        least = outlines.amount(gang.get("minCount"), 0, where, "spec.scheduling.schedulingPolicy.gang.minCount")
+        if alone := independent_pods.start_alone(item, *(pod.annotations for pod in own)):
+            least = 1
+        if least and disruptions.only_whole(scheduling):
+            least = max(least, disruptions.running(indexed.pod for indexed in left.indexed_pods))
+        notes = [pod.annotations for pod in own]
+        least = least or _minimum_for_others(identity.namespace, item, own, objects)
+        least = least or elastic_minimum({**item, "spec": spec}, *notes)
+        together = outlines.Cohesion.DECLARED if least else cohesion([{**item, "spec": spec}], objects, *notes)
+        return (
+            outlines.GangOutline(
+                identity,
+                owner,
+                where,
+                (part,),
+                item,
+                required=outlines.topology(scheduling, where),
+                min_member=min(least, len(left.slots)),
+                cohesion=together,
+                communicates=not alone,
+                first_pod_leads=launch_commands.meets_at_first_pod(spec.get("template") or {}),
+                suspended=job_suspensions.is_suspended(item),
+            ),
+        )
+
+    def created_by(self, item: JsonObject) -> JsonObject | None:
+        is_cron = item["kind"] == "CronJob" and str(item.get("apiVersion") or "").rpartition("/")[0] in (
+            "",
+            "apps",
+            "batch",
+        )
+        return item["spec"]["jobTemplate"] or {} if is_cron else None
+
+    def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
+        return identity.owner, identity.owner
+
+    def missing_fields(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
+        return remedies(spec, may_suspend)
+
+    def fails_by_eviction(
+        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
+    ) -> bool:
+        item = self.owner(identity, objects)
+        return item is None or bool(failure_reasons(item, evicted, spare, not objects.may_suspend()))
+
+    def pod_sets(
+        self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
+    ) -> tuple[kueue.PodSet, ...]:
+        """Reduce a readmitted Job's pod sets to its unfinished pods that have a slot in the topology assignment.
+
+        Kueue counts permanently failed indexes as remaining, and assigns domains only to full slices.
+        """
+        [part] = self.outline(identity, (), objects)[0].parts
+        if len(part.slots) >= part.full:
+            return admitted
+        return tuple(unfinished_pods(_with_places(podset), sorted(part.slots), part.numbered) for podset in admitted)
+
+    def as_admitted(self, item: JsonObject, workload: kueue.Workload) -> JsonObject:
+        """Return the Job with its parallelism lowered to the admitted count if Kueue admits it only partially."""
+        spec, count = defaulted(item["spec"]), workload.podsets[0].count
+        left = work(spec, item.get("status") or {}, (), f"Job {workload.namespace}/{workload.owner.name}")
+        return {**item, "spec": {**spec, "parallelism": count}} if count < len(left.slots) else item
+
+    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
+        return f"{identity.where} has ended" if ended(item.get("status") or {}) else ""
+
+    def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        return (
+            super().wants(stage, objects) and (self.described(stage, objects).get("spec") or {}).get("parallelism") != 0
+        )
+
+
+def _is_labelled_part(pod: pods.Pod, objects: outlines.Objects) -> bool:
+    """Return whether a pod's Job is only part of another scheduler's pod group.
+
+    That is the case if the group needs more pods than the Job runs, has an unknown minimum, has several tasks, or is
+    linked to other groups.
+    """
+    if not (own := group_rules.key_of(pod)):
+        return False
+    if batch_pod_groups.linked(pod, objects):
+        return True
+    if group_labels.by_label(pod):
+        return False
+    group, count = share(objects.get(KIND, pod.namespace, pod.owner.name))
+    if group != own or count <= 0:
+        return False
+    try:
+        if group_labels.counted(pod.labels, pod.annotations):
+            least = group_labels.least(pod)
+            return least is None or count < least
+        above = batch_pod_groups.of(pod, objects)
+        return above is not None and (count < above.least() or sum(map(bool, above.tasks().values())) > 1)
+    except ValueError:
+        return False  # the Job is rejected for this error elsewhere
+
+
+def elastic_minimum(job: JsonObject, *others: Mapping[str, str]) -> int:
+    """Return the minimum that a Job's command states, or 0. A gang policy and annotations of size take precedence."""
+    template = job["spec"].get("template") or {}
+    least = launch_commands.elastic_minimum(template)
+    if not least or independent_pods.declares_gang(job, *others):
+        return 0
+    every = outlines.annotations(job), outlines.annotations(template), *others
+    return 0 if any(key in each for each in every for key in OWN_SIZES) else least
+
+
+def cohesion(several: Sequence[JsonObject], objects: outlines.Objects, *others: Mapping[str, str]) -> outlines.Cohesion:
+    """Return the cohesion of a gang of Jobs. It is evicted whole, unless that could spend retries that nobody offered."""
+    if objects.may_suspend() or any(independent_pods.declares_gang(job, *others) for job in several):
+        return outlines.Cohesion.DECLARED
+    return outlines.Cohesion.WITHIN_RETRIES
+
+
+def _ignores_evictions(spec: JsonObject) -> bool:
+    rules = (spec.get("podFailurePolicy") or {}).get("rules") or ()
+    return any(rule.get("action") == "Ignore" and _disrupted(rule) for rule in rules)
+
+
+def missing_fields(spec: JsonObject) -> tuple[str, ...]:
+    """Return the fields that a Job spec lacks to keep evictions from using up its backoff limit.
+
+    `PER_INDEX` is not among them: with it, Kubernetes may never finish deleting the Job's namespace.
+    """
+    lacks = []
+    if not _ignores_evictions(spec):
+        lacks.append(POLICY)
+        if ((spec.get("template") or {}).get("spec") or {}).get("restartPolicy") == "OnFailure":
+            lacks.append(NEVER)
+    return tuple(lacks)
+
+
+def failure_reasons(item: JsonObject, evicted: Sequence[pods.Pod], spare: int = 0, counted: bool = True) -> set[str]:
+    """Return the reasons with which a Job could fail if these pods were evicted and it had `spare` fewer retries.
+
+    A rule with the action ``FailJob`` also applies to pods that are not `counted`.
+    """
+    spec, status = item.get("spec") or {}, item.get("status") or {}
+    # The status counts a deleted pod before the controller removes its finalizer.
+    failing = [pod for pod in evicted if not pod.deleting or pod.retained]
+    codes = {code for pod in failing for code in (SIGNALLED if pod.node else (0,))}
+    actions = _actions(spec, codes)
+    reasons = {"PodFailurePolicy"} if "FailJob" in actions else set()
+    if not counted:
+        return reasons
+    fails_index = "FailIndex" in actions
+    if "Count" in actions:
+        per_index, limit = spec.get(PER_INDEX), spec.get("backoffLimit")
+        if per_index is not None:
+            counts = (pod.annotations.get(INDEX_FAILURES, "0")[:10] for pod in failing)
+            fails_index |= any(not count.isdecimal() or int(count) + spare >= per_index for count in counts)
+        uncounted = (status.get("uncountedTerminatedPods") or {}).get("failed") or ()
+        failed = (status.get("failed") or 0) + len({pod.uid for pod in failing}.union(uncounted))
+        if limit is not None and failed + spare > limit:
+            reasons.add("BackoffLimitExceeded")
+    return reasons | {"FailedIndexes", "MaxFailedIndexesExceeded"} if fails_index else reasons
+
+
+def remedies(spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
+    """Return the fields without which Muster's evictions can end a Job. Each must fit into one line of a warning."""
+    if "FailJob" in _actions(spec, SIGNALLED):
+        lacks: tuple[str, ...] = (f"{IGNORING_RULE} before its FailJob rule",)
+    else:
+        lacks = () if may_suspend else missing_fields(spec)
+    is_work_queue = defaulted(spec)["completions"] is None and spec.get("parallelism") not in (0, 1)
+    return *lacks, *((COMPLETIONS,) if is_work_queue else ())
+
+
+def _actions(spec: JsonObject, exit_codes: Iterable[int]) -> set[str]:
+    """Return what a Job's pod failure policy does about evicted pods that exit with these codes."""
+    rules = (spec.get("podFailurePolicy") or {}).get("rules") or ()
+    return {next((rule.get("action") for rule in rules if _matches(rule, code)), "Count") for code in exit_codes}
+
+
+def _matches(rule: JsonObject, exit_code: int) -> bool:
+    """Return whether a rule of a pod failure policy matches an evicted pod. The code is 0 if no container has run."""
+    if codes := rule.get("onExitCodes"):
+        is_listed = exit_code in (codes.get("values") or ())
+        return bool(exit_code) and (is_listed if codes.get("operator") == "In" else not is_listed)
+    return _disrupted(rule)
+
+
+def _disrupted(rule: JsonObject) -> bool:
+    return any(condition.get("type") == DISRUPTED for condition in rule.get("onPodConditions") or ())
+
+
+def _with_places(podset: kueue.PodSet) -> kueue.PodSet:
+    """Shrink a pod set to the pod count of its topology assignment, if it has a smaller, non-empty one."""
+    places = podset.assignment.count if podset.assignment else 0
+    return replace(podset, count=places) if 0 < places < podset.count else podset
+
+
+def unfinished_pods(podset: kueue.PodSet, left: Sequence[int], by_index: bool) -> kueue.PodSet:
+    """Shrink a pod set and its topology assignment to the unfinished indexes in `left`.
+
+    Kueue gives each pod the slot of its index if all indexes have one. Otherwise it fills the domains in order.
+    """
+    assignment = podset.assignment
+    if len(left) >= podset.count or (assignment and assignment.count < podset.count):
+        return podset
+    if assignment is not None:
+        places = [domain.values for domain in assignment.domains for _ in range(domain.count)]
+        ranks = left if by_index and all(index < len(places) for index in left) else range(len(left))
+        taken = Counter(places[rank] for rank in ranks)
+        assignment = replace(assignment, domains=tuple(kueue.Domain(*each) for each in taken.items()))
+    unsliced = replace(podset.request, slice_level="", slice_size=0, layers=())  # slices may not divide the rest
+    return replace(podset, count=len(left), assignment=assignment, request=unsliced)
+
+
+def _minimum_for_others(
+    namespace: str, item: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects
+) -> int:
+    """Return the gang minimum that a Job declares through another scheduler's annotation or PodGroup, or 0.
+
+    Also return 0 if the Job has ``spec.scheduling`` or one of `OWN_SIZES`. These take precedence, because the minimum
+    might not be a whole number of segments.
+    """
+    notes, spec = outlines.annotations(item), item.get("spec") or {}
+    template, minimums = (
+        spec.get("template") or {},
+        (each.job_minimum(notes) for each in operators.registry().schedulers),
+    )
+    written = next((least for least in minimums if least is not None), None)
+    group = _group_of_user(namespace, template, objects) if written is None else None
+    if (written is None and group is None) or spec.get("scheduling"):
+        return 0
+    every = (notes, outlines.annotations(template), *(pod.annotations for pod in members))
+    if any(key in each for each in every for key in OWN_SIZES):
+        return 0
+    return group.least() if group else written or 0
+
+
+def _group_of_user(namespace: str, template: JsonObject, objects: outlines.Objects) -> group_objects.PodGroup | None:
+    """Return the PodGroup that a template references if a user created it with a ``minMember`` and no subgroups, else None.
+
+    Volcano and KAI generate a PodGroup with minimum 1 for every Job, so only a PodGroup without an owner counts.
+    """
+    marked = {"labels": outlines.labels(template), "annotations": outlines.annotations(template)}
+    pod = pods.read({"metadata": {"name": "", "namespace": namespace, **marked}, "spec": {}})
+    group = batch_pod_groups.named_by(pod, objects)
+    if group is None or group.item is None or group.item["metadata"].get("ownerReferences"):
+        return None
+    return group if group.spec.get("minMember") and not group.spec.get(group.parts_field) else None
+
+
+def _granted(members: Sequence[pods.Pod], uid: str, objects: outlines.Objects) -> int:
+    """Return how many pods of an elastic Job have quota and should start while Kueue gates the rest, or 0 if none wait.
+
+    The remaining quota may never arrive. Once the admitted pods are bound, the gang counts as running and waits for the
+    rest.
+    """
+    living = [pod for pod in members if not (pod.gone or pod.deleting)]
+    let_in = [pod for pod in living if well_known.KUEUE_ELASTIC_GATE not in pod.gates]
+    if len(let_in) == len(living) or all(pod.node for pod in let_in):
+        return 0
+    count = objects.admitted_pods(living[0].namespace, uid)
+    return count and max(count, len(let_in))
+
+
+def _places(left: RemainingPods, objects: outlines.Objects) -> int:
+    """Return the pod count of Kueue's topology assignment for a partly finished Job, or 0 if there is none.
+
+    Kueue assigns domains only to full slices. The remaining pods stay gated until others finish.
+    """
+    living = [indexed.pod for indexed in left.indexed_pods if not (indexed.pod.gone or indexed.pod.deleting)]
+    return kueue_domains.count_of_places(living[0], objects) if living and len(left.slots) < left.full else 0
+
+
+def work(
+    spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], where: str, surplus: int = 0
+) -> RemainingPods:
+    """Compute which pods a Job must run now, from its spec, its status and its existing pods (`members` and `surplus`).
+
+    A succeeded pod counts as completed even before the Job's status shows it.
+    """
+    spec = defaulted(spec)
+    parallelism = outlines.amount(spec["parallelism"], 1, where, "spec.parallelism")
+    completions = outlines.amount(spec.get("completions"), 0, where, "spec.completions", outlines.MAX_COMPLETIONS)
+    indexed = spec.get("completionMode") == "Indexed"
+    full = min(parallelism, completions) if spec.get("completions") is not None else parallelism
+    if ended(status):
+        return RemainingPods((), (), indexed, max(parallelism, completions), full)
+    slots: Sequence[int]
+    if indexed:
+        indexed_pods = tuple(
+            outlines.IndexedPod(outlines.index(member, well_known.COMPLETION_INDEX), member) for member in members
+        )
+        slots = _indices(_unfinished(completions, status, indexed_pods), parallelism, indexed_pods)
+    else:
+        indexed_pods = tuple(outlines.IndexedPod(None, member) for member in members)
+        slots = range(_count(spec, status, members, parallelism, completions, surplus))
+    return RemainingPods(tuple(slots), indexed_pods, indexed, max(parallelism, completions), full)
+
+
+def defaulted(spec: JsonObject) -> JsonObject:
+    """Return a Job spec with ``parallelism`` and ``completions`` defaulted.
+
+    Job templates in other objects lack defaults.
+
+    If both are unset, both are 1. For an Indexed Job, ``completions`` defaults to ``parallelism``.
+    """
+    numbers = {field: spec.get(field) for field in ("parallelism", "completions")}
+    if numbers["completions"] is None and (numbers["parallelism"] is None or spec.get("completionMode") == "Indexed"):
+        numbers["completions"] = 1 if numbers["parallelism"] is None else numbers["parallelism"]
+    if numbers["parallelism"] is None:
+        numbers["parallelism"] = 1
+    return {**spec, **numbers}
+
+
+def ended(status: JsonObject) -> bool:
+    """Return whether a Job's conditions show that it has completed or failed, or is about to."""
+    return failed(status) or _holds(status, ("Complete", "SuccessCriteriaMet"))
+
+
+def failed(status: JsonObject) -> bool:
+    """Return whether a Job has failed as a whole."""
+    return _holds(status, ("Failed", "FailureTarget"))
+
+
+def _holds(status: JsonObject, wanted: Sequence[str]) -> bool:
+    return any(
+        condition.get("type") in wanted and condition.get("status") == "True"
+        for condition in status.get("conditions") or ()
+    )
+
+
+def intervals(text: str) -> Iterator[range]:
+    """Parse an index list from a Job's status, such as ``1,3-5``, into ranges."""
+    for part in filter(None, text.split(",")):
+        first, _, last = part.partition("-")
+        yield range(int(first), int(last or first) + 1)
+
+
+def _unfinished(completions: int, status: JsonObject, indexed_pods: Sequence[outlines.IndexedPod]) -> list[range]:
+    """Return a Job's unfinished completion indexes as ascending ranges, since there may be billions.
+
+    A Job that is scaled down forgets the indexes above its completions. If it grows again, they get new pods in
+    addition to the succeeded ones.
+    """
+    living = {indexed.index for indexed in indexed_pods if not (indexed.pod.gone or indexed.pod.deleting)}
+    succeeded = {indexed.index for indexed in indexed_pods if outlines.has_succeeded(indexed.pod)} - living
+    done = [range(index, index + 1) for index in succeeded if index is not None]
+    for field in ("completedIndexes", "failedIndexes"):
+        done += intervals(status.get(field) or "")
+    left, first = [], 0
+    for interval in sorted(done, key=lambda interval: interval.start):
+        left.append(range(first, min(interval.start, completions)))
+        first = max(first, interval.stop)
+    return [interval for interval in (*left, range(first, completions)) if interval]
+
+
+def _indices(left: Sequence[range], limit: int, indexed_pods: Sequence[outlines.IndexedPod]) -> list[int]:
+    """Return the indexes that should run now: those with a pod, then the lowest others up to `limit`, as in the Job controller.
+
+    Bound pods are included even beyond the limit, because the controller has not yet chosen which to delete.
+    """
+    starts = [interval.start for interval in left]
+    indices = (indexed.index for indexed in indexed_pods if indexed.index is not None and not indexed.pod.gone)
+    there = {index for index in indices if left and index in left[bisect.bisect(starts, index) - 1]}
+    stay = there & {indexed.index for indexed in indexed_pods if _stays(indexed.pod)}
+    others = (index for interval in left for index in interval if index not in there)
+    ordered = itertools.chain(stay, sorted(there - stay), others)
+    return sorted(itertools.islice(ordered, max(limit, len(stay))))
+
+
+def _stays(pod: pods.Pod) -> bool:
+    """Return whether a pod is bound and is neither finished nor terminating."""
+    return bool(pod.node) and not (pod.gone or pod.deleting)
+
+
+def _count(
+    spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], parallelism: int, completions: int, surplus: int
+) -> int:
+    """Return how many pods a non-indexed Job should run now. Bound pods beyond the limit count until they are deleted."""
+    succeeded = max(int(status.get("succeeded") or 0), sum(map(outlines.has_succeeded, members)))
+    if succeeded and spec.get("completions") is None:
+        return surplus + sum(not member.gone for member in members)  # a work queue that is nearly empty
+    wanted = parallelism if spec.get("completions") is None else min(parallelism, completions - succeeded)
+    return max(0, wanted, sum(map(_stays, members)))

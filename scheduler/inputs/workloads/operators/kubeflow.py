@@ -1,0 +1,143 @@
+"""Shared code for the jobs of Kubeflow's training and MPI operators: replica types, run policy and conditions."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import custom_workloads, interfaces, observed_gangs, outlines, watched_kinds
+from scheduler.inputs.workloads.groups import group_labels
+
+GROUP = "kubeflow.org"
+
+# Pod labels. The MPI operator does not set the replica type.
+JOB_NAME = "training.kubeflow.org/job-name"
+REPLICA_TYPE = "training.kubeflow.org/replica-type"
+REPLICA_INDEX = "training.kubeflow.org/replica-index"
+JOB_ROLE = "training.kubeflow.org/job-role"
+
+WORKER = "worker"
+
+FAILURE = watched_kinds.Failure(time_field="completionTime")
+
+
+class Kubeflow(interfaces.Operator):
+    """Registers the role labels and job kinds that all Kubeflow jobs have in common."""
+
+    task_labels = (REPLICA_TYPE, JOB_ROLE)
+    unwatched_jobs = {
+        **dict.fromkeys(
+            ("PyTorchJob", "TFJob", "JAXJob", "XGBoostJob", "PaddleJob"), interfaces.UnwatchedJob(keeps_pod_names=True)
+        ),
+        # Up to version 0.7, the MPI operator does not pass Kueue's annotations on to the launcher.
+        "MPIJob": interfaces.UnwatchedJob(keeps_pod_names=True, late_pod_set="launcher"),
+    }
+
+
+def spec_types(kind: str, replica_specs: str, others: str) -> Mapping[str, str]:
+    """Build the `WorkloadOperator.spec_types` schema of a Kubeflow job kind. `others` lists its extra spec fields."""
+    return {
+        f"{kind}Spec": f"{replica_specs}:KubeflowReplicas runPolicy {others}",
+        "KubeflowReplicas": "Launcher:KubeflowReplica Master:KubeflowReplica Worker:KubeflowReplica",
+        "KubeflowReplica": "replicas restartPolicy template:PodTemplate",
+    }
+
+
+class TrainingJob(custom_workloads.CustomWorkload):
+    """The base operator for Kubeflow jobs. Each replica type is a role, and only the workers can be elastic."""
+
+    replica_specs: str
+    """The field of the spec that has the replica types."""
+
+    restart_policy = "Never"
+    """The default ``restartPolicy`` of a replica type."""
+
+    grouping_keys = (JOB_NAME,)
+    retry_advice = "recreate it with restartPolicy: OnFailure, and without runPolicy.backoffLimit: 0"
+    failure_events = "FailedCreatePod or MPIJobFailed"
+
+    def role_of(self, pod: pods.Pod) -> str:
+        """Return the replica type of a pod, in lower case."""
+        return pod.labels.get(REPLICA_TYPE, "")
+
+    def index_of(self, pod: pods.Pod) -> int | None:
+        """Return the index of a pod within its replica type."""
+        return outlines.index(pod, REPLICA_INDEX)
+
+    def least_workers(self, spec: JsonObject, where: str, workers: int, others: int) -> int:
+        """Return the minimum number of workers, given that the job has `others` non-worker pods.
+
+        ``minAvailable`` counts all pods. Users also set it to the number of workers, meaning that all of them are
+        required.
+        """
+        policy = (spec.get("runPolicy") or {}).get("schedulingPolicy") or {}
+        least = outlines.amount(policy.get("minAvailable"), 0, where, "spec.runPolicy.schedulingPolicy.minAvailable")
+        return least - others if 0 < least < workers else workers
+
+    def survives_eviction(self, item: JsonObject) -> bool:
+        """Return whether no replica type has ``restartPolicy: Never``. The operator treats an evicted pod as failed."""
+        policies = (each.get("restartPolicy") or self.restart_policy for each in self._replica_types(item).values())
+        return "Never" not in policies
+
+    def has_deadline(self, item: JsonObject) -> bool:
+        return bool(((item.get("spec") or {}).get("runPolicy") or {}).get("activeDeadlineSeconds"))
+
+    def fails_by_eviction(
+        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
+    ) -> bool:
+        """Return whether a bound pod may not fail. The operator keeps no count of the pods that it has recreated."""
+        item = self.described(identity, objects)
+        types, limit = self._replica_types(item), ((item.get("spec") or {}).get("runPolicy") or {}).get("backoffLimit")
+        roles = {self.role_of(pod) for pod in evicted if pod.node} & types.keys()
+        return any(limit == 0 or (types[role].get("restartPolicy") or self.restart_policy) == "Never" for role in roles)
+
+    def outline(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    ) -> tuple[outlines.GangOutline, ...]:
+        [whole] = super().outline(identity, members, objects)
+        return (replace(whole, movable=self.survives_eviction(whole.item)),)
+
+    def templates(self, item: JsonObject) -> Iterator[JsonObject]:
+        return (replicas.get("template") or {} for replicas in self._replica_types(item).values())
+
+    def _replica_types(self, item: JsonObject) -> dict[str, JsonObject]:
+        """Return the replica specs by lower-cased type, leaders first. The operators match type names case-insensitively."""
+        written = (item.get("spec") or {}).get(self.replica_specs) or {}
+        ordered = sorted(written, key=lambda name: (not group_labels.LEADING.search(name.lower()), name.lower()))
+        return {name.lower(): written[name] or {} for name in ordered}
+
+    def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterator[outlines.RoleOutline]:
+        by_role = defaultdict(list)
+        for pod in members:
+            by_role[self.role_of(pod)].append(outlines.IndexedPod(self.index_of(pod), pod))
+        parts = [
+            _part(role, f"{where}, replica type {role}", replicas, by_role[role])
+            for role, replicas in self._replica_types(item).items()
+        ]
+        for part in parts:
+            others = sum(each.full for each in parts) - part.full
+            least = max(1, self.least_workers(item["spec"], where, part.full, others))
+            yield replace(part, least=least) if part.role == WORKER and least < len(part.slots) else part
+
+    def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+        return bool(((self.described(identity, objects).get("spec") or {}).get("runPolicy") or {}).get("suspend"))
+
+    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
+        conditions = (item.get("status") or {}).get("conditions") or ()
+        ended = any(each.get("type") in ("Succeeded", "Failed") and each.get("status") == "True" for each in conditions)
+        return f"{identity.where} has ended" if ended else ""
+
+
+def _part(
+    role: str, where: str, replicas: JsonObject, indexed_pods: Sequence[outlines.IndexedPod]
+) -> outlines.RoleOutline:
+    """Build the role of a replica type, omitting the indexes of succeeded pods, which are never recreated."""
+    count = outlines.amount(replicas.get("replicas"), 1, where, "replicas")
+    done = {indexed.index for indexed in indexed_pods if outlines.has_succeeded(indexed.pod)}
+    done -= {indexed.index for indexed in indexed_pods if not indexed.pod.gone}
+    slots = tuple(index for index in range(count) if index not in done)
+    template = replicas.get("template") or {}
+    return outlines.RoleOutline(
+        role, where, slots, tuple(indexed_pods), full=count, numbers=slots, span=count, template=template
+    )

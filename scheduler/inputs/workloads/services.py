@@ -1,0 +1,158 @@
+"""What a service is: a workload whose replicas run until it is scaled down, across all its revisions.
+
+A pod's labels and owner say which replica of which service it is part of. `cluster.indexes.service_index` collects the
+pods, and everything else reads `Service` from there.
+"""
+
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+from scheduler.core.model import annotations, names
+from scheduler.core.model.gangs import ServiceName
+from scheduler.inputs.objects import pods, service_specs
+from scheduler.inputs.workloads import interfaces, operators, outlines, well_known
+
+DEPLOYMENT, REPLICA_SET, STATEFUL_SET, WARM_POOL = "Deployment", "ReplicaSet", "StatefulSet", "SandboxWarmPool"
+
+STORES = {"deployments": DEPLOYMENT, "statefulsets": STATEFUL_SET, "sandboxwarmpools": WARM_POOL}
+"""The mirror's stores of `ServiceSpec`, with their kinds. Operators that have `serves` add their own."""
+
+REVISION_LABELS = {well_known.TEMPLATE_HASH: DEPLOYMENT, "rollouts-pod-template-hash": "Rollout"}
+"""The labels whose value a Deployment or an Argo Rollout appends to its name, to name a ReplicaSet."""
+
+RANDOM_LENGTH, PREFIX_LENGTH = 5, 57
+"""A sandbox is named after its pool: at most `PREFIX_LENGTH` characters of that name, one more, and a random suffix."""
+
+
+NODE_OWNERS = ("DaemonSet", "Node")
+"""The controllers whose pods belong to one node, and so are no replicas of each other."""
+
+OF_JOBS = (names.EXPECTED_S, names.RESUMABLE)
+"""The annotations with which pods that restart for ever show that their work ends."""
+
+
+def named(namespace: str, kind: str, name: str) -> ServiceName:
+    """Return the name of the service that an API object defines."""
+    return ServiceName(namespace, kind, name[:PREFIX_LENGTH] if kind == WARM_POOL else name)
+
+
+def serves(pod: pods.Pod, objects: outlines.Objects = outlines.NOTHING) -> bool:
+    """Return whether a pod runs until it is scaled down, as a replica or as a part of a larger gang."""
+    if (stated := declared(pod)) is not None:
+        return stated
+    operator = operators.registry().workloads.get(pod.owner.kind)
+    if operator is not None and operator.has_no_end(pod, objects):
+        owner = objects.get(pod.owner.kind, pod.namespace, pod.owner.name)
+        return not _expects_an_end({**outlines.annotations(owner or {}), **pod.annotations})
+    return membership(pod) is not None
+
+
+def is_of_job(pod: pods.Pod, objects: outlines.Objects) -> bool:
+    """Return whether a pod's owner is a known job that ends, whatever the pod declares."""
+    operator = operators.registry().workloads.get(pod.owner.kind)
+    return pod.owner.kind in operators.registry().job_kinds and not (operator and operator.has_no_end(pod, objects))
+
+
+def membership(pod: pods.Pod) -> interfaces.Membership | None:
+    """Return the service and the replica that a pod is part of, or None if it belongs to no service."""
+    if declared(pod) is False:
+        return None
+    for operator in operators.registry().serving:
+        if own := operator.membership(pod):
+            return own
+    kind, name, revision = pod.owner.kind, pod.owner.name, ""
+    if kind == REPLICA_SET:
+        label = next((key for key in REVISION_LABELS if name.endswith(f"-{pod.labels.get(key, '')}")), None)
+        if label is not None:
+            kind, revision = REVISION_LABELS[label], pod.labels.get(label, "")
+            name = name.removesuffix(f"-{revision}")
+    elif kind == well_known.SANDBOX and well_known.SANDBOX_POOL in pod.labels:
+        kind, name = WARM_POOL, name[: -RANDOM_LENGTH - 1]
+    # The pods of a what-if name their service itself as their owner.
+    elif kind not in STORES.values() and not _is_replica_of_owner(pod):
+        return None
+    revision = revision or pod.labels.get("controller-revision-hash", "")
+    return interfaces.Membership(named(pod.namespace, kind, name), pod.name, revision)
+
+
+def declared(pod: pods.Pod) -> bool | None:
+    """Return whether a pod's annotation makes it a service or a job, or None if it has none."""
+    return annotations.WORKLOAD_TYPES.get(pod.annotations.get(names.WORKLOAD_TYPE, ""))
+
+
+def _is_replica_of_owner(pod: pods.Pod) -> bool:
+    """Return whether the controller of a pod, which no operator describes, keeps it running for ever."""
+    if not pod.owner.kind or pod.owner.kind in NODE_OWNERS or pod.owner.kind in operators.registry().job_kinds:
+        return False
+    return declared(pod) or (pod.restarts and not _expects_an_end(pod.annotations))
+
+
+def _expects_an_end(notes: Mapping[str, str]) -> bool:
+    return any(notes.get(key, "false") != "false" for key in OF_JOBS)
+
+
+def is_leaving(pod: pods.Pod) -> bool:
+    return pod.deleting or pod.finished
+
+
+@dataclass(frozen=True, slots=True)
+class Replica:
+    """The pods with devices of one replica that are not terminating. There is at least one."""
+
+    name: str
+    revision: str
+    members: tuple[pods.Pod, ...]
+
+    @property
+    def ready(self) -> bool:
+        return all(pod.node and pod.ready for pod in self.members)
+
+    def is_placed(self, planned: Container[str]) -> bool:
+        """Return whether the replica has devices. `planned` has the UIDs of the pods in Muster's plans."""
+        return any(pod.place or pod.uid in planned for pod in self.members)
+
+
+@dataclass(frozen=True)
+class Service:
+    """A service with the replicas that it wants and has, whoever placed them.
+
+    `spec` is None if Muster does not watch its kind, or its object is gone. `terminating` has the pods that are being
+    deleted and still use devices.
+    """
+
+    name: ServiceName
+    spec: service_specs.ServiceSpec | None
+    replicas: Sequence[Replica]
+    terminating: Sequence[pods.Pod]
+
+    @cached_property
+    def revision(self) -> str:
+        """The revision that a rollout or a rollback is heading for: that of the newest replica, preferably an unbound one."""
+        ranked = (
+            (not each.members[0].node, each.members[0].created, not each.ready, each.revision) for each in self.replicas
+        )
+        return max(ranked, default=("",))[-1]
+
+    def placed(self, planned: Container[str]) -> list[Replica]:
+        return [each for each in self.replicas if each.is_placed(planned)]
+
+    def waiting(self, planned: Container[str]) -> list[Replica]:
+        return [each for each in self.replicas if not each.is_placed(planned)]
+
+    def lacking(self, planned: Container[str]) -> int:
+        """Return for how many more replicas the service needs devices now, including the surge of a rollout."""
+        if self.spec is None:
+            return 0
+        placed = self.placed(planned)
+        outdated = sum(each.revision != self.revision for each in placed)
+        return max(0, self.spec.wanted + min(self.spec.surge, outdated) - len(placed))
+
+    def is_rollout_blocked(self, planned: Container[str]) -> bool:
+        """Return whether updated replicas wait while older ones run, and none starts that could change this."""
+        placed = self.placed(planned)
+        updated = [each for each in placed if each.revision == self.revision]
+        exempt = self.spec.exempt if self.spec else 0
+        if len(placed) - len(updated) <= exempt or not all(each.ready for each in updated):
+            return False
+        return any(each.revision == self.revision for each in self.waiting(planned))

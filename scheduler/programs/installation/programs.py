@@ -1,0 +1,56 @@
+"""Console script entry points. If a dependency is missing, each names the pip extra to install."""
+
+from __future__ import annotations
+
+import importlib
+import io
+import sys
+
+OWN = ("scheduler", "dra_driver", "simulator", "muster_gateway")
+
+
+def simulator() -> int | None:
+    """Run ``muster-sim``."""
+    return _run("muster-sim", "simulator.cli", "sim")
+
+
+def driver() -> int | None:
+    """Run ``muster-dra-driver``."""
+    return _run("muster-dra-driver", "dra_driver.cli", "driver")
+
+
+def service() -> int | None:
+    """Run ``muster-scheduler``."""
+    return _run("muster-scheduler", "scheduler.programs.service.cli", "scheduler")
+
+
+def gateway() -> int | None:
+    """Run ``muster-gateway``."""
+    return _run("muster-gateway", "muster_gateway.cli", "gateway")
+
+
+def plugin() -> int | None:
+    """Run ``kubectl-muster``."""
+    return _run("kubectl-muster", "scheduler.kubectl.cli", "kubectl")
+
+
+def completion() -> int | None:
+    """Run ``kubectl_complete-muster``."""
+    return _run("kubectl_complete-muster", "scheduler.kubectl.completion", "kubectl")
+
+
+def _run(program: str, module: str, extra: str) -> int | None:
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(encoding="utf-8")  # like kubectl, regardless of the locale
+    try:  # covers `main` too, because commands import lazily
+        result: int | None = importlib.import_module(module).main()
+    except ModuleNotFoundError as error:
+        if error.name is None or error.name.partition(".")[0] in OWN:
+            raise
+        print(
+            f"{program}: the package {error.name.partition('.')[0]} is not installed; "
+            f"in a clone of Muster, run: pip install '.[{extra}]', or pipx install --force '.[{extra}]'",
+            file=sys.stderr,
+        )
+        return 3
+    return result

@@ -1,0 +1,125 @@
+"""The running observer: the mirror, a loop that updates and commits the record, and two servers.
+
+The record has the names of jobs, tenants and nodes. Checking a reader's token would be a write (a TokenReview), so the
+record is served on the loopback address only: the API server authorises and encrypts the port-forward that reaches it.
+"""
+
+import asyncio
+import io
+import itertools
+import time
+import zipfile
+from pathlib import Path
+
+import structlog
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import PlainTextResponse, Response
+from starlette.routing import Route
+
+from scheduler.common import files, tasks
+from scheduler.common.apiserver import client
+from scheduler.common.http import listeners
+from scheduler.core.model import plugin_resources
+from scheduler.inputs.cluster import fleet
+from scheduler.programs.installation import observer_findings
+from scheduler.programs.observer import permissions, record_folder, recorder, records
+from scheduler.programs.observer.observer_config import Config
+
+UPDATE_S = 1.0
+UPDATES_PER_COMMIT = 10
+
+log = structlog.get_logger()
+
+
+class Observer:
+    """The process of observe mode, which records the cluster's GPU jobs and nodes, and serves that history and probes."""
+
+    def __init__(self, config: Config, api: client.Client, record: record_folder.RecordFolder) -> None:
+        plugin_resources.configure(config.extra_accelerators)
+        drivers = tuple(dict.fromkeys((*fleet.Options().drivers, *_names(config.extra_drivers))))
+        options = fleet.Options(level_labels=_names(config.level_labels), drivers=drivers)
+        self._config, self._api = config, api
+        self._recorder = recorder.Recorder(api, record, options, config.settings)
+        self._store = self._recorder.cache.store
+        self._readers: asyncio.Queue[asyncio.Future[records.Files]] = asyncio.Queue()
+        self._recording = False
+
+    async def run(self) -> None:
+        """Record and serve until cancelled."""
+        probes = [Route("/healthz", lambda _: PlainTextResponse("ok")), Route("/readyz", self._ready)]
+        record = [Route(observer_findings.RECORD_PATH, self._record)]
+        servers = [
+            listeners.new(Starlette(routes=probes), self._config.host, self._config.health_port),
+            listeners.new(Starlette(routes=record), "127.0.0.1", self._config.record_port),
+        ]
+        await permissions.check(self._api, self._store.kinds)
+        async with asyncio.TaskGroup() as group:
+            serving = [group.create_task(server.serve(), name="server") for server in servers]
+            group.create_task(self._store.run(), name="mirror")
+            try:
+                await self._store.wait_synced(self._config.sync_s)
+                await self._follow()
+            finally:
+                for server in servers:
+                    server.should_exit = True
+                await asyncio.gather(*serving, return_exceptions=True)
+
+    async def _follow(self) -> None:
+        """Periodically update and persist the cluster's job history, and serve pending download requests, until cancelled.
+
+        Downloads go through this loop so that a failed write always terminates the process.
+        """
+        log.info("recording", folder=self._config.folder, continued=bool(self._recorder.record.state.observed))
+        for turn in itertools.count():
+            self._update()
+            if turn % UPDATES_PER_COMMIT == 0 or not self._readers.empty():
+                self._recorder.commit()
+            while not self._readers.empty():
+                if not (reader := self._readers.get_nowait()).done():
+                    reader.set_result(self._recorder.record.export())
+            try:
+                await asyncio.sleep(UPDATE_S)
+            except asyncio.CancelledError:
+                self._update()
+                self._recorder.commit()
+                raise
+
+    def _update(self) -> None:
+        self._recording = self._store.trouble.keys().isdisjoint(("pods", "nodes"))
+        if self._recording:
+            self._recorder.update(int(time.time()))
+
+    async def _ready(self, _: Request) -> Response:
+        return PlainTextResponse("ok") if self._recording else PlainTextResponse("pods or nodes are not watched", 503)
+
+    async def _record(self, _: Request) -> Response:
+        if not self._store.synced:
+            return PlainTextResponse("the observer is still listing the cluster; try again in a minute", 503)
+        reader: asyncio.Future[records.Files] = asyncio.get_running_loop().create_future()
+        self._readers.put_nowait(reader)
+        return Response(await asyncio.to_thread(_zipped, await reader), media_type="application/zip")
+
+
+def _zipped(record: records.Files) -> bytes:
+    data = io.BytesIO()
+    with zipfile.ZipFile(data, "w", zipfile.ZIP_DEFLATED, compresslevel=1) as archive:
+        for name, content in record.items():
+            archive.writestr(name, content)
+    return data.getvalue()
+
+
+async def main(config: Config) -> None:
+    """Lock the output directory, and record the cluster's GPU jobs and nodes there until SIGTERM or SIGINT."""
+    folder = Path(config.folder)
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    log.info("locking the record", folder=config.folder)  # a terminating pod may still hold the lock
+    with files.locked(folder / ".lock"):
+        record = record_folder.RecordFolder(folder, config.record_mib << 20)
+        kubeconfig = Path(config.kubeconfig) if config.kubeconfig else None
+        async with await client.Client.connect(kubeconfig, user_agent="muster-observer") as api:
+            await tasks.run_until_stopped(Observer(config, api, record).run())
+
+
+def _names(setting: str) -> tuple[str, ...]:
+    return tuple(name.strip() for name in setting.split(",") if name.strip())

@@ -1,0 +1,61 @@
+"""The batch of gangs that the loop is reconciling. A batch may take several turns, and ends before the next one begins.
+
+Usually each gang may start as soon as it is queued. But after an outage or a stop, the gangs that have been waiting are a
+backlog. The decision machine then starts none of them until all are queued, so its own order decides among them.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from scheduler.core.gang import events
+from scheduler.inputs.workloads.observed_gangs import Identity
+
+
+class Served(NamedTuple):
+    """A gang of a backlog that has had its turn in the queue. Its pods have yet to show the result."""
+
+    identity: Identity
+
+
+Item = Identity | Served | events.BacklogBegan | events.BacklogServed | events.QueueAged
+
+
+@dataclass(slots=True, eq=False)
+class Intake:
+    """The rest of the current batch.
+
+    Attributes
+    ----------
+    done : Event
+        Set at the end of a new leader's first batch.
+    """
+
+    done: asyncio.Event = field(default_factory=asyncio.Event)
+    batch: deque[Item] = field(default_factory=deque, init=False)
+
+    @property
+    def postponed(self) -> list[Identity]:
+        """Return the gangs that are postponed to later turns."""
+        return [each for each in self.batch if isinstance(each, Identity)]
+
+    def add(self, gangs: Iterable[Identity]) -> None:
+        """Add gangs that are to be reconciled in this order."""
+        self.batch.extend(gangs)
+
+    def add_backlog(self, gangs: Sequence[Identity]) -> None:
+        """Add waiting gangs of which none may start before all are queued."""
+        # Nodes are reserved for a starving gang only in the scheduling pass after its refusal.
+        self.batch.extend((events.BacklogBegan(), *gangs, events.BacklogServed(), events.QueueAged()))
+        self.batch.extend(map(Served, gangs))
+
+    def take(self, has_time: Callable[[], bool]) -> Iterator[Item]:
+        """Yield the next item of the batch, and more while the turn has time."""
+        while self.batch:
+            yield self.batch.popleft()
+            if not has_time():
+                break
+        if not self.batch:
+            self.done.set()

@@ -1,0 +1,44 @@
+"""Gauges for the cost of reservations, and for the gangs that get none."""
+
+import heapq
+from collections.abc import Iterator
+
+from prometheus_client import metrics_core
+
+from scheduler.core.gang import state_views
+from scheduler.core.gang.parts import queues, reserved_capacity
+from scheduler.core.gang.reservations import endless_gangs, idle_budget
+from scheduler.core.model import reasons
+from scheduler.programs.service.metrics import gauges
+
+GANGS = 20
+"""The maximum number of blocked gangs that get a series."""
+
+
+def families(machine: state_views.StateView, now: float) -> Iterator[metrics_core.Metric]:
+    yield metrics_core.GaugeMetricFamily(
+        "muster_reservation_debt_gpu_seconds",
+        "GPU time that reservations for long-waiting gangs have left idle beyond --reservation-idle-percent. No new "
+        "reservation begins on those nodes until it is 0.",
+        idle_budget.debt_gpu_s(machine, now),
+    )
+    yield gauges.gauge(
+        "muster_blocked_gang",
+        "1 for a waiting gang that gets no reservation, because it needs the capacity of workloads that are not "
+        f"expected to end (the blockers). Identical gangs share one sample, and there are at most {GANGS} samples.",
+        ("tenant", "gang", "blockers"),
+        _blocked(machine),
+    )
+
+
+def _blocked(machine: state_views.StateView) -> Iterator[tuple[str, str, str, int]]:
+    """Check the gangs that a scheduling pass has found blocked, and then the oldest. All of them would take too long."""
+    endless = endless_gangs.EndlessGangs(machine)
+    heads = filter(None, (endless_gangs.first_active(machine, shape) for shape in machine.queue.shapes.values()))
+
+    def order(entry: queues.Waiting) -> tuple[bool, float]:
+        return not (entry.shape.outlook and entry.shape.outlook.blockers), entry.first_deadline
+
+    for entry in heapq.nsmallest(GANGS, heads, key=order):
+        if blockers := endless.blockers_of_reservation(entry):
+            yield entry.gang.tenant, entry.gang.name, reasons.some(blockers, reserved_capacity.NAMED), 1

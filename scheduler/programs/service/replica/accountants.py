@@ -1,0 +1,214 @@
+"""Keeps the leader's account of GPU-hours, outside the turns of the control loop, and saves it for the next leader."""
+
+import asyncio
+import contextlib
+from collections.abc import Container, Mapping, Sequence
+
+import structlog
+
+from scheduler.common.apiserver import paths
+from scheduler.controller.writer import fenced_client, observers
+from scheduler.core.accounting import accounts, gpu_meters
+from scheduler.core.gang import effects, events
+from scheduler.core.gang.parts import holdings
+from scheduler.core.model import gangs
+from scheduler.inputs.cluster import mirror
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import identities, observed_gangs, services
+from scheduler.programs.service.loop import control_loop
+from scheduler.programs.service.replica import run_time_records, usage_records
+
+READ_S = 0.5
+"""Changes are collected for this long. Starts and ends are delayed alike."""
+
+TERMINATING_S = 10.0
+"""How often the nodes with terminating pods are read, because no event reports that such a pod is stuck."""
+
+SAVE_S, QUIET_SAVE_S = 60.0, 600.0
+"""The shortest interval between writes, and the interval while no rate changes."""
+
+LAST_SAVE_S = 2.0
+"""How long the write at the end of a term may delay the release of the Lease."""
+
+EVICTED_BY_KUBERNETES = frozenset({"EvictionByEvictionAPI", "PreemptionByScheduler"})
+"""The reasons of the condition `DisruptionTarget` that are no failures."""
+
+log = structlog.get_logger()
+
+
+class LivePods(gpu_meters.Pods):
+    """Answers the meter's questions from the cache. `terminating` collects the nodes whose pods may get stuck."""
+
+    def __init__(self, loop: control_loop.ControlLoop) -> None:
+        self._loop = loop
+        self.terminating: set[str] = set()
+
+    def running(self, holding: holdings.Holding) -> Container[int]:
+        cache, gang = self._loop.cache, self._loop.tracked.get(holding.gang.name)
+        ranked = enumerate(gang.ranked if gang else ())
+        return {rank for rank, uid in ranked if uid in cache.plans.holders and self._works(cache.pod_of(uid))}
+
+    def idle_gpus(self, holding: holdings.Holding) -> Mapping[int, int]:
+        idle, gang = self._loop.gpu_metrics.idle_gpus, self._loop.tracked.get(holding.gang.name)
+        return {rank: idle[uid] for rank, uid in enumerate(gang.ranked if gang and idle else ()) if uid in idle}
+
+    def has_worked(self, name: str) -> bool:
+        return name not in self._loop.gpu_metrics.never_worked
+
+    def workload(self, gang: gangs.Gang) -> str:
+        tracked = self._loop.tracked.get(gang.name)
+        pod = next(iter(tracked.pods), tracked.last_pod) if tracked else None
+        return _workload(pod, tracked.workload.identity) if tracked and pod else super().workload(gang)
+
+    def owner(self, holder: str) -> tuple[str, str] | None:
+        cache, users = self._loop.cache, self._loop.foreign.consumers(holder)
+        if users is None:
+            return None
+        pod = next(filter(None, map(cache.pod_of, sorted(users))), None)
+        if pod is None:
+            return super().owner(holder)
+        if self._is_stuck(pod):
+            return None
+        return self._loop.view.tenant_of(pod), _workload(pod, cache.gangs.gang_of((pod.namespace, pod.name)))
+
+    def _works(self, pod: pods.Pod | None) -> bool:
+        return pod is not None and _runs(pod) and not self._is_stuck(pod)
+
+    def _is_stuck(self, pod: pods.Pod) -> bool:
+        """Return whether a deleted pod only still exists because its node does not end it."""
+        if not pod.deleting:
+            return False
+        self.terminating.add(pod.node)
+        node = self._loop.cache.live.node(pod.node)
+        return bool((node and not node.ready) or self._loop.core.overdue.any_of([pod]))
+
+
+class Accountant(observers.Listener):
+    """Fills `ControlLoop.account` for one term."""
+
+    def __init__(self, api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:
+        self._api, self._loop = api, loop
+        self._path = paths.of("v1", "configmaps", namespace, usage_records.NAME)
+        self._stale, self._unsaved = asyncio.Event(), asyncio.Event()
+        self._began, self._inherited = loop.clock(), False
+        loop.account = accounts.Account(loop.core.epoch_s + self._began, loop.core.epoch_s + self._began)
+        self._pods = LivePods(loop)
+        self.meter = gpu_meters.Meter(loop.machine, loop.account, self._pods, loop.core.epoch_s)
+        loop.executor.observer.listeners += (self,)
+        loop.cache.listen(self._changed)
+
+    def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
+        self.meter.decided(event, follows, self._loop.machine.now)
+        self._stale.set()
+
+    def touch(self, node: str) -> None:
+        """Have a node read again soon."""
+        self.meter.touch(node)
+        self._stale.set()
+
+    async def run(self) -> None:
+        """Count and save until cancelled, and then save once more."""
+        try:
+            await self._count()
+        except asyncio.CancelledError:
+            await self._save_last()
+            raise
+        finally:
+            self._began = self._loop.clock()  # for a restart after an exception
+
+    async def _count(self) -> None:
+        await asyncio.sleep(READ_S)  # a new leader writes its first plans before every node is read
+        self.meter.update(self._began)
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._save(dict(self.meter.account.rates)), name="usage record")
+            while True:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(TERMINATING_S if self._pods.terminating else None):
+                        await self._stale.wait()
+                await asyncio.sleep(READ_S)
+                self._stale.clear()
+                while self._pods.terminating:
+                    self.meter.touch(self._pods.terminating.pop())
+                if self.meter.update(self._loop.clock()):
+                    self._unsaved.set()
+
+    def _changed(self, change: mirror.Change) -> None:
+        before, after = change.before, change.after
+        pod = after or before
+        if not isinstance(pod, pods.Pod) or not (pod.node and pod.has_devices):
+            return
+        if _runs(before) != _runs(after) or pod.deleting:
+            self.touch(pod.node)
+        if before is None or after is None or not _runs(before) or _loss(before):
+            return
+        if cause := accounts.State.LOST_TO_FAILURES if after.crashes > before.crashes else _loss(after):
+            self.meter.lose_pod(self._loop.cache.plans.holders.get(pod.uid, ""), cause, self._loop.clock())
+
+    async def _save(self, first_rates: accounts.Rates) -> None:
+        """Write the record regularly, but never before the previous leader's has been read."""
+        account = self.meter.account
+        while True:
+            self._unsaved.clear()
+            account.advance(self.meter.epoch_s + self._loop.clock())
+            try:
+                if self._inherited:
+                    await self._write()
+                else:
+                    await self._inherit(first_rates)
+                    self._inherited = True
+                    self._unsaved.set()
+                self._loop.account_problem = ""
+            except run_time_records.UNANSWERED as error:
+                if not self._loop.account_problem:
+                    log.warning("GPU-hours are not saved", configmap=usage_records.NAME, problem=str(error))
+                    self._unsaved.set()
+                verb = "written" if self._inherited else "read"
+                self._loop.account_problem = f"ConfigMap {usage_records.NAME} can't be {verb}; see the scheduler's log"
+                account.compact(accounts.MAX_ENTRIES)
+            await asyncio.sleep(SAVE_S)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(QUIET_SAVE_S - SAVE_S):
+                    await self._unsaved.wait()
+
+    async def _save_last(self) -> None:
+        if not (self._inherited and self._api.leads()):
+            return
+        self.meter.account.advance(self.meter.epoch_s + self._loop.clock())
+        try:
+            async with asyncio.timeout(LAST_SAVE_S):
+                await self._write()
+        except run_time_records.UNANSWERED as error:
+            log.warning("GPU-hours are not saved", configmap=usage_records.NAME, problem=fenced_client.in_words(error))
+
+    async def _write(self) -> None:
+        await self._api.patch(self._path, {"data": {usage_records.KEY: usage_records.encode(self.meter.account)}})
+
+    async def _inherit(self, first_rates: accounts.Rates) -> None:
+        data = (await self._api.get(self._path)).get("data") or {}
+        try:
+            if text := data.get(usage_records.KEY):
+                self.meter.account.inherit(usage_records.decode(text), first_rates, SAVE_S)
+        except usage_records.UNREADABLE as error:
+            log.warning("GPU-hours are counted from scratch", configmap=usage_records.NAME, problem=str(error))
+
+
+def _workload(pod: pods.Pod, gang: observed_gangs.Identity | None) -> str:
+    """Return one name for all pods of a service, of a workload with stages, or of a controller of standalone pods."""
+    if own := services.membership(pod):
+        return own.service.key
+    if gang and not (gang.kind == identities.STANDALONE and pod.owner.kind):
+        return identities.base(gang).key
+    return f"{pod.namespace}/{(pod.owner.kind or identities.STANDALONE).lower()}-{pod.owner.name or pod.name}"
+
+
+def _runs(pod: pods.Pod | None) -> bool:
+    return pod is not None and bool(pod.node) and not pod.finished
+
+
+def _loss(pod: pods.Pod) -> accounts.State | None:
+    """Return why a pod's work is lost, unless Muster has evicted it. A pod that its user deletes may also end as Failed."""
+    if pod.evicted:
+        return None
+    if pod.disrupted in EVICTED_BY_KUBERNETES:
+        return accounts.State.LOST_TO_EVICTIONS
+    return accounts.State.LOST_TO_FAILURES if pod.disrupted or (pod.phase == "Failed" and not pod.deleting) else None

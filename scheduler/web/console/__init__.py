@@ -1,1 +1,0 @@
-"""The web console: static pages that query the explain API."""

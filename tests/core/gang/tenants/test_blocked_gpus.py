@@ -1,0 +1,189 @@
+"""A quota is charged for the GPUs that a pod blocks with its CPU and memory."""
+
+import itertools
+import random
+from dataclasses import replace
+
+import pytest
+
+from scheduler.core.forecast import capacities
+from scheduler.core.gang import decision_machine, effects, events, queue_config
+from scheduler.core.gang.tenants import blocked_gpus, quotas
+from scheduler.core.model import devices, gangs, node_constraints, requests
+from scheduler.core.model.machine_models import gpu_models
+from scheduler.record import journals, ledger, logs, replays
+from tests.core.gang.tenants.teams import B200, L40S, quota, tenant
+from tests.core.placement import fleets
+
+GIB = 1024
+TAINT = "large", "", "NoSchedule"
+
+
+def node(name, gpus=8, gib=2048, cpus=192, model=B200, **more):
+    return replace(fleets.machine(name, gpus, cpus, model=gpu_models.named(model)), memory_mib=gib * GIB, **more)
+
+
+def fleet(*nodes):
+    return fleets.fleet({each.name: ("block", "rack") for each in nodes}, {each.name: each for each in nodes})
+
+
+def pod(gpus=1, gib=1, cpus=1, **more):
+    return requests.PodRequest(cpus * 1000, gib * GIB, gpus, **more)
+
+
+def cost(request, *nodes):
+    return quotas.gpu_milli(blocked_gpus.charged(gangs.single("a", request), fleet(*nodes)))
+
+
+FOUR = tuple(node(f"n{number}") for number in range(4))
+
+
+def machine_of(nodes=FOUR, charges=True, borrow=None):
+    teams = tenant("genomics", quota(16, borrow=borrow)), tenant("vision", quota(16))
+    config = queue_config.QueueConfig("quick", preempt=True, tenants=teams, charge_blocked_gpus=charges)
+    return decision_machine.Machine(fleets.compiled(fleet(*nodes)), config)
+
+
+def submit(machine, team, count, request, now=0.0):
+    for number in range(count):
+        machine.handle(events.GangSubmitted(gangs.single(f"{team}-{number}", request, tenant=team)), now + number)
+
+
+def gpus_of(machine, team):
+    return sum(each.gang.gpus for each in machine.held.of_tenant(team))
+
+
+@pytest.mark.parametrize(
+    ("request_", "milli"),
+    [
+        (pod(gib=256, cpus=24), 1000),
+        (pod(8, gib=2048, cpus=192), 8000),
+        (pod(gib=257), 1142),  # Seven fill a node.
+        (pod(gib=300), 1333),
+        (pod(cpus=32), 1333),
+        (pod(gib=500, cpus=32), 2000),
+        (pod(4, gib=1100), 8000),
+        (pod(3, gib=800), 3125),  # Two fit on a node, as they would with less memory.
+        (pod(5, gib=2048), 8000),
+        (pod(gib=64, gpu_milli=250), 250),
+        (pod(gib=256, gpu_milli=250), 1000),
+        (pod(gib=36, mig="1g.23gb"), 142),
+        (pod(gib=128, mig="1g.23gb"), 500),
+        (pod(0, gib=1000), 0),
+        (pod(gib=4096), 1000),  # It is rejected for its size.
+        (pod(alternatives=(pod(gib=512),)), 2000),
+    ],
+)
+def test_a_pod_costs_what_it_blocks_and_nothing_extra_within_its_share(request_, milli):
+    assert cost(request_, *FOUR) == milli
+
+
+def test_the_most_generous_node_on_which_a_pod_could_run_decides():
+    large = node("large", gib=4096, model=L40S, labels=(("pool", "large"),))
+    elsewhere = node_constraints.NodeConstraints((node_constraints.Requirement("pool", "DoesNotExist"),))
+    tolerant = node_constraints.NodeConstraints(tolerations=node_constraints.ANYTHING)
+    assert cost(pod(gib=512), *FOUR, large) == 1000
+    assert cost(pod(gib=512, gpu_models=(B200,)), *FOUR, large) == 2000
+    assert cost(pod(gib=512, nodes=elsewhere), *FOUR, large) == 2000
+    assert cost(pod(gib=512), *FOUR, replace(large, taints=(TAINT,))) == 2000
+    assert cost(pod(gib=512, nodes=tolerant), *FOUR, replace(large, taints=(TAINT,))) == 1000
+    assert cost(pod(gib=512), replace(FOUR[0], taints=(TAINT,))) == 2000
+    assert cost(pod(gib=512), *FOUR, node("without-gpus", 0, gib=8192)) == 2000
+    assert cost(pod(2, gib=1024), *FOUR, node("one-gpu", 1, gib=2048)) == 4000
+    assert cost(pod(gib=512, cpus=48), *FOUR, node("memory", gib=4096), node("cpus", cpus=384)) == 2000
+
+
+def test_constraints_that_a_running_pod_no_longer_shows_do_not_change_its_cost():
+    large = node("large", gib=4096, labels=(("pool", "large"),))
+    of_volume = node_constraints.Requirement("pool", "DoesNotExist", volume=True)
+    for nodes in ({"selector": (of_volume,)}, {"terms": ((of_volume,),)}, {"closed": ("large",)}):
+        assert cost(pod(gib=512, nodes=node_constraints.NodeConstraints(**nodes)), *FOUR, large) == 1000
+
+
+def test_time_slices_of_a_device_plugin_have_their_own_share():
+    kind = "nvidia.com/gpu.shared"
+    slices = tuple(devices.Accelerator(index, kind, B200) for index in range(32))
+    nodes = *FOUR, node("sliced", 0, accelerators=slices)
+    assert [cost(pod(0, gib=gib, accelerators=((kind, 1),)), *nodes) for gib in (64, 128)] == [1000, 2000]
+
+
+def test_the_workers_of_a_leader_are_charged_before_they_exist():
+    leader = gangs.Role("leader", 1, pod(), followers=gangs.Followers("rack", 2, pod(gib=512)))
+    assert quotas.least_milli(blocked_gpus.charged(gangs.Gang("a", (leader,), serves=True), fleet(*FOUR))) == 5000
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("borrow", [None, 0])
+@pytest.mark.parametrize(
+    ("request_", "kept"), [(pod(gib=250), 16), (pod(gib=300), 12), (pod(cpus=32), 12), (pod(gib=500), 8)]
+)
+def test_an_owner_gets_its_whole_quota_whatever_another_team_requests(request_, kept, borrow):
+    machine = machine_of(borrow=borrow)
+    submit(machine, "genomics", 16, request_)
+    submit(machine, "vision", 2, pod(8, gib=1600), now=900.0)
+    assert (gpus_of(machine, "vision"), gpus_of(machine, "genomics")) == (16, kept)
+    machine.check_invariants()
+
+
+def test_without_the_setting_a_pod_costs_its_gpus():
+    machine = machine_of(charges=False)
+    submit(machine, "genomics", 16, pod(gib=500))
+    assert machine.ledger.used["genomics"] == 16_000
+
+
+def test_the_capacity_for_copies_counts_what_they_block():
+    gang = gangs.single("chat", pod(gib=500), tenant="genomics")
+    machine = machine_of(borrow=0)
+    assert capacities.count(machine, gang, 99).now == capacities.most_at_once(machine, [gang], 99) == 8
+    assert capacities.after_jobs(machine, gang, 99, nodes_come=True) == 8
+
+
+def test_running_and_waiting_gangs_follow_the_nodes_that_come_and_go():
+    machine = machine_of(borrow=0)
+    submit(machine, "genomics", 12, pod(gib=512))
+    assert (gpus_of(machine, "genomics"), machine.ledger.used["genomics"]) == (8, 16_000)
+    machine.handle(events.TopologyChanged(fleets.compiled(fleet(*FOUR, node("large", gib=4096)))), 100.0)
+    assert (gpus_of(machine, "genomics"), machine.ledger.used["genomics"]) == (12, 12_000)
+    machine.handle(events.TopologyChanged(fleets.compiled(fleet(*FOUR, node("large")))), 200.0)
+    assert machine.ledger.used["genomics"] == 2000 * gpus_of(machine, "genomics") > 16_000
+    for name in [*machine.queue.names(), *(each.gang.name for each in machine.held)]:
+        machine.handle(events.GangFinished(name), 300.0)
+    assert not any(machine.ledger.use.used.values())
+
+
+def test_a_pod_that_is_resized_in_place_is_charged_even_beyond_the_limit():
+    machine = machine_of(borrow=0)
+    submit(machine, "genomics", 16, pod())
+    larger = gangs.single("genomics-0", pod(gib=512), tenant="genomics")
+    follows = machine.handle(events.GangChanged(larger, (0,)), 100.0)
+    assert machine.ledger.used["genomics"] == 17_000 and not any(isinstance(each, effects.Wait) for each in follows)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_the_ledger_is_that_of_a_new_leader_after_any_history_and_the_log_replays(seed, tmp_path):
+    dice, machine, numbers = random.Random(seed), machine_of(borrow=4), itertools.count()
+    journal, teams, submitted = journals.Journal(machine, tmp_path, "term"), machine.config.tenants, {}
+    for step in range(80):
+        name, draw = dice.choice([*submitted, ""]), dice.random()
+        if draw < 0.5:
+            role = gangs.Role("pod", dice.randint(1, 3), pod(dice.choice([1, 2]), gib=dice.choice([100, 300, 700])))
+            gang = gangs.Gang(f"job-{next(numbers)}", (role,), dice.choice(teams).name, min_member=dice.randint(0, 1))
+            submitted[gang.name], event = gang, events.GangSubmitted(gang)
+        elif draw < 0.7:
+            others = [node("extra", gib=dice.choice([1024, 4096]))] * dice.randint(0, 1)
+            event = events.TopologyChanged(fleets.compiled(fleet(*FOUR[: dice.randint(3, 4)], *others)))
+        elif draw < 0.75:
+            event = events.TenantsChanged(dice.choice([teams, teams, ()]))
+        else:
+            event = dice.choice([events.GangFinished(name), events.BindFailed(name), events.Tick()])
+        journal.handle(event, 60.0 * step)
+        machine.check_invariants()
+        successor = decision_machine.Machine(machine.scoring, machine.config)
+        for each in machine.held:
+            gang = gangs.first(submitted[each.gang.name], len(each.placement.grants))
+            successor.handle(events.GangHidden(gang, ()), 0.0)
+        assert dict(successor.ledger.used) == {team: milli for team, milli in machine.ledger.used.items() if milli}
+        assert all(machine.charged(each.gang) is each.gang for each in machine.queue.waiting.values())
+    journal.close()
+    assert replays.replay(tmp_path, "term").difference is None
+    assert not list(ledger.check(logs.open_log(tmp_path, "term")))

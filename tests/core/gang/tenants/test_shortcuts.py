@@ -1,0 +1,224 @@
+"""Passes with shortcuts have the same effects as passes that visit every gang and search for its victims."""
+
+import contextlib
+import enum
+import heapq
+import os
+from collections import Counter
+from dataclasses import replace
+from unittest import mock
+
+import pytest
+
+from benchmarks.busy import clusters
+from scheduler.core.gang import effects, events, queue_config, tenant_specs
+from scheduler.core.gang.parts import run_limits
+from scheduler.core.gang.parts.node_supplies import NodeSupply
+from scheduler.core.gang.passes import pass_reservations
+from scheduler.core.gang.preemption import candidates, rights
+from scheduler.core.gang.queries import gang_times, queue_order
+from scheduler.core.gang.reservations import reserved_nodes
+from scheduler.core.placement.evictions import pod_counts, victim_search
+from tests.core.gang.tenants import teams
+from tests.support import small_core
+
+SIZE = clusters.Size(nodes=14, departments=2, teams=3, waiting=24)
+SEEDS = [int(each) for each in os.environ.get("MUSTER_SEEDS", "1").split()]
+
+
+def every_late_gang(state, now, shapes):
+    queue = state.queue
+    late = queue.past_deadline(now), queue.past_priority_deadline(now, queue.lowest_priority())
+    quick = state.config.mode == "quick"
+    others = (each for each in queue.in_order() if each.deadline <= now)
+    every = heapq.merge(*late, key=lambda each: each.key[0]) if quick else others
+    return queue_order.in_turn(state, (each for each in every if each.shape in shapes))
+
+
+@contextlib.contextmanager
+def without_shortcuts():
+    with (
+        mock.patch.object(rights, "BOUNDED", set()),  # As after adding a ground for preemption.
+        mock.patch.object(reserved_nodes, "_in_turn", every_late_gang),
+        mock.patch.object(victim_search.LeastBurden, "reaches", return_value=False),
+        mock.patch.object(pod_counts, "need", return_value=None),
+        mock.patch.object(gang_times, "MANY", 10**6),
+    ):
+        yield
+
+
+class Varied(clusters.Cluster):
+    """Some gangs are protected, have time limits or request a notice."""
+
+    def draw(self, tenant, priority=None):
+        settings = [{"notice_s": 120.0}] * 3 + [
+            {"preemptible": False},
+            {"guaranteed": True},
+            {"time_limit_s": 50_000.0, "soft_limit_s": 1800.0},
+        ]
+        return replace(super().draw(tenant), **self.dice.choice([*settings, *[{}] * 6]))
+
+
+class Resumable(clusters.Cluster):
+    def draw(self, tenant, priority=None):
+        return replace(
+            super().draw(tenant), resumable=self.dice.random() < 0.6, notice_s=self.dice.choice([0.0, 120.0])
+        )
+
+
+class ShortAndLong(Resumable):
+    """Long jobs yield to short ones."""
+
+    def draw(self, tenant, priority=None):
+        return replace(super().draw(tenant), priority=0, expected_s=self.dice.choice([300.0, 3000.0, 200_000.0]))
+
+
+class Unequal(Resumable):
+    """Gangs with the same requests differ in their right to preempt."""
+
+    def draw(self, tenant, priority=None):
+        gang = super().draw(tenant)
+        settings = [{"preempts": False}] * 2 + [{"own_priority": gang.priority, "priority": 5000}, {"pod_priority": 0}]
+        return replace(gang, **self.dice.choice([*settings, *[{}] * 4]))
+
+
+class Autoscaled(Varied):
+    """Nodes can be added, but not for a changing choice of the waiting gangs."""
+
+    def next_event(self):
+        if self.dice.random() < 0.15 or not self.machine.supply.autoscaled:
+            unserved = tuple(name for name in self.machine.queue.waiting if self.dice.random() < 0.3)
+            return events.NodeSupplyChanged(NodeSupply(True, unserved=unserved)), self.machine.now
+        return super().next_event()
+
+
+def with_teams(change):
+    return {
+        "tenants": tuple(change(row, each) if each.parent else each for row, each in enumerate(clusters.tenants(SIZE)))
+    }
+
+
+def with_quotas(**fields):
+    return with_teams(lambda row, team: replace(team, weight=1 + row % 2, quotas=(replace(team.quotas[0], **fields),)))
+
+
+CASES = {
+    "benchmark": (clusters.Cluster, {}),
+    "prompt fair share": (clusters.Cluster, {"fair_share_after_s": 0.0}),
+    "settings of users": (Varied, {}),
+    "resumable": (Resumable, {"awaits_pods": False, "patience_s": 3600.0}),
+    "short and long": (ShortAndLong, {"awaits_pods": False}),
+    "short and long without tenants": (ShortAndLong, {"awaits_pods": False, "tenants": ()}),
+    "short and long with limits": (ShortAndLong, with_quotas(lending_limit=tenant_specs.Amount(6))),
+    "lending limits": (clusters.Cluster, with_quotas(lending_limit=tenant_specs.Amount(6))),
+    "quotas by model": (clusters.Cluster, with_quotas(model="H100-SXM5-80GB")),
+    "skip": (clusters.Cluster, {"mode": "skip", "patience_s": 3600.0, "shrink": False, "awaits_pods": False}),
+    "no preemption": (Resumable, {"preempt": False, "awaits_pods": False, "patience_s": 3600.0}),
+    "no tenants": (Varied, {"tenants": ()}),
+    "unequal rights": (Unequal, {}),
+    "unequal rights without tenants": (Unequal, {"tenants": ()}),
+    "defragment": (Resumable, {"defragment": True}),
+    "autoscaled": (Autoscaled, with_quotas(lending_limit=tenant_specs.Amount(6))),
+    "easy": (Unequal, {"mode": "easy"}),
+    "quota file": (Varied, {"tenants": (), "quotas": tuple(queue_config.Quota(f"team-{n}", 18, 8) for n in range(6))}),
+}
+
+
+def decisions(every):
+    return [each for each in every if not isinstance(each, effects.Wait)]
+
+
+def compare(case, seed, count):
+    kind, changes = CASES[case]
+    cluster, seen = kind(SIZE, seed, replace(clusters.settings(SIZE), **changes)), Counter()
+    for _ in range(count):
+        event, now = cluster.next_event()
+        with without_shortcuts():
+            expected = cluster.machine.copy().handle(event, now)
+        with mock.patch.object(gang_times, "MANY", 1):
+            decided = cluster.machine.handle(event, now)
+        # Without preemption, only the first of identical gangs reports anew why it waits.
+        compared = list if cluster.machine.config.preempt else decisions
+        assert compared(decided) == compared(expected), event
+        cluster.follow(decided)
+        seen.update(map(type, decided))
+        seen.update(each.reason for each in decided if isinstance(each, effects.Evict))
+    cluster.machine.check_invariants()
+    assert seen[effects.Start] and (seen[effects.Evict] or case == "no preemption") and seen[effects.Wait], seen
+    assert seen[effects.Eviction.YIELDED] or case != "short and long", seen
+
+
+@pytest.mark.slow
+@pytest.mark.regression
+def test_shortcuts_change_no_effect():
+    compare("benchmark", 0, 60)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("case", CASES)
+def test_shortcuts_change_no_effect_with_any_settings(case, seed):
+    compare(case, seed, 120)
+
+
+@pytest.mark.slow
+@pytest.mark.regression
+def test_a_pass_visits_few_gangs_of_a_long_queue():
+    cluster, visits = clusters.Cluster(replace(SIZE, waiting=600)), []
+    is_blocked = pass_reservations.PassReservations.is_blocked_by_quota
+    for _ in range(20):
+        with mock.patch.object(
+            pass_reservations.PassReservations, "is_blocked_by_quota", autospec=True, side_effect=is_blocked
+        ) as spy:
+            cluster.step()
+        visits += [spy.call_count] if spy.called else []
+    assert sorted(visits)[len(visits) // 2] < 100, visits
+
+
+@pytest.mark.parametrize("preempt", [True, False])
+@pytest.mark.parametrize("team", ["a", "over its quota"])
+def test_a_new_ground_for_preemption_needs_no_change_to_a_shortcut(monkeypatch, preempt, team):
+    """The ground holds for one of two identical gangs, as a waiting time would."""
+    grounds = enum.Enum("Ground", [*rights.Ground.__members__, "WHIM"])
+    tenants = teams.tenant("a", teams.quota(24)), teams.tenant("over its quota", teams.quota(0, borrow=24))
+    site = teams.Teams.of(*tenants, preempt=preempt)
+    victim = site.submit(team, 6)
+
+    def victim_sets(gang, context, **_):
+        able = (each.gang for each, _ in rights.Rights(gang, context).every())
+        yield effects.Eviction.PREEMPTED, [context.running(each, replace(each, priority=-1)) for each in able]
+
+    def over(own, each):
+        return (own.gang.name, each.gang.name) == ("chosen", victim) and rights.Right(grounds.WHIM)
+
+    monkeypatch.setattr(rights, "Ground", grounds)
+    monkeypatch.setattr(rights.Rights, "over", over)
+    monkeypatch.setattr(candidates, "victim_sets", victim_sets)
+    for name in "equal", "chosen":
+        decided = site.machine.handle(events.GangSubmitted(small_core.gang(name, 1, tenant=team)), site.now + 1)
+    assert [each.gang.name for each in decisions(decided)][:2] == [victim, "chosen"]
+
+
+@pytest.mark.parametrize("mode", ["skip", "quick"])
+@pytest.mark.parametrize("tenants", [(), (teams.tenant("a", teams.quota(24)),)], ids=["no tenants", "tenants"])
+@pytest.mark.parametrize("lacks", ["preemption", "pod priority", "a workload in good standing"])
+def test_a_gang_with_fewer_rights_does_not_stand_for_its_equal(mode, tenants, lacks):
+    machine = small_core.core(mode=mode, preempt=True, tenants=tenants)
+    urgent = small_core.gang("urgent", 1, priority=1000, tenant="a", template="urgent")
+    first, running = replace(urgent, name="first", template="first"), small_core.gang("low", 6, tenant="a")
+    if lacks == "preemption":
+        first = replace(first, preempts=False)
+    elif lacks == "a workload in good standing":
+        running = replace(running, priority=1000, soft_limit_s=10.0)
+        machine.disruptions.overran[run_limits.workload(first)] = None
+    if lacks == "pod priority":
+        first = replace(first, pod_priority=0)
+        for node in small_core.NAMES:
+            machine.handle(events.Occupied(node, node, small_core.gpus(0b1111), plugin_priority=10), 0)
+    else:
+        machine.handle(events.GangSubmitted(running), 0)
+    machine.handle(events.Tick(), 100)
+    machine.handle(events.GangSubmitted(first), 100)
+    assert "first" not in machine.held
+    machine.handle(events.GangSubmitted(urgent), 101)
+    assert "urgent" in machine.held

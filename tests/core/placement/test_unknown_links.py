@@ -1,0 +1,28 @@
+"""Machines whose links are assumed or unknown, in one fleet."""
+
+import pytest
+
+from scheduler.core.model import gangs, requests
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import engine, scorings
+from scheduler.core.snapshot import snapshots
+from scheduler.inputs import policies
+from tests.core.placement import fleets
+
+
+def place(products, pods, gpus):
+    """Place a gang on two nodes of each product; the first product has the names that win a tie."""
+    names = {f"{'ab'[turn]}{i}": product for turn, product in enumerate(products) for i in range(2)}
+    built = {name: catalog.assume(catalog.plain(name, 8, product, 64_000, 1 << 20)) for name, product in names.items()}
+    fleet = fleets.fleet({name: ("block", name[0]) for name in names}, built)
+    gang = gangs.Gang("gang", (gangs.Role("worker", pods, requests.PodRequest(gpus=gpus)),))
+    placement = engine.place(snapshots.empty(fleet), gang, scorings.compile_scoring(policies.load("muster"), fleet))
+    return placement, {names[fleet.nodes[node].name] for node in placement.nodes}
+
+
+@pytest.mark.parametrize(("pods", "mb_s"), [(1, 478_116), (2, 384_000)])
+def test_an_unknown_bandwidth_neither_attracts_nor_repels_a_gang(pods, mb_s):
+    placement, products = place(("H100-SXM5-80GB", "GB300"), pods, 8)
+    assert (products, placement.bandwidth_mb_s, placement.links_assumed) == ({"H100-SXM5-80GB"}, mb_s, True)
+    placement, products = place(("GB300", "H100-SXM5-80GB"), pods, 8)
+    assert (products, placement.bandwidth_mb_s, placement.links_assumed) == ({"GB300"}, 0, False)

@@ -1,0 +1,104 @@
+"""The chart with mode=observe: what it renders, and that its permissions are those that the observer uses."""
+
+import subprocess
+
+import pytest
+import yaml
+
+from scheduler.inputs.cluster import fleet
+from scheduler.programs.installation import observer_findings
+from scheduler.programs.observer import observer_config, record_folder, recorder
+from tests.testbed import build
+from tools import manifests
+
+pytestmark = pytest.mark.testbed
+
+NAME = observer_findings.NAME
+EVERYTHING = {
+    "monitoring": {"operator": True, "dashboard": True},
+    "kubeScheduler": {"enabled": True},
+    "ownership": True,
+    "kueue": True,
+    "protect": "all",
+    "driver": {"nvidiaClasses": True},
+    "extendedResources": {"nvidia.com/gpu": "gpu.muster.dev"},
+    "scheduler": {
+        "decisions": {"storageClass": "nfs"},
+        "documents": {"quotas": {}},
+        "settings": {"level-labels": "a,b", "extra-drivers": "npu.example.com"},
+    },
+}
+
+
+def render(*words, **values):
+    argv = [str(build.binary("helm")), "template", "muster", str(manifests.CHART), "--kube-version", "v1.37.2", *words]
+    given = yaml.safe_dump({"mode": "observe", **values})
+    return subprocess.run([*argv, "--values", "-"], input=given, capture_output=True, text=True, check=False)
+
+
+def objects(*words, **values):
+    done = render(*words, **values)
+    assert done.returncode == 0, done.stderr
+    return {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(done.stdout) if item}
+
+
+@pytest.fixture(scope="module")
+def everything():
+    return objects(**EVERYTHING)
+
+
+@pytest.mark.regression
+def test_there_is_only_the_observer_and_its_test_and_both_only_read(everything):
+    account = ("ServiceAccount", "ClusterRole", "ClusterRoleBinding")
+    assert everything.keys() == {
+        *((kind, NAME) for kind in (*account, "Deployment", "NetworkPolicy")),
+        *((kind, "muster-doctor") for kind in (*account, "Pod")),
+        ("PersistentVolumeClaim", "muster-record"),
+    }
+    rules = [rule for item in everything.values() for rule in item.get("rules", ())]
+    assert {verb for rule in rules for verb in rule["verbs"]} == {"get", "list", "watch"}
+    assert not {resource for rule in rules for resource in rule["resources"]} & {"secrets", "configmaps", "*"}
+
+
+@pytest.mark.parametrize("settings", [None, {}], ids=["observing", "beside the scheduler"])
+def test_the_observer_may_read_what_it_watches_and_nothing_else(everything, tmp_path, settings):
+    record = record_folder.RecordFolder(tmp_path, 1)
+    kinds = recorder.Recorder(None, record, fleet.Options(), settings).cache.store.kinds
+    everything = everything if settings is None else objects(mode="schedule")
+    parts = (kind.paths[0].split("/") for kind in kinds)
+    watched = {(part[2] if part[1] == "apis" else "", part[-1]) for part in parts}
+    rules = everything["ClusterRole", NAME]["rules"]
+    assert {(group, plural) for rule in rules for group in rule["apiGroups"] for plural in rule["resources"]} == watched
+
+
+def test_the_pod_has_the_program_s_settings_and_preempts_nothing(everything):
+    spec = everything["Deployment", NAME]["spec"]["template"]["spec"]
+    [container] = spec["containers"]
+    given = (argument.removeprefix("--").split("=", 1) for argument in container["args"])
+    config = observer_config.Config(**{name.replace("-", "_"): value for name, value in given})
+    assert (config.folder, config.level_labels) == (container["volumeMounts"][0]["mountPath"], "a,b")
+    assert config.extra_drivers == "npu.example.com"
+    assert config.record_port == observer_findings.RECORD_PORT
+    assert [port["containerPort"] for port in container["ports"]] == [config.health_port]
+    assert "priorityClassName" not in spec and container["securityContext"]["readOnlyRootFilesystem"]
+
+
+@pytest.mark.parametrize(
+    ("record", "claim", "made"),
+    [
+        ({"storageClass": "ssd"}, "muster-record", True),
+        ({"existingClaim": "mine"}, "mine", False),
+        ({"persistent": False}, None, False),
+        (None, "muster-record", True),  # `--reuse-values` of a release from before the mode
+    ],
+)
+def test_the_volume(record, claim, made):
+    rendered = objects(record=record)
+    [volume] = rendered["Deployment", NAME]["spec"]["template"]["spec"]["volumes"]
+    assert volume.get("persistentVolumeClaim", {}).get("claimName") == claim
+    assert (("PersistentVolumeClaim", "muster-record") in rendered) == made
+
+
+def test_a_gateway_is_not_removed_in_silence():
+    done = render(gateway={"enabled": True, "policy": {"kind": "GatewayPolicy"}})
+    assert done.returncode and "mode=observe installs only the observer, but gateway.enabled is true" in done.stderr

@@ -1,0 +1,276 @@
+"""From each released commit, installed as its own manual says, to the chart of today and back.
+
+The commands are those of the upgrade guides. Gangs run meanwhile: some on real kubelets, where each driver takes over
+the devices of the one before, the others on simulated nodes. Further gangs wait, and must start in their order. Their names
+are not in that order, because a new leader lists them by name.
+
+The stored data that is checked here are the plans, the driver's checkpoint and the learned run times. tests/released
+reads each stored format.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import re
+import time
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+import psutil
+import pytest
+
+from scheduler.common.apiserver import client
+from tests.deploy.chart.releases import SPACE, helm
+from tests.deploy.installation_on_nodes import former_release, gangs, images, installations, manuals, waiting_gangs
+from tests.deploy.installation_on_nodes.bystanders import listed
+from tests.deploy.installation_on_nodes.conftest import PROGRAMS, TAGS, Site, say
+from tests.live import allocations
+from tests.support import live, transcripts
+from tests.testbed import clusters
+from tests.testbed.fleet import presets
+
+pytestmark = [
+    pytest.mark.testbed,
+    pytest.mark.installation,
+    pytest.mark.timeout(3600),
+    pytest.mark.xdist_group("installation"),
+]
+
+GUIDES = {
+    "Upgrade a Helm release": "docs/guides/upgrade.md",
+    "Roll back": "docs/guides/upgrade.md",
+    "Move from the manifests to the chart": "CHANGELOG.md",
+    "Roll back to the manifests": "CHANGELOG.md",
+}
+INSTALLATIONS = {
+    former_release.SECOND: ("README.md", "Install it"),
+    former_release.THIRD: ("docs/guides/install.md", "Exact devices with Muster's driver"),
+    former_release.FOURTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
+    former_release.FIFTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
+    former_release.SIXTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
+    former_release.SEVENTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
+}
+"""The page and the section in which each release with a chart shows how to install it."""
+NEW = TAGS[1]
+ON_REAL, ELSEWHERE = 4, 46
+REAL = {"muster.dev/testbed": "real"}
+RUN_TIMES = "configmap", "muster-run-times", "-n", SPACE
+LEARNED = {"kind": {"tenant": "red", "size": 16, "template": "Job/nightly"}, "seconds": [600, 900, 7200]}
+"""Run times as the releases with a chart store them. They are another tenant's, so they do not affect the queue."""
+
+
+def fetch(site: Site, commit: str, folder: Path, registry: str) -> None:
+    """Write the files of a release into a folder, and give the nodes its images as if they came from a registry."""
+    if missing := former_release.lacking(commit):
+        pytest.skip(missing)
+    former_release.unpack(commit, folder)
+    with images.with_sources():
+        archive = site.outside.submit(former_release.archive, commit, folder, say).result()
+    images.load(site.home, archive, tuple(f"{registry}/{name}:{former_release.VERSIONS[commit]}" for name in PROGRAMS))
+
+
+def apply_manifests(home: clusters.Cluster, release: Path) -> None:
+    """Follow the first release's own documentation, but for cert-manager."""
+    [certificates] = re.findall(
+        r"^```sh\n# certificates\n(.*?)^```$", (release / "docs/workloads.md").read_text(), re.M | re.S
+    )
+    manuals.run(certificates, home, release)
+    manuals.run(
+        f"""
+        kubectl label node {" ".join(home.nodes)} muster.dev/gpu=true
+        kubectl apply -k deploy/driver
+        kubectl -n muster-system create secret generic muster-scheduler-tls \\
+          --from-file=tls.crt --from-file=tls.key --from-file=ca.crt
+        kubectl apply -k deploy/scheduler
+        kubectl -n muster-system rollout status deployment muster-scheduler
+        kubectl -n muster-system rollout status daemonset muster-dra-driver
+        kubectl apply -f deploy/scheduler/webhook.yaml
+        kubectl patch mutatingwebhookconfiguration muster-scheduler --type=json -p \\
+          '[{{"op": "add", "path": "/webhooks/0/clientConfig/caBundle", "value": "'$(base64 -w0 ca.crt)'"}}]'
+        kubectl apply -f deploy/scheduler/ownership.yaml
+        """,
+        home,
+        release,
+    )
+
+
+@pytest.fixture
+def with_chart(commit: str, site: Site, fleet: presets.Fleet, tmp_path: Path) -> Iterator[waiting_gangs.Queue]:
+    """A release that has a chart, installed by its own manual, with running and waiting gangs."""
+    home, began = site.home, time.monotonic()
+    fetch(site, commit, tmp_path, site.registry)
+    page, title = INSTALLATIONS[commit]
+    _, install, first_gang, _ = manuals.commands(str(tmp_path / page), title)
+    try:
+        manuals.run(f"{manuals.filled(install, {'REGISTRY': site.registry})} --wait && {first_gang}", home, tmp_path)
+        stays, ends = (gangs.job(name, selector=REAL) for name in ("stays", "ends"))
+        stays["spec"]["template"]["spec"]["restartPolicy"] = "OnFailure"
+        gangs.start(home, live.template("one", 1), stays, ends)
+        gangs.until(
+            "three gangs run", lambda: all(gangs.running(home, name) for name in ("first-gang", "stays", "ends"))
+        )
+        queue = waiting_gangs.Queue.on_a_free_node(home, fleet)
+        queue.join("walnut", "spruce", "alder")
+        say(f"{time.monotonic() - began:6.1f} s  until commit {commit} runs its gangs")
+        yield queue
+    finally:
+        installations.remove_muster(home)
+
+
+@pytest.fixture
+def first(site: Site, fleet: presets.Fleet, tmp_path: Path) -> waiting_gangs.Queue:
+    """The first release, with 50 running gangs beside those of the queue."""
+    home, began = site.home, time.monotonic()
+    fetch(site, former_release.FIRST, tmp_path, "docker.io/library")
+    apply_manifests(home, tmp_path)
+    home.kubectl("apply", "-f", str(manuals.ROOT / "deploy/scheduler/examples/namespace.yaml"))
+    queue = waiting_gangs.Queue.on_a_free_node(home, fleet)
+    simulated = {"muster.dev/simulated": fleet.name}
+    wanted = [gangs.job(f"real{number}", selector=REAL) for number in range(ON_REAL)]
+    wanted += [gangs.job(f"sim{number}", selector=simulated) for number in range(ELSEWHERE)]
+    gangs.start(home, live.template("one", 1), live.template("nine", 9), *wanted)
+    pods = gangs.PODS * (len(wanted) + 1)
+    gangs.until("all gangs run", lambda: len(running(home)) == pods)
+    assert len(gangs.lives(home)) == len(gangs.devices(home)) == pods
+    queue.join("walnut", "spruce", "alder")
+    say(f"{time.monotonic() - began:6.1f} s  until commit {former_release.FIRST} runs its gangs")
+    return queue
+
+
+@contextlib.asynccontextmanager
+async def unharmed(home: clusters.Cluster, name: str) -> AsyncIterator[None]:
+    """Replace Muster, and see that each gang goes on, and that no device has two owners at any moment."""
+    views = gangs.lives, gangs.devices, planned
+    before, began = [view(home) for view in views], time.monotonic()
+    async with await client.Client.connect(home.kubeconfig) as api, allocations.Allocations.watching(api) as story:
+        yield
+        say(f"{time.monotonic() - began:6.1f} s  {name}")
+    assert list(story.faults()) == []
+    for view, earlier in zip(views, before, strict=True):
+        assert earlier and earlier.items() <= view(home).items()
+
+
+async def follow(site: Site, title: str, tag: str, folder: Path = manuals.ROOT) -> None:
+    """Run the commands of a section of the guide, except the build, until only the images of a tag run."""
+    commands = [line for line in manuals.commands(GUIDES[title], title) if not line.startswith("deploy/images.sh")]
+    script = manuals.filled("\n".join(commands), {"REGISTRY": site.registry, "TAG": tag})
+    said = await asyncio.to_thread(manuals.run, script.replace("deploy/chart", installations.CHART), site.home, folder)
+    for shown in manuals.blocks(GUIDES[title], title, "text"):
+        assert transcripts.missing(shown.splitlines(), said) == [], said
+    await asyncio.to_thread(gangs.until, f"only {tag} runs", lambda: gangs.tags(site.home) == {tag})
+
+
+def replace_gang(home: clusters.Cluster, ending: str, starting: str) -> None:
+    """See that a driver releases what the one before it has prepared, and prepares devices itself."""
+    home.kubectl("-n", gangs.TEAM, "delete", "job", ending, "--wait=false")
+    gangs.start(home, gangs.job(starting, selector=REAL))
+    gangs.until(
+        f"{starting} runs for {ending}", lambda: gangs.running(home, starting) and not gangs.phases(home, ending)
+    )
+
+
+def restart_container(home: clusters.Cluster, prefix: str) -> Path:
+    """Kill the container of a pod whose claim another release has prepared; return the libcuda of its replacement."""
+
+    def process() -> psutil.Process | None:
+        (identity,) = (life[1] for name, life in gangs.lives(home).items() if name.startswith(prefix))
+        for each in (each for node in home.nodes.values() for each in node.processes("pod")):
+            with contextlib.suppress(OSError):  # it has just ended
+                if identity.partition("://")[2] in Path(f"/proc/{each.pid}/cgroup").read_text():
+                    return each
+        return None
+
+    first = gangs.until("the container runs", process)
+    given = first.environ()["MUSTER_DEVICES_GPUS"]
+    first.kill()
+    second = gangs.until("the container runs again", lambda: (now := process()) != first and now)
+    assert second.environ()["MUSTER_DEVICES_GPUS"] == given
+    return Path("/proc", str(second.pid), "root", "usr/lib/x86_64-linux-gnu/libcuda.so.1")
+
+
+@pytest.mark.parametrize(
+    "commit",
+    [
+        former_release.SECOND,
+        former_release.THIRD,
+        former_release.FOURTH,
+        former_release.FIFTH,
+        former_release.SIXTH,
+        pytest.param(former_release.SEVENTH, marks=pytest.mark.proof),
+    ],
+)
+async def test_gangs_outlive_helm_upgrade_and_rollback(
+    commit: str, with_chart: waiting_gangs.Queue, site: Site
+) -> None:
+    home, queue = site.home, with_chart
+    home.kubectl("patch", *RUN_TIMES, "--type=merge", "-p", json.dumps({"data": {"runs.json": json.dumps([LEARNED])}}))
+    async with unharmed(home, "helm upgrade, while a gang comes"):
+        upgrade = asyncio.create_task(follow(site, "Upgrade a Helm release", NEW))
+        await asyncio.to_thread(gangs.until, "the upgrade has begun", lambda: upgrade.done() or NEW in gangs.tags(home))
+        gangs.start(home, gangs.job("newcomer", selector=REAL))
+        await upgrade
+        await asyncio.to_thread(gangs.until, "the newcomer runs", lambda: gangs.running(home, "newcomer"))
+    runs = json.loads(json.loads(home.kubectl("get", *RUN_TIMES, "-o", "json"))["data"]["runs.json"])
+    assert LEARNED["seconds"] in [each["seconds"] for each in runs]
+    queue.join("birch")  # the former release will read a place that today's has written
+    queue.advance()
+    replace_gang(home, "ends", "upgraded")
+    assert restart_container(home, "stays-0").is_symlink(), "the hook of today's image has made the link"
+
+    async with unharmed(home, "helm rollback"):
+        await follow(site, "Roll back", former_release.VERSIONS[commit])
+    replace_gang(home, "upgraded", "back")  # first: a gang whose write fails while Muster settles is overtaken
+    queue.advance()
+    queue.advance()
+    assert restart_container(home, "stays-1").exists()
+
+
+async def test_fifty_gangs_outlive_every_change_of_muster(
+    first: waiting_gangs.Queue, site: Site, tmp_path: Path
+) -> None:
+    """The commands run in the folder of the release, which has its manifests and its CA."""
+    home, queue = site.home, first
+    async with unharmed(home, "from the manifests to the chart"):
+        await follow(site, "Move from the manifests to the chart", NEW, tmp_path)
+    queue.join("birch")
+    queue.advance()
+    replace_gang(home, "real0", "upgraded")
+
+    async with unharmed(home, "back to the manifests"):
+        await follow(site, "Roll back to the manifests", former_release.VERSIONS[former_release.FIRST], tmp_path)
+        home.kubectl("-n", SPACE, "rollout", "status", "daemonset", "muster-dra-driver")
+    replace_gang(home, "upgraded", "back")
+    queue.check()  # this release keeps no order through a restart
+
+    async with unharmed(home, "to the chart again"):
+        await follow(site, "Move from the manifests to the chart", NEW, tmp_path)
+    queue.advance()
+    queue.advance()
+
+    # Pods that no node can take wait for Muster, and nothing waits for it afterwards.
+    gangs.start(home, gangs.job("waiting", "nine", selector=REAL))
+    gangs.until("it waits", lambda: any(name.startswith("waiting-") for name in gated(home)))
+    async with unharmed(home, "uninstallation"):
+        await asyncio.to_thread(helm, home, "uninstall", "muster", "--wait", *installations.TIMEOUT)
+    assert not gated(home)
+    gangs.start(home, gangs.job("afterwards", claim=""))
+    gangs.until("pods start without Muster", lambda: gangs.running(home, "afterwards"))
+
+
+def planned(home: clusters.Cluster) -> dict[str, tuple[str, str]]:
+    """Return the GangPlacement and the node of each pod that a plan names, by the pod's UID."""
+    return {
+        pod["uid"]: (record["metadata"]["name"], pod["node"])
+        for record in listed(home, "gangplacements", "-n", gangs.TEAM)
+        for pod in record["spec"].get("plan", {}).get("pods", ())
+    }
+
+
+def gated(home: clusters.Cluster) -> list[str]:
+    return [name for name, pod in gangs.pods(home).items() if pod["spec"].get("schedulingGates")]
+
+
+def running(home: clusters.Cluster) -> list[str]:
+    return [name for name, pod in gangs.pods(home).items() if pod["status"].get("phase") == "Running"]

@@ -1,0 +1,254 @@
+"""Which NICs of real machines are published, and which of them a GPU gets."""
+
+import json
+import os
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+import structlog
+
+from dra_driver.devices import inventories, known_devices
+from dra_driver.health import source
+from dra_driver.probe import probes
+from scheduler.core.model import nodes, requests
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
+from scheduler.core.placement import bandwidths, device_choice
+from scheduler.core.snapshot import demands, shapes, snapshots
+from tests.core.model import api_limits
+from tests.core.placement import fleets
+from tests.driver.hardware import hosts
+
+EIGHT = [f"ib{i}" for i in range(8)]
+DOWN = [{"key": "gpu.muster.dev/link-down", "effect": "NoSchedule"}]
+
+
+def scheduled(node: hosts.Host) -> nodes.NodeTopology:
+    """Return a host as the scheduler reads it from valid slices."""
+    slices = node_slices.encode(node.discover().topology)
+    api_limits.check_pool(slices, 37)
+    return node_slices.decode(slices)
+
+
+def entries(machine: nodes.NodeTopology, form: node_slices.Layout | None = None) -> dict[str, dict]:
+    return {entry["name"]: entry for item in node_slices.encode(machine, 1, form) for entry in item["spec"]["devices"]}
+
+
+def shape_of(machine: nodes.NodeTopology) -> shapes.NodeShape:
+    return shapes.classify((machine,))[0][0]
+
+
+def planned(machine: nodes.NodeTopology, gpus: int, count: int = 1, taken: int = 0) -> list[str]:
+    mask = shape_of(machine).nics(gpus, count, (1 << len(machine.nics)) - 1 & ~taken)
+    return [nic.name for nic in machine.nics if mask >> nic.index & 1]
+
+
+def rails(machine: nodes.NodeTopology) -> list[str]:
+    """Return the NIC of each GPU, on which the attribute and a plan agree."""
+    published = entries(machine)
+    by_rail = {published[nic.device_name]["attributes"]["rail"]["int"]: nic.name for nic in machine.nics}
+    names = [by_rail[published[gpu.name]["attributes"]["rail"]["int"]] for gpu in machine.gpus]
+    assert [planned(machine, 1 << gpu.index) for gpu in machine.gpus] == [[name] for name in names]
+    return names
+
+
+@pytest.mark.parametrize("front_end_gbps", [100, 400])
+def test_azure_pairs_by_address_and_spares_the_front_end(node: hosts.Host, front_end_gbps: int) -> None:
+    machine = scheduled(hosts.azure(node, front_end_gbps))
+    assert rails(machine) == EIGHT[::-1]
+    assert planned(machine, 0b1010, 2) == ["ib4", "ib6"]
+
+
+@pytest.mark.parametrize(("gpu", "state", "gbps"), [(0, "1: DOWN", 10), (3, "1: DOWN", 10), (2, "4: ACTIVE", 200)])
+def test_a_bad_port_on_azure_shifts_no_other_pair(node: hosts.Host, gpu: int, state: str, gbps: int) -> None:
+    wanted = EIGHT[::-1]
+    hosts.azure(node).port(wanted.pop(gpu), state, gbps)
+    names = rails(scheduled(node))
+    assert names.pop(gpu) in wanted[:3], "another rail of its NUMA node"
+    assert names == wanted
+
+
+def test_both_gpus_of_a_p4d_bus_get_its_efa(node: hosts.Host) -> None:
+    machine = scheduled(hosts.p4d(node))
+    assert rails(machine) == [f"efa{gpu // 2}" for gpu in range(8)]
+    assert [(nic.name, nic.link_layer) for nic in machine.nics] == [(f"efa{i}", "Unknown") for i in range(4)]
+
+
+@pytest.mark.parametrize("switches", [True, False])
+def test_each_gpu_of_a_p5_gets_its_four_efas(node: hosts.Host, switches: bool) -> None:
+    machine = scheduled(hosts.p5(node, switches))
+    assert rails(machine) == [f"efa{4 * gpu}" for gpu in range(8)]
+    for gpu in range(8):
+        assert planned(machine, 1 << gpu, 4) == [f"efa{4 * gpu + i}" for i in range(4)]
+    assert node.discover().problems == (), "32 EFAs beside ENAs are not too many"
+
+
+def test_functions_for_management_are_not_published(node: hosts.Host) -> None:
+    hosts.hgx(node, "hgx-b200").onboard(("0000:0b:00.0", 0, ""), "eno1")
+    for i in range(4):
+        node.put(f"{node.connectx((f'0000:05:00.{i}', 0, ''), f'mlx5_{i}', 100)}/vpd", "SMDL=SW_MNG")
+    found = node.discover()
+    assert [nic.name for nic in found.topology.nics] == EIGHT
+    reasons = {f"mlx5_{i}": probes.Reason.MANAGEMENT for i in range(4)} | {"eno1": probes.Reason.HOST_NETWORK}
+    assert {each.name: each.reason for each in found.left_out} == reasons
+    assert found.problems == ()
+
+
+def test_a_slower_nic_is_given_only_when_no_rail_is_free(node: hosts.Host) -> None:
+    node.gpus("a100-pcie-pairs", [(f"0000:{bus:02x}:01.0", 0, "") for bus in (0, 0x40, 0x80, 0xC0)])
+    node.connectx(("0000:00:02.0", 0, ""), "mlx5_0", 25, "Ethernet")
+    node.connectx(("0000:c0:02.0", 0, ""), "mlx5_1", 200)
+    machine = scheduled(node)
+    assert rails(machine) == ["mlx5_1"] * 4
+    assert planned(machine, 0b1, taken=0b10) == ["mlx5_0"]
+    assert shape_of(machine).nic_bandwidth(0b1) == 24_000, "the rail, through the slot"
+
+
+@pytest.mark.parametrize("distinct", [False, True])
+def test_a_constraint_is_met_with_a_rail_where_it_can_be(node: hosts.Host, distinct: bool) -> None:
+    node.gpus("a100-pcie-pairs", [(f"0000:{bus:02x}:01.0", 0, "") for bus in (0, 0x40, 0x80, 0xC0)])
+    node.connectx(("0000:40:02.0", 0, ""), "mlx5_0", 25, "Ethernet")
+    node.connectx(("0000:c0:02.0", 0, ""), "mlx5_1", 200)
+    fleet = fleets.fleet({"node": ("", "")}, {"node": replace(scheduled(node), cpu_milli=1000, memory_mib=1024)})
+    snapshot = snapshots.empty(fleet)
+    snapshot.take(snapshots.Grant(0, 0b1010 if distinct else 0b0101, 1000))
+    pod = requests.PodRequest(gpus=1, nics=1, device_constraints=(requests.DeviceConstraint("pcie_root", distinct),))
+    [grant] = device_choice.grants(snapshot, demands.compile_demand(fleet, pod), 0, 1, "best-subset")
+    assert grant.nic_mask == 0b10
+
+
+def test_without_rdma_the_fastest_ethernet_with_a_link_is_the_rail(node: hosts.Host) -> None:
+    node.gpus("a100-pcie-pairs", [(f"0000:{bus:02x}:01.0", 0, "") for bus in (0, 0x40, 0x80, 0xC0)])
+    for slot, (mbps, state) in enumerate(((1000, "up"), (0xFFFFFFFF, "unknown"), (-1, "down"), (25_000, "up"))):
+        node.onboard((f"0000:00:1{slot}.0", 0, ""), f"eno{slot}", mbps, state)
+    machine = scheduled(node)
+    assert [(nic.gbps, nic.link_down) for nic in machine.nics] == [(1, False), (0, False), (0, True), (25, False)]
+    assert rails(machine) == ["eno3"] * 4
+
+
+@pytest.mark.parametrize("state", ["1: DOWN", "2: INIT", "3: ARMED"])
+def test_a_port_that_carries_no_data_is_tainted_or_left_out(node: hosts.Host, state: str) -> None:
+    hosts.hgx(node).port("ib2", state, 400)
+    machine = scheduled(node)
+    assert {name: entry["taints"] for name, entry in entries(machine).items() if "taints" in entry} == {"nic-2": DOWN}
+    assert "ib2" not in rails(machine) + planned(machine, 0xFF, 7)
+    for minor in (34, 35):
+        without_taints = entries(machine, replace(node_slices.layout(minor), taints=False))
+        assert entries(machine).keys() - without_taints.keys() == {"nic-2"}
+
+
+def test_a_nic_with_two_ports_counts_by_the_one_with_a_link(node: hosts.Host) -> None:
+    node.connectx(("0000:05:00.0", 0, ""), "mlx4_0", 56)
+    node.port("mlx4_0", "1: DOWN", 100)
+    node.port("mlx4_0", "4: ACTIVE", 56, number=2)
+    assert [(nic.gbps, nic.link_down) for nic in node.discover().topology.nics] == [(56, False)]
+
+
+def test_a_node_without_any_link_has_no_rail_and_the_bandwidth_of_its_host(node: hosts.Host) -> None:
+    hosts.hgx(node)
+    for name in EIGHT:
+        node.port(name)
+    machine = scheduled(node)
+    assert "rail" not in entries(machine)["gpu-0"]["attributes"]
+    assert bandwidths.outward(shape_of(machine), 0b1) == bandwidths.HOST_NETWORK_MB_S
+
+
+async def test_links_are_followed_while_the_driver_runs(node: hosts.Host) -> None:
+    probe = hosts.hgx(node).probe()
+    inventory, published, health = await inventories.Inventory.take(probe), [], source.Source("node")
+    inventory.add_listener(published.append)
+    with structlog.testing.capture_logs() as logs:
+        for state, gbps in (("1: DOWN", 10), ("4: ACTIVE", 400)):
+            node.port("ib2", state, gbps)
+            await inventory.refresh()
+    probe.close()
+    assert [entries(machine)["nic-2"].get("taints") for machine in published] == [DOWN, None]
+    assert [row["interface"] for row in logs if "interface" in row] == ["ib2"]
+    for machine, wanted in zip(published, (source.Health.UNHEALTHY, source.Health.HEALTHY), strict=True):
+        health.update(machine, {}, {})
+        assert [each.health for each in health.current() if each.device == "nic-2"] == [wanted]
+
+
+async def test_a_nic_that_a_release_published_stays_while_a_prepared_claim_has_it(node: hosts.Host) -> None:
+    node.onboard(("0000:05:00.0", 0, ""), "eno1")
+    node.connectx(("0000:c5:00.0", 0, ""), "mlx5_0", 200)
+    names = {"0000:05:00.0": "nic-0", "0000:c5:00.0": "nic-1"}
+    (node.folder / known_devices.FILE).write_text(json.dumps({"machine": None, "names": names}))
+    held = {"0000:05:00.0": "nic-0"}
+    inventory = await inventories.Inventory.take(node.probe(), known_devices.File(node.folder, lambda: held))
+    assert {nic.pci_bus_id: nic.device_name for nic in inventory.current().nics} == names
+    held.clear()
+    await inventory.refresh()
+    assert [(nic.name, nic.device_name) for nic in inventory.published.nics] == [("mlx5_0", "nic-1")]
+
+
+def test_nodes_of_released_drivers_are_planned_as_before(node: hosts.Host) -> None:
+    slices = node_slices.encode(hosts.azure(node).discover().topology)
+    for device in slices[0]["spec"]["devices"]:
+        device["attributes"] = {key: value for key, value in device["attributes"].items() if key[:4] != "link"}
+    machine = node_slices.decode(slices)
+    assert [machine.nearest_nic(gpu) for gpu in range(8)] == [0, 5, 6, 7, 1, 2, 3, 4]
+    assert [planned(machine, 1 << gpu) for gpu in range(8)] == [["ib4"]] * 4 + [["ib0"]] * 4
+
+
+def test_machines_that_pair_differently_have_different_shapes(node: hosts.Host) -> None:
+    machine = scheduled(hosts.azure(node))
+    a, b = machine.nics[1:3]
+    swapped = (replace(a, pci_bus_id=b.pci_bus_id), replace(b, pci_bus_id=a.pci_bus_id))
+    other = replace(machine, nics=(machine.nics[0], *swapped, *machine.nics[3:]))
+    assert len(shapes.classify((machine, other))[0]) == 2
+
+
+@pytest.mark.parametrize("kind", catalog.KINDS)
+def test_a_real_machine_has_the_rails_of_its_model(kind: str) -> None:
+    model = catalog.build(kind, "node")
+    real = replace(model, nics=tuple(replace(nic, link_layer="InfiniBand") for nic in model.nics))
+    assert rails(real) == [model.nics[model.nearest_nic(gpu.index)].name for gpu in model.gpus]
+
+
+def unreadable(node: hosts.Host, path: str) -> None:
+    (node.root / path).unlink()
+    (node.root / path).mkdir()
+
+
+ODD: dict[str, Callable[[hosts.Host], object]] = {
+    "long domain": lambda node: node.connectx(("10000:01:00.0", 0, "pci0000:00/0000:00:0e.0/pci10000:00"), "x", 25),
+    "long name": lambda node: node.connectx(("0000:05:00.0", 0, ""), "é" * 60, 25),
+    "name that is no text": lambda node: node.connectx(("0000:05:00.0", 0, ""), os.fsdecode(b"x\xff"), 25),
+    "long link layer": lambda node: node.connectx(("0000:05:00.0", 0, ""), "x", 25, "y" * 100),
+    "huge NUMA node": lambda node: node.connectx(("0000:05:00.0", 1 << 70, ""), "x", 25),
+    "huge rate": lambda node: node.connectx(("0000:05:00.0", 0, ""), "x", 1 << 70),
+    "unreadable state": lambda node: unreadable(node, "sys/class/infiniband/ib3/ports/1/state"),
+    "accelerator in a long domain": lambda node: node.instinct("2a6b1f3c:00:00.0", "1002:74b5"),
+    "accelerator without nodes": lambda node: node.function("0000:05:00.0", "1da3:1020"),
+    "link to itself": lambda node: (node.root / "sys/bus/pci/devices/0000:05:00.0").symlink_to("0000:05:00.0"),
+    "garbled NUMA files": lambda node: [
+        node.put(f"sys/devices/system/{name}", "?")
+        for name in ("node/node0/cpulist", "node/node0/distance", "cpu/online")
+    ],
+}
+
+
+@pytest.mark.parametrize("oddity", ODD)
+async def test_one_odd_device_costs_no_other(node: hosts.Host, oddity: str) -> None:
+    ODD[oddity](hosts.hgx(node))
+    probe = node.probe()
+    machine = (await inventories.Inventory.take(probe, known_devices.File(node.folder))).published
+    probe.close()
+    slices = json.loads(json.dumps(node_slices.encode(machine), ensure_ascii=False).encode())
+    api_limits.check_pool(slices, 37)
+    read = node_slices.decode(slices)
+    assert rails(read) == EIGHT
+    assert (read.nics, read.accelerators) == (machine.nics, machine.accelerators)
+
+
+@pytest.mark.parametrize("uuid", ["GPU-node-2", "GPU-" + "x" * 70])
+async def test_a_gpu_with_a_bad_uuid_is_left_out_alone(node: hosts.Host, uuid: str) -> None:
+    probe = hosts.hgx(node, uuids={5: uuid}).probe()
+    inventory = await inventories.Inventory.take(probe)
+    probe.close()
+    assert {name for name in entries(inventory.published) if "gpu" in name} == {f"gpu-{i}" for i in range(8) if i != 5}
+    [left] = inventory.discovered.left_out
+    assert (left.kind, left.reason) == ("gpu", probes.Reason.BAD_IDENTITY)
+    assert inventory.discovered.remedies[left.message] == left.remedy

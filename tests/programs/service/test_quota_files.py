@@ -1,0 +1,46 @@
+"""Quotas of tenants from one document: read alike by replays and by the live scheduler, and followed while it runs."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from scheduler.compat import quota_files
+from scheduler.core.gang import queue_config
+from scheduler.inputs.policies import quota_documents
+from simulator import settings
+from tests.patience import patient
+
+FIRST = (queue_config.Quota("ml", 8, 4),)
+
+
+def written(path: Path, *lines: str) -> Path:
+    tenants = "".join(f"    - {{{line}}}\n" for line in lines)
+    path.write_text(f"apiVersion: muster.dev/v1alpha1\nkind: Quotas\nspec:\n  tenants:\n{tenants}")
+    return path
+
+
+def test_replays_and_the_live_scheduler_read_one_document(tmp_path: Path) -> None:
+    path = written(tmp_path / "quotas.yaml", "name: ml, nominal: 8, borrow: 4", "name: web, nominal: 2")
+    expected = (*FIRST, queue_config.Quota("web", 2, 0))
+    assert quota_documents.read(path) == settings.quotas(path) == expected
+    written(path, "name: ml, nominl: 8")
+    with pytest.raises(quota_documents.QuotaError, match=r"line 5, field spec\.tenants\[0\]\.nominl: unknown field"):
+        quota_documents.read(path)
+
+
+async def test_a_file_is_followed_and_a_wrong_one_changes_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(quota_files, "REREAD_S", 0.01)
+    path, seen = written(tmp_path / "quotas.yaml", "name: ml, nominal: 8, borrow: 4"), asyncio.Queue()
+    following = asyncio.create_task(quota_files.follow(path, FIRST, seen.put_nowait))
+    for broken in ("kind: Quotas", ""):
+        path.write_text(broken)
+        await asyncio.sleep(0.05)
+    written(path, "name: ml, nominal: 9")
+    assert await asyncio.wait_for(seen.get(), patient(10)) == (queue_config.Quota("ml", 9),)
+    following.cancel()
+    assert seen.empty()
