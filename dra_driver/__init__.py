@@ -13,6 +13,7 @@ claims               -- the steps of a prepare as pure values, and the checkpoin
 claim_lifecycle      -- carries the steps out, in an order that survives a kill at any write
 device_sharing       -- MIG instances and MPS daemons
 containers           -- what a container receives: CDI files, metadata
+protocols            -- the code that is generated from the kubelet's gRPC definitions
 conformance          -- tests any DRA driver against the kubelet's contract
 metrics, commands    -- metrics; `discover`, `slices`, `health`, `doctor`
 """

@@ -22,7 +22,7 @@ import pytest
 
 from scheduler.common import heap
 from scheduler.core.model import names
-from scheduler.inputs.cluster import plan_progress
+from scheduler.inputs.cluster import reconcile_debounce
 from scheduler.inputs.workloads import derivations, well_known
 from scheduler.programs.service.loop import control_loop
 from tests.support import clocks, live, mock_clusters
@@ -141,7 +141,7 @@ async def sweep(trial: Trial, size: int, repeats: int) -> None:
     for number in range(repeats):
         site.set_phase(f"sweep-{number}", "Succeeded")
         await trial.measure("pod ends")
-        await trial.rest(plan_progress.DEFER_MAX_S)
+        await trial.rest(reconcile_debounce.DEFER_MAX_S)
 
 
 async def jobs(trial: Trial, size: int, repeats: int) -> None:

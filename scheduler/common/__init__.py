@@ -1,1 +1,1 @@
-"""Code shared by several of Muster's programs. Nothing here depends on gangs or devices."""
+"""Code shared by several of Muster's programs. It imports no other folder of `scheduler`."""

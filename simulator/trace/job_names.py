@@ -2,7 +2,7 @@
 
 import polars as pl
 
-from scheduler.inputs.workloads import templates
+from scheduler.inputs.workloads import gang_families
 
 
 def templates_of(names: list[str]) -> list[str]:
@@ -13,5 +13,5 @@ def templates_of(names: list[str]) -> list[str]:
     """
     spelled = pl.Series(names, dtype=pl.String).str.to_lowercase().str.replace_all(r"[\W_]+", "-").str.strip_chars("-")
     distinct = spelled.filter(spelled.str.contains(r"\pL")).unique().to_list()
-    known = {name: templates.of_name("Job", name) for name in distinct}
+    known = {name: gang_families.of_name("Job", name) for name in distinct}
     return [known.get(name, "") for name in spelled.to_list()]

@@ -13,9 +13,9 @@ from scheduler.inputs.cluster import caches, fleet, mirrored_objects, ownership,
 from scheduler.inputs.node_rules import dynamic_resources, registry
 from scheduler.inputs.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.inputs.workloads import (
+    gang_builder,
     identities,
     kueue_domains,
-    model_gangs,
     observed_gangs,
     operators,
     outlines,
@@ -234,7 +234,7 @@ def _of_pod_sets(
     # Kueue copies only the specs of plain pods.
     plain = view.cache.gangs.members(identity.key) if identity.kind in PLAIN else ()
     coming = [pod for pod in plain if pod.has_devices and not (pod.gone or pod.deleting)]
-    gang = model_gangs.as_foreseen(gang, outline, coming or [each.template for each in asked.podsets], view.objects)
+    gang = gang_builder.as_foreseen(gang, outline, coming or [each.template for each in asked.podsets], view.objects)
     templates = {role.name: (sets.get(role.name) or sets[roles.origin(role.name)]).template for role in gang.roles}
     return _bound(observed_gangs.ObservedGang(identity, owner, gang), templates, asked, view, compiled)
 

@@ -24,7 +24,7 @@ from scheduler.controller.writer import (
     dry_runs,
     fenced_client,
     gang_placement,
-    observers,
+    leader_listeners,
     placement_writer,
     pod_binder,
     pod_writer,
@@ -86,7 +86,7 @@ class PlanWriter:
     device_class: Callable[[str], JsonDict | None]
     leads: Callable[[], bool] = fenced_client.always
     seen: pod_writer.Seen = pod_writer.nothing
-    observer: observers.Observer = field(default_factory=observers.Observer)
+    observer: leader_listeners.Observer = field(default_factory=leader_listeners.Observer)
     conditions: allocation_status.Conditions = allocation_status.unconditional
     latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
     uuids: claim_writer.Uuids = field(default=claim_writer.no_uuids, kw_only=True)

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.core.model import names, node_constraints
 from scheduler.inputs.objects import node_selection, pods
-from scheduler.inputs.workloads import consolidation, plans
+from scheduler.inputs.workloads import karpenter_protection, plans
 
 
 def ungate_planned(pod: JsonDict, gang: str, planned: plans.PlannedPod, size: int = 1, domain: str = "") -> None:
@@ -62,7 +62,7 @@ def _annotations(planned: plans.PlannedPod, size: int, present: Mapping[str, str
     start = {names.PLANNED_START: planned.start} if planned.start else {}
     start |= {names.BACKFILLS_FOR: planned.hosts} if planned.hosts else {}
     start |= {names.FIRST_START: planned.first_start} if planned.first_start else {}
-    return rank | place | group | start | (consolidation.protection(present) if size > 1 else {})
+    return rank | place | group | start | (karpenter_protection.protection(present) if size > 1 else {})
 
 
 def unplanned(pod: pods.Pod) -> JsonDict:

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, fields, replace
 from typing import Any, NamedTuple
 
 from scheduler.controller.messages import gang_messages, notice_messages, refusal_messages
-from scheduler.controller.writer import observers, timelines
+from scheduler.controller.writer import leader_listeners, timelines
 from scheduler.core.gang import effects, events
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements
@@ -50,7 +50,7 @@ def utc() -> datetime.datetime:
 
 
 @dataclass(slots=True, eq=False)
-class History(observers.Listener):
+class History(leader_listeners.Listener):
     """Records the scheduler's decisions per gang. A gang's entries outlive it until newer gangs displace them.
 
     When a gang ends, its entries move from `_entries` to `_ended`. There they are compressed with the first ended gang

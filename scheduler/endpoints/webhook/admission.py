@@ -20,7 +20,7 @@ from scheduler.core.model import names
 from scheduler.core.model.annotations import Contradiction, misspelt, read, unread
 from scheduler.endpoints.webhook.pod_rules import (
     former_places,
-    idle_annotations,
+    ineffective_annotations,
     limit_ranges,
     model_servers,
     pinned_spreads,
@@ -313,8 +313,8 @@ def _without_devices(
         return AdmissionVerdict()
     where, labels = _where(namespace, metadata), metadata.labels or {}
     faults = misspelt(annotations, labels, where)
-    if not idle_annotations.may_have_devices({**labels, **annotations}, whole()["spec"]):
-        faults += idle_annotations.faults(annotations, where)
+    if not ineffective_annotations.may_have_devices({**labels, **annotations}, whole()["spec"]):
+        faults += ineffective_annotations.faults(annotations, where)
     texts = tuple(map(str, faults))
     return AdmissionVerdict(warnings=texts) if _is_controlled(metadata) else AdmissionVerdict(denied="; ".join(texts))
 

@@ -12,7 +12,7 @@ from scheduler.common.http import admission_review
 from scheduler.core.model import names
 from scheduler.core.model.annotations import Contradiction, misspelt, read, unread
 from scheduler.endpoints.webhook import admission
-from scheduler.endpoints.webhook.pod_rules import idle_annotations
+from scheduler.endpoints.webhook.pod_rules import ineffective_annotations
 from scheduler.inputs.workloads import interfaces, operators
 from scheduler.inputs.workloads.groups import unread_keys
 
@@ -38,7 +38,9 @@ class PodTemplate:
     @property
     def may_have_devices(self) -> bool:
         """Whether the template's pods may request Muster's devices."""
-        return bool(self.spec.get("resourceClaims")) or idle_annotations.may_have_devices(self.annotations, self.spec)
+        return bool(self.spec.get("resourceClaims")) or ineffective_annotations.may_have_devices(
+            self.annotations, self.spec
+        )
 
 
 def decided(
@@ -90,7 +92,7 @@ def _problems(item: JsonObject, where: str) -> Iterator[str]:
             yield str(error)
     if not any(template.may_have_devices for template in templates):
         everything = {key: text for template in templates for key, text in template.annotations.items()}
-        yield from map(str, idle_annotations.faults(everything, where))
+        yield from map(str, ineffective_annotations.faults(everything, where))
 
 
 def _lost_marks(item: JsonObject) -> Iterator[str]:

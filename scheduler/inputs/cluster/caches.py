@@ -26,8 +26,8 @@ from scheduler.inputs.cluster import (
     node_volumes,
     pending_changes,
     plan_indexes,
-    plan_progress,
     quarantines,
+    reconcile_debounce,
     subscriptions,
 )
 from scheduler.inputs.cluster.indexes import (
@@ -243,7 +243,7 @@ class ClusterCache:
             gaps_changed=self._gaps_changed,
         )
         self.gangs.objects = mirrored_objects.MirroredObjects(self)
-        self.gangs.progress = plan_progress.PlanProgress(
+        self.gangs.progress = reconcile_debounce.PlanProgress(
             lambda uid: uid in self.plans.planned, self._reconcile, self.store
         )
         self.indexed = pod_sets.PodSets(self.store)

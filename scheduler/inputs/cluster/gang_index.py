@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names
-from scheduler.inputs.cluster import mirror, pending_changes, plan_progress
+from scheduler.inputs.cluster import mirror, pending_changes, reconcile_debounce
 from scheduler.inputs.cluster.indexes import surplus_pods
 from scheduler.inputs.cluster.subscriptions import PUBLISHED_DEVICES, Subscriptions
 from scheduler.inputs.objects import claims, kueue, pods
@@ -52,7 +52,7 @@ class GangIndex:
     tiers: Counter[tuple[int, str]] = field(default_factory=Counter)
     levels: frozenset[str] = frozenset()
     subscriptions: Subscriptions = field(default_factory=Subscriptions)
-    progress: plan_progress.PlanProgress = field(default_factory=plan_progress.PlanProgress, init=False)
+    progress: reconcile_debounce.PlanProgress = field(default_factory=reconcile_debounce.PlanProgress, init=False)
     derived: dict[str, derivations.Derivation] = field(default_factory=dict, init=False)
     _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
     _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import claims, names, quantities
-from scheduler.inputs.objects import attachments, node_selection, pods, sharing_configs
+from scheduler.inputs.objects import binding_conditions, node_selection, pods, sharing_configs
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +94,7 @@ class Claim:
     reserved: tuple[str, ...] = ()
     allocated_at: str = ""
     annotations: Mapping[str, str] | None = None
-    unattached: tuple[attachments.Attachment, ...] = ()
+    unattached: tuple[binding_conditions.Attachment, ...] = ()
     reach: node_selection.Terms = ()
     uuids: str = ""
     refusal: Refusal | None = None
@@ -130,7 +130,7 @@ def read(item: JsonObject) -> Claim:
         reserved=tuple(map(_consumer, status.get("reservedFor") or ())),
         allocated_at="" if allocation is None else allocation.get("allocationTimestamp") or "",
         annotations=metadata.get("annotations"),
-        unattached=attachments.pending(status),
+        unattached=binding_conditions.pending(status),
         uuids="" if allocation is None else _uuids(allocation),
         refusal=None if allocation is None else _refusal(status),
     )

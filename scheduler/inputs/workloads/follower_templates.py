@@ -6,7 +6,7 @@ from dataclasses import replace
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import gangs, node_constraints, requests
 from scheduler.inputs.objects import node_selection, pods
-from scheduler.inputs.workloads import model_gangs, observed_gangs, outlines, roles
+from scheduler.inputs.workloads import gang_builder, observed_gangs, outlines, roles
 
 Foresee = Callable[[pods.Pod], requests.PodRequest]
 """Computes the request of a future pod from its template, before its claims exist."""
@@ -55,7 +55,7 @@ def _needed(stage: outlines.GangOutline, objects: outlines.Objects, foresee: For
         every = (roles.expected(part, stage.identity, request_of) for part in stage.parts if part.slots and part.claims)
         own = [role for role in every if role.request and roles.has_devices(role.request)]
         own = [role for role in own if not roles.shares_devices(role.by_position[0])]
-        gang = model_gangs.of(stage, roles.in_order(own, outlines.annotations(stage.item)), objects) if own else None
+        gang = gang_builder.of(stage, roles.in_order(own, outlines.annotations(stage.item)), objects) if own else None
     except ValueError:
         return  # the error is reported when the pods are created
     if gang is not None:

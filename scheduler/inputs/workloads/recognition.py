@@ -17,9 +17,9 @@ from scheduler.inputs.claims import needs
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import (
     follower_templates,
+    gang_builder,
     identities,
     kueue_domains,
-    model_gangs,
     observed_gangs,
     operators,
     outlines,
@@ -121,7 +121,7 @@ def with_templates(
         several = [follower_templates.foreseen(role, outline.identity, request_of) for role in several]
         if several:
             ordered = roles.in_order(several, outlines.annotations(outline.item), outline)
-            gang, made = model_gangs.of(outline, ordered, objects), {role.name for role in several}
+            gang, made = gang_builder.of(outline, ordered, objects), {role.name for role in several}
             apart = tuple(rule for rule in outline.roles_apart if made.issuperset(rule.roles))
             gang = gang and replace(gang, roles_apart=apart)
             gang = gang and follower_templates.with_later_stages(gang, outline, objects, request_of)
@@ -197,7 +197,7 @@ def _workload(
         ):
             waits = lacks  # the missing pods succeeded and will not be recreated
         lacks = "" if waits else lacks
-        gang = model_gangs.of(outline, gang_roles, objects)
+        gang = gang_builder.of(outline, gang_roles, objects)
         return replace(
             bare,
             gang=gang and follower_templates.with_later_stages(gang, outline, objects, foresee),

@@ -23,7 +23,7 @@ import uvicorn
 from scheduler.common import heap
 from scheduler.common.apiserver import client, side_threads
 from scheduler.controller.documents import files
-from scheduler.controller.writer import fenced_client, lease, observers
+from scheduler.controller.writer import fenced_client, leader_listeners, lease
 from scheduler.core.model import plugin_resources
 from scheduler.endpoints.explain import history
 from scheduler.endpoints.extender import extenders
@@ -200,7 +200,7 @@ class Scheduler:
 
     def _new_term(self, number: int, leads: Callable[[], bool]) -> terms.Term:
         standby, self._standby = self._standby, None
-        observer = self._observer() if number else observers.Observer()
+        observer = self._observer() if number else leader_listeners.Observer()
         term = terms.Term(
             self.config,
             self.api,
@@ -240,13 +240,13 @@ class Scheduler:
                 self.leading = False
                 self._live_until = asyncio.get_running_loop().time()
 
-    def _observer(self) -> observers.Observer:
+    def _observer(self) -> leader_listeners.Observer:
         """Return an observer that forwards the leader's activity to the metrics, the history and the traces."""
         listeners = (self.meters.work, self.past)
         if self.tracing is None:
-            return observers.Observer(listeners)
+            return leader_listeners.Observer(listeners)
         spans = self.tracing.spans
-        return observers.Observer((*listeners, spans), lambda gang: spans.header(context.of_gang(gang)))
+        return leader_listeners.Observer((*listeners, spans), lambda gang: spans.header(context.of_gang(gang)))
 
 
 async def main(config: Config) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import networkx as nx
 
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import identities, outlines, templates, watched_kinds
+from scheduler.inputs.workloads import gang_families, identities, outlines, watched_kinds
 from simulator.trace.dumps.times import Item
 
 Key = tuple[str, str, str]
@@ -66,7 +66,7 @@ class Group:
     def template(self) -> str:
         """Return the workload's `Gang.template`. An owner that the dump lacks counts as a Job."""
         owner = next(_gangs(self.top), None)
-        return templates.of_name("Job", owner[2]) if owner else templates.of_name(*key(self.top)[1:])
+        return gang_families.of_name("Job", owner[2]) if owner else gang_families.of_name(*key(self.top)[1:])
 
 
 def key(item: Item) -> Key:

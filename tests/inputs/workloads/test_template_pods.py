@@ -6,7 +6,7 @@ import pytest
 
 from scheduler.core.model import names
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import templates, well_known
+from scheduler.inputs.workloads import gang_families, well_known
 
 
 def indexed(number: int) -> pods.Pod:
@@ -18,7 +18,7 @@ def indexed(number: int) -> pods.Pod:
 
 def test_the_newest_pod_of_a_job_stands_for_all() -> None:
     members = [replace(indexed(number), created=f"2026-01-01T00:00:0{second}Z") for number, second in enumerate("132")]
-    assert templates.one_of_each(members) == [members[1]]
+    assert gang_families.one_of_each(members) == [members[1]]
 
 
 @pytest.mark.parametrize(
@@ -34,4 +34,4 @@ def test_the_newest_pod_of_a_job_stands_for_all() -> None:
 )
 def test_a_pod_that_differs_stands_for_itself(change: dict) -> None:
     odd = replace(indexed(1), **change)
-    assert templates.one_of_each([indexed(0), odd, indexed(2)]) == [indexed(2), odd]
+    assert gang_families.one_of_each([indexed(0), odd, indexed(2)]) == [indexed(2), odd]

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from scheduler.inputs.cluster import plan_progress
+from scheduler.inputs.cluster import reconcile_debounce
 from scheduler.inputs.workloads import derivations
 from tests.support import mock_clusters, scenarios
 from tests.testbed.embedded import watches
@@ -88,10 +88,10 @@ def test_in_a_burst_pods_wait_longer_for_their_bindings_and_are_reported_in_time
 ) -> None:
     async def play(cluster: mock_clusters.MockCluster) -> None:
         monkeypatch.setattr(cluster.server.controllers, "_bind", lambda _: "")
-        monkeypatch.setattr(plan_progress, "DEFER_POD_S", 2.0)
+        monkeypatch.setattr(reconcile_debounce, "DEFER_POD_S", 2.0)
         for number in range(8):
             cluster.submit(mock_clusters.Gang(f"pod{number}", "bare", 1, 1))
-        await asyncio.sleep(plan_progress.DEFER_MAX_S - 1)
+        await asyncio.sleep(reconcile_debounce.DEFER_MAX_S - 1)
         assert not any(pod["spec"].get("schedulingGates") for pod in cluster.pods())
         assert not any(each.members[0].ungated for each in derived)
         await asyncio.sleep(5)
@@ -140,11 +140,11 @@ def test_a_pod_that_is_never_bound_defers_its_gang_only_briefly(
         await asyncio.sleep(3)
         for pod in cluster.pods()[:3]:
             bind(pod)
-        await asyncio.sleep(plan_progress.DEFER_S / 2)
+        await asyncio.sleep(reconcile_debounce.DEFER_S / 2)
         assert cluster.home.scheduler is not None and cluster.home.scheduler.loop is not None
         [gang] = cluster.home.scheduler.loop.tracked.values()
         assert sum(bool(member.pod.node) for member in gang.workload.members) == 3 and bound(derived[-1]) == 0
-        await asyncio.sleep(plan_progress.DEFER_S)
+        await asyncio.sleep(reconcile_debounce.DEFER_S)
         assert bound(derived[-1]) == 3
 
     scenarios.run(tmp_path, monkeypatch, play)

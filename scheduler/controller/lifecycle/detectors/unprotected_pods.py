@@ -8,7 +8,7 @@ take its node away, so that pod would get no time to write a checkpoint.
 from scheduler.controller.lifecycle import actions
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.tracked_gangs import State, TrackedGang
-from scheduler.inputs.workloads import consolidation, well_known
+from scheduler.inputs.workloads import karpenter_protection, well_known
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> actions.Step[None]:
@@ -20,7 +20,7 @@ def detect(ctx: Context, gang: TrackedGang, now: float) -> actions.Step[None]:
     for pod in (pod for pod in alive if pod.node):
         node = ctx.cache.live.node(pod.node)
         if node is not None and node.deleting:
-            if annotations := consolidation.end_of_protection(pod.annotations):
+            if annotations := karpenter_protection.end_of_protection(pod.annotations):
                 yield actions.Annotate(pod, annotations)
-        elif protects and (added := consolidation.protection(pod.annotations)):
+        elif protects and (added := karpenter_protection.protection(pod.annotations)):
             yield actions.Annotate(pod, added)

@@ -11,7 +11,7 @@ from dataclasses import replace
 from scheduler.controller.lifecycle.views import gang_views, held_devices, large_jobs, workload_priorities
 from scheduler.core.model import annotations, gangs, requests
 from scheduler.inputs.cluster import fleet
-from scheduler.inputs.workloads import identities, model_gangs, observed_gangs, operators, outlines, recognition, roles
+from scheduler.inputs.workloads import gang_builder, identities, observed_gangs, operators, outlines, recognition, roles
 
 Holds = Callable[[observed_gangs.Member, requests.PodRequest | None], bool]
 """A predicate for whether a member has all its devices. If the request is None, the pod's own request applies."""
@@ -70,7 +70,7 @@ def _part(
             return part
         members = view.cache.gangs.members(identities.base(workload.identity).key)
         owner = view.owner(workload.identity)
-        part = replace(part, gang=model_gangs.with_standing(part.gang, owner, members, view.objects))
+        part = replace(part, gang=gang_builder.with_standing(part.gang, owner, members, view.objects))
         return workload_priorities.WorkloadPriorities(view.cache).apply(part)
     except (outlines.NotYet, ValueError):
         return None
@@ -140,7 +140,7 @@ def _of_pods(
         tuple(roles),
         priority=min(member.pod.priority for member in left),
         preemptible=all(wish.preemptible is not False for wish in wishes),
-        movable=all(model_gangs.is_replaceable(member.pod) for member in left),
+        movable=all(gang_builder.is_replaceable(member.pod) for member in left),
         time_limit_s=next(filter(None, (each.time_limit_s for each in wishes)), 0.0),
         soft_limit_s=next(filter(None, (each.soft_limit_s for each in wishes)), 0.0),
         notice_s=next(filter(None, (each.notice_s for each in wishes)), 0.0),

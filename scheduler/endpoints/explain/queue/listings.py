@@ -22,7 +22,7 @@ from scheduler.core.model import queue_controls
 from scheduler.endpoints.explain import answer_types, explain_gangs, history
 from scheduler.endpoints.explain.queue import grounds, podless_gangs
 from scheduler.inputs.objects import kueue
-from scheduler.inputs.workloads import identities, observed_gangs, templates, well_known
+from scheduler.inputs.workloads import gang_families, identities, observed_gangs, well_known
 
 SLICE_S = 0.005
 """How long gangs are read between two turns of the event loop."""
@@ -278,7 +278,7 @@ def _item(
 ) -> _Item:
     gang, owner = workload.gang, _owner(workload)
     request = gang and (gang.tenant, gang.priority, gang.own_priority, quotas.gpu_milli(gang), gang.expected_s)
-    alike = workload.identity.namespace, templates.of_name(*owner), state, position is None, request
+    alike = workload.identity.namespace, gang_families.of_name(*owner), state, position is None, request
     return _Item((order, workload.identity.key), owner, alike, position, row)
 
 

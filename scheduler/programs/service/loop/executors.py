@@ -32,7 +32,7 @@ from scheduler.controller.writer import (
     gang_evictions,
     gang_reports,
     kubernetes_events,
-    observers,
+    leader_listeners,
     plan_writer,
     pod_binder,
     pod_notices,
@@ -117,7 +117,7 @@ class Executor:
     answer: Callable[[str, reservation_answer.Answer], None]
     came: Callable[[str], None] = lambda _: None
     may_wait: Callable[[str, bool], bool] = field(default=lambda *_: False, kw_only=True)
-    observer: observers.Observer = field(default_factory=observers.Observer)
+    observer: leader_listeners.Observer = field(default_factory=leader_listeners.Observer)
     _: KW_ONLY
     plan_index: plan_indexes.PlanIndex
     unbegun: dict[object, plans.Plan | None] = field(default_factory=dict)

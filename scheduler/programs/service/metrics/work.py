@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 import prometheus_client
 
-from scheduler.controller.writer import observers, timelines
+from scheduler.controller.writer import leader_listeners, timelines
 from scheduler.core.gang import effects, events
 
 TURN_S = (0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.25, 1.0, 5.0)
@@ -34,8 +34,8 @@ EVICTIONS = tuple(reason for reason in effects.Eviction if reason.rule.in_metric
 STAGES = ("free", "record", "claims", "release", "status", "rollback", "write")
 
 
-class EventCounters(observers.Listener):
-    """Updates Prometheus counters and histograms from the notifications of `observers.Observer`."""
+class EventCounters(leader_listeners.Listener):
+    """Updates Prometheus counters and histograms from the notifications of `leader_listeners.Observer`."""
 
     def __init__(self, registry: prometheus_client.CollectorRegistry) -> None:
         self._turns = prometheus_client.Histogram(

@@ -7,7 +7,7 @@ from collections.abc import Container, Mapping, Sequence
 import structlog
 
 from scheduler.common.apiserver import paths
-from scheduler.controller.writer import fenced_client, observers
+from scheduler.controller.writer import fenced_client, leader_listeners
 from scheduler.core.accounting import accounts, gpu_meters
 from scheduler.core.gang import effects, events
 from scheduler.core.gang.parts import holdings
@@ -83,7 +83,7 @@ class LivePods(gpu_meters.Pods):
         return bool((node and not node.ready) or self._loop.core.overdue.any_of([pod]))
 
 
-class Accountant(observers.Listener):
+class Accountant(leader_listeners.Listener):
     """Fills `ControlLoop.account` for one term."""
 
     def __init__(self, api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:

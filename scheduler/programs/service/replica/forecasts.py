@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 import structlog
 
 from scheduler.controller.messages import forecast_grounds
-from scheduler.controller.writer import devices_free, observers
+from scheduler.controller.writer import devices_free, leader_listeners
 from scheduler.core.forecast import past_forecasts, past_gangs, start_times
 from scheduler.core.gang import effects, events
 from scheduler.core.model import causes
@@ -39,7 +39,7 @@ log = structlog.get_logger()
 
 
 @dataclass(slots=True, eq=False)
-class Forecasts(observers.Listener):
+class Forecasts(leader_listeners.Listener):
     """Keeps the start time forecasts of waiting gangs up to date during one leadership term.
 
     Attributes

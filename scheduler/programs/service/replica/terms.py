@@ -25,7 +25,7 @@ from scheduler.controller.writer import (
     evictors,
     fenced_client,
     job_suspender,
-    observers,
+    leader_listeners,
     plan_writer,
     pod_binder,
     recovery,
@@ -108,7 +108,7 @@ class Term:
     identity: str
     number: int
     leads: Callable[[], bool]
-    observer: observers.Observer
+    observer: leader_listeners.Observer
     log_ended: Callable[[], None]
     cache: caches.ClusterCache = field(init=False)
     over: asyncio.Event = field(default_factory=asyncio.Event)

@@ -23,7 +23,7 @@ from opentelemetry.trace import (
 from opentelemetry.util import types
 
 from scheduler.controller.messages import refusal_messages
-from scheduler.controller.writer import observers, timelines
+from scheduler.controller.writer import leader_listeners, timelines
 from scheduler.core.gang import effects
 from scheduler.programs.service.tracing import context
 
@@ -97,7 +97,7 @@ class GangTrace:
     early: list[FinishedSpan] = field(default_factory=list)
 
 
-class Spans(observers.Listener):
+class Spans(leader_listeners.Listener):
     """Emits OpenTelemetry spans for the life cycle of gangs. All methods must be called on the same thread."""
 
     def __init__(self, provider: TracerProvider, ids: Ids) -> None:

@@ -10,7 +10,7 @@ from opentelemetry.sdk.trace.export import in_memory_span_exporter
 
 from scheduler.common.http import extender_messages
 from scheduler.common.telemetry import span_exports
-from scheduler.controller.writer import observers
+from scheduler.controller.writer import leader_listeners
 from scheduler.core.gang import effects, events
 from scheduler.endpoints import server
 from scheduler.endpoints.extender import extenders
@@ -42,8 +42,8 @@ async def test_what_the_ears_of_one_gang_take(home: live.Cluster) -> None:
         mirror.Change("pods", ("default", member.pod.name), None, member.pod) for member in gang.workload.members
     ]
 
-    def lived(ears: tuple[observers.Listener, ...], trace: Callable[..., str]) -> None:
-        observer = observers.Observer(ears, trace)
+    def lived(ears: tuple[leader_listeners.Listener, ...], trace: Callable[..., str]) -> None:
+        observer = leader_listeners.Observer(ears, trace)
         observer.met(gang)
         observer.completed(gang)
         observer.decided(events.GangSubmitted(held.gang), [start], 0.001)

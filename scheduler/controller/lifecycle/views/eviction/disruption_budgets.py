@@ -7,7 +7,7 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.objects import node_selection, pods
-from scheduler.inputs.workloads import consolidation, operators, well_known
+from scheduler.inputs.workloads import karpenter_protection, operators, well_known
 
 
 def broken(budgets: Iterable[JsonObject], members: Iterable[pods.Pod]) -> int:
@@ -45,7 +45,7 @@ def asks_to_stay(pod: pods.Pod) -> bool:
     """Return whether a pod opts out of eviction by autoscalers or another scheduler, or is a sandbox in use."""
     if pod.gone:
         return False
-    if consolidation.is_refused_by_user(pod.annotations):
+    if karpenter_protection.is_refused_by_user(pod.annotations):
         return True
     if any(each.prefers_to_stay(pod) for each in operators.registry().schedulers):
         return True

@@ -10,7 +10,7 @@ import structlog
 
 from scheduler.common.apiserver import timestamps
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
-from scheduler.controller.writer import observers
+from scheduler.controller.writer import leader_listeners
 from scheduler.core.gang import effects, events
 from scheduler.core.model import plugin_resources
 from scheduler.core.model.activities import Activity
@@ -34,7 +34,7 @@ log = structlog.get_logger()
 
 
 @dataclass(slots=True, eq=False)
-class ActivityMonitor(observers.Listener):
+class ActivityMonitor(leader_listeners.Listener):
     """Follows the GPU metrics of the running workloads. The gangs of one workload, such as its stages, share a verdict.
 
     `recount` is called with each node on which the number of idle GPUs has changed.

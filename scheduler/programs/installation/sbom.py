@@ -1,6 +1,6 @@
 """Generate an SPDX 2.3 software bill of materials for an image's root file system.
 
-    python3 -m scheduler.programs.installation.parts ROOT NAME > NAME.spdx.json
+    python3 -m scheduler.programs.installation.sbom ROOT NAME > NAME.spdx.json
 
 Debian packages are read from dpkg's status file, Python packages from their metadata, and Go modules from the list that
 their build leaves. Nothing in the image is run, and the output is reproducible. SOURCE_DATE_EPOCH sets the date.

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from scheduler.controller.lifecycle import tracked_gangs
-from scheduler.controller.writer import observers, timelines
+from scheduler.controller.writer import leader_listeners, timelines
 from scheduler.core.gang import effects, events
 from scheduler.core.model import gangs, requests
 from scheduler.core.placement import placements
@@ -20,7 +20,7 @@ IDENTITY = observed_gangs.Identity("ml", "g", "Annotated")
 
 
 @dataclass
-class Heard(observers.Listener):
+class Heard(leader_listeners.Listener):
     """Keeps what it hears."""
 
     events: list[tuple[str, Any]] = field(default_factory=list)
@@ -62,11 +62,11 @@ def heard() -> Heard:
 
 
 @pytest.fixture
-def observer(heard: Heard) -> observers.Observer:
-    return observers.Observer((heard,))
+def observer(heard: Heard) -> leader_listeners.Observer:
+    return leader_listeners.Observer((heard,))
 
 
-def begun(observer: observers.Observer, *members: observed_gangs.Member) -> tracked_gangs.TrackedGang:
+def begun(observer: leader_listeners.Observer, *members: observed_gangs.Member) -> tracked_gangs.TrackedGang:
     tracked = gang(*members)
     observer.met(tracked)
     observer.completed(tracked)
@@ -74,7 +74,7 @@ def begun(observer: observers.Observer, *members: observed_gangs.Member) -> trac
     return tracked
 
 
-def test_a_gang_is_bound_with_its_last_pod_and_only_once(observer: observers.Observer, heard: Heard) -> None:
+def test_a_gang_is_bound_with_its_last_pod_and_only_once(observer: leader_listeners.Observer, heard: Heard) -> None:
     tracked = begun(observer, member(0), member(1))
     observer.written(tracked)
     observer.changed(moved(0, "n"))
@@ -86,7 +86,7 @@ def test_a_gang_is_bound_with_its_last_pod_and_only_once(observer: observers.Obs
     assert heard.events == [("written", False), ("bound", False)]
 
 
-def test_bindings_may_be_seen_before_the_writing_has_ended(observer: observers.Observer, heard: Heard) -> None:
+def test_bindings_may_be_seen_before_the_writing_has_ended(observer: leader_listeners.Observer, heard: Heard) -> None:
     tracked = begun(observer, member(0), member(1))
     observer.changed(moved(0, "n"))
     observer.changed(moved(1, "n"))
@@ -95,14 +95,14 @@ def test_bindings_may_be_seen_before_the_writing_has_ended(observer: observers.O
     assert heard.events == [("written", False), ("bound", False)]
 
 
-def test_pods_that_run_already_are_not_waited_for(observer: observers.Observer, heard: Heard) -> None:
+def test_pods_that_run_already_are_not_waited_for(observer: leader_listeners.Observer, heard: Heard) -> None:
     tracked = begun(observer, member(0, "n"), member(1))
     observer.written(tracked)
     observer.changed(moved(1, "n"))
     assert heard.events[-1] == ("bound", False)
 
 
-def test_a_gang_that_becomes_smaller_is_not_ungated_again(observer: observers.Observer, heard: Heard) -> None:
+def test_a_gang_that_becomes_smaller_is_not_ungated_again(observer: leader_listeners.Observer, heard: Heard) -> None:
     whole = begun(observer, member(0, "n"), member(1, "n"))
     observer.written(whole)
     before = list(heard.events)
@@ -112,7 +112,7 @@ def test_a_gang_that_becomes_smaller_is_not_ungated_again(observer: observers.Ob
 
 
 def test_a_replacement_is_timed_from_its_own_coming(
-    observer: observers.Observer, monkeypatch: pytest.MonkeyPatch
+    observer: leader_listeners.Observer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = 100.0
     monkeypatch.setattr("time.monotonic", lambda: now)
@@ -132,7 +132,7 @@ def test_the_history_of_a_gang_has_no_refills_with_nothing(heard: Heard) -> None
     assert [entry.text for entry in past.of("ml/g")] == ["1 more pod; now 0 pods on 0 nodes in rack r, 0 devices"]
 
 
-def test_an_evicted_gang_begins_anew_with_its_new_pods(observer: observers.Observer, heard: Heard) -> None:
+def test_an_evicted_gang_begins_anew_with_its_new_pods(observer: leader_listeners.Observer, heard: Heard) -> None:
     tracked = begun(observer, member(0), member(1))
     observer.written(tracked)
     observer.changed(moved(0, "n"))
@@ -150,7 +150,7 @@ def test_an_evicted_gang_begins_anew_with_its_new_pods(observer: observers.Obser
 
 
 def test_a_stage_that_fails_is_reported_with_its_problem_and_raises_on(
-    observer: observers.Observer, heard: Heard
+    observer: leader_listeners.Observer, heard: Heard
 ) -> None:
     begun(observer, member(0), member(1))
     with pytest.raises(LookupError, match="gone"), observer.stage("ml/g", "claims"):
@@ -162,7 +162,7 @@ def test_a_stage_that_fails_is_reported_with_its_problem_and_raises_on(
     assert heard.events == [("claims", "LookupError: gone"), ("status", "")]
 
 
-def test_a_gang_that_has_ended_leaves_nothing_behind(observer: observers.Observer) -> None:
+def test_a_gang_that_has_ended_leaves_nothing_behind(observer: leader_listeners.Observer) -> None:
     begun(observer, member(0), member(1))
     observer.ended("ml/g")
     observer.changed(moved(0, "n"))

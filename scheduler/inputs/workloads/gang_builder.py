@@ -9,12 +9,12 @@ from scheduler.core.model import annotations, gangs, names, reasons
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import (
     gang_divisions,
+    gang_families,
     identities,
     operators,
     outlines,
     roles,
     services,
-    templates,
     topology_requests,
     well_known,
 )
@@ -127,7 +127,7 @@ def _described(
         notice_s=next(filter(None, (each.notice_s for each in everyone)), 0.0),
         resumable=annotations.resumable(each.resumable for each in everyone),
         decision_id=next(_decisions(everyone[0], members), ""),
-        template=templates.of(outline.identity),
+        template=gang_families.of(outline.identity),
         serves=_serve(members, objects, operators.of(outline.identity).serves),
         resident=_is_resident(members),
         alike=next(filter(None, (each.alike for each in everyone)), ()),
@@ -191,7 +191,7 @@ def _may_leave(members: Sequence[pods.Pod]) -> bool:
 
 def _is_protected(owner: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
     """Return whether another scheduler's labels or annotations forbid evicting any pod of the gang."""
-    return any(batch_pod_groups.protects(pod, objects, owner) for pod in templates.one_of_each(members))
+    return any(batch_pod_groups.protects(pod, objects, owner) for pod in gang_families.one_of_each(members))
 
 
 def _protected_pods(owner: JsonObject, gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> int:
@@ -430,7 +430,7 @@ def _tenant(outline: outlines.GangOutline, members: Sequence[pods.Pod], objects:
         outlines.latest(members) is not None,
     )
     above = outlines.labels(outline.item).get(names.TENANT)
-    above = above or batch_pod_groups.tenant(templates.one_of_each(members), objects, outline.item)
+    above = above or batch_pod_groups.tenant(gang_families.one_of_each(members), objects, outline.item)
     return outlines.tenant(objects, outline.identity.namespace, tenant or "", above)
 
 
