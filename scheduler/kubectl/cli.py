@@ -282,7 +282,8 @@ def _show_queue(call: Call, answer: scheduler_client.Answer, namespace: str) -> 
     else:
         queue_views.show(tables.Paper.standard(), answer, namespace, call.output == "wide")
     sys.stdout.flush()
-    if note := queue_views.note(answer):
+    legend = "" if call.output == "name" else queue_views.legend(answer)
+    for note in filter(None, (legend, queue_views.note(answer))):
         click.echo(note, err=True)
 
 

@@ -62,6 +62,18 @@ def note(answer: Answer) -> str:
     return f"The cluster's queue has {reasons.counted(others, 'other gang')}." if others > 0 else ""
 
 
+def legend(answer: Answer) -> str:
+    """Return sentences that explain the marks in the tables, or "" if they have none."""
+    rows = [row for section in ("waiting", "running") for row in answer[section]]
+    marks = {
+        "A time with ? is a guess, because the workload declares no run time.": any(
+            cells.doubt(row) for row in rows if row["runTime"]
+        ),
+        "[xN] marks a row that stands for N replicas or identical jobs.": any(row["count"] > 1 for row in rows),
+    }
+    return " ".join(words for words, is_shown in marks.items() if is_shown)
+
+
 def changes(ask: Callable[[], scheduler_client.Answer]) -> Iterator[scheduler_client.Answer]:
     """Yield the first answer, and every later one that differs. Once it has begun, it outlasts a change of leader."""
     shown: object = None

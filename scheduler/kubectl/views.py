@@ -18,6 +18,12 @@ HELD = {
 }
 """Labels for the counts of healthy GPUs that no gang can get. Older schedulers omit these fields."""
 
+SHARE = (
+    "SHARE decides which tenant may borrow next: the lowest goes first. It is the GPUs borrowed now plus a moving "
+    "average of the GPUs borrowed in the past (by default with a half-life of one day), divided by the tenant's "
+    "weight (by default 1)."
+)
+
 
 def gangs(paper: tables.Paper, answer: Answer, everywhere: bool) -> None:
     """Print a table of gangs, with a namespace column if `everywhere` is true."""
@@ -214,7 +220,7 @@ def top(paper: tables.Paper, answer: Answer) -> None:
     """Print the cluster's GPU usage, fragmentation, tenants and busiest nodes."""
     use = answer["devices"]
     names = ("gpus", "free", "whole", "shared", "partitioned", "failed", "closed", "others")
-    heads = ["GPUS", "FREE", "WHOLE", "SHARED", "PARTITIONED", "FAILED", "UNSCHEDULABLE", "HELD BY OTHERS"]
+    heads = ["GPUS", "FREE", "WHOLE", "SHARED", "PARTITIONED", "FAILED", "UNSCHEDULABLE", "USED OUTSIDE MUSTER"]
     held = _held([use])
     paper.table([*heads, *held.values()], [[use[name] for name in (*names, *held)]], last_wraps=False)
     shares = [
@@ -223,6 +229,7 @@ def top(paper: tables.Paper, answer: Answer) -> None:
     paper.line(
         "GPUs in use are WHOLE (allocated whole), SHARED (allocated in fractions) or PARTITIONED (split with MIG)."
     )
+    paper.line("USED OUTSIDE MUSTER counts the GPUs in use by pods that Muster did not schedule.")
     paper.line(f"Free GPUs that pods of a given size cannot use: {', '.join(shares)}.")
     if free := answer.get("freeGpus"):  # An older scheduler and a standby do not split them.
         paper.line()
@@ -240,11 +247,10 @@ def top(paper: tables.Paper, answer: Answer) -> None:
                 rows = [[*row, f"{own[key] / unit:g}"] for row, own in zip(rows, answer["tenants"], strict=True)]
         paper.table(heads, rows)
         if "NOMINAL" in heads:
-            paper.line("RUNNING and WAITING count gangs. NOMINAL is the number of GPUs that the tenant is guaranteed.")
+            paper.line("RUNNING and WAITING count gangs, which are groups of pods that start together.")
+            paper.line("NOMINAL is the tenant's guaranteed quota of GPUs, and BORROWED is what it uses beyond that.")
         if "SHARE" in heads:
-            paper.line(
-                "SHARE is current and recent borrowing, divided by the tenant's weight. The lowest share borrows first."
-            )
+            paper.line(SHARE)
     if answer["nodes"]:
         paper.line()
         heads = ["NODE", "DOMAIN", "GPUS", "FREE", "WHOLE", "SHARED", "PARTITIONED", "FAILED", "CPU", "MEMORY", "GANGS"]
@@ -281,13 +287,11 @@ def whatif(paper: tables.Paper, answer: Answer) -> None:
             "policy": gang.get("policy", ""),
         }
         _facts(paper, facts | {"queue": ahead})
-        _refusal(paper, gang["refusal"])
         _clearing(paper, gang["needsToGo"])
         _members(paper, gang["members"])
         _compared(paper, gang["compared"])
         _passed_over(paper, gang["passedOver"] if not gang["fits"] else [])
-    if answer["ignored"]:
-        paper.line(f"Ignored, because Muster does not schedule objects of these kinds: {', '.join(answer['ignored'])}.")
+    _ignored(paper, answer["ignored"])
 
 
 def capacity(paper: tables.Paper, answer: Answer) -> None:
@@ -306,8 +310,18 @@ def capacity(paper: tables.Paper, answer: Answer) -> None:
         _facts(paper, facts)
     if answer.get("starts") == "later" and all(gang["starts"] == "now" for gang in answer["gangs"]):
         paper.line("Each of these workloads fits by itself, but they do not all fit together.", "bold red")
-    if answer["ignored"]:
-        paper.line(f"Ignored, because Muster does not schedule objects of these kinds: {', '.join(answer['ignored'])}.")
+    _ignored(paper, answer["ignored"])
+
+
+def _ignored(paper: tables.Paper, names: Sequence[str]) -> None:
+    """Print the objects of a manifest that were not tried. Only the workloads among them have a namespace."""
+    for name in (name for name in names if "/" in name):
+        paper.line(
+            f"{name} requests no devices that Muster knows. If it needs GPUs, check the name of the resource, such as "
+            "nvidia.com/gpu."
+        )
+    if others := [name for name in names if "/" not in name]:
+        paper.line(f"Ignored, because this command does not check objects of these kinds: {', '.join(others)}.")
 
 
 def _next_start(gang: Answer) -> str:
@@ -377,13 +391,6 @@ def _blockers(keys: Sequence[str]) -> str:
     count = keys.count(readable_namespaces.ANOTHER)
     hidden = f"{reasons.counted(count, 'running gang')} in namespaces that you may not read" if count else ""
     return ", and ".join(filter(None, (named, hidden)))
-
-
-def _refusal(paper: tables.Paper, refusal: Answer | None) -> None:
-    if refusal is None or not (refusal["nearest"] and refusal["level"]):
-        return  # a cluster-wide or quota rejection has no closest domain
-    lacks = reasons.amount(refusal["missing"], refusal["resource"])
-    paper.line(f"  The closest fit is {refusal['nearest']}, which lacks {lacks}.")
 
 
 def _further_causes(paper: tables.Paper, gang: Answer) -> None:

@@ -20,6 +20,10 @@ OF_USE = OF_CAPACITY | {Reason.QUOTA}
 OWN = ""
 """The wording of the cause includes its remedy, or the time at which it ends."""
 
+WAIT = "wait for running workloads to end"
+WAIT_FOR_THEM = "wait for them to end"
+STOP = "stop or move the workloads that block it, because they are not expected to end"
+
 MOVE_AHEAD = "have an administrator reorder the queue with kubectl muster priority"
 AFTER_IT = f"wait for that workload, or {MOVE_AHEAD}"
 AFTER_OWNER = "wait for that workload, or have an administrator raise the nominal quota of your tenant"
@@ -29,12 +33,13 @@ class Rule(NamedTuple):
     """How a cause appears in a message.
 
     It can decide only the reasons `among`. If it stands `alone`, the message omits what the gang lacks. A `remedy` of
-    None is that of the reason.
+    None is that of the reason. With `or_wait`, the end of running gangs is an alternative to the cause's own remedy.
     """
 
     among: Container[Reason] = OF_NODES
     remedy: str | None = OWN
     alone: bool = False
+    or_wait: bool = False
 
 
 RULES = {
@@ -101,8 +106,8 @@ RULES = {
     "IgnoredNodes": Rule({Reason.TOO_LARGE, Reason.NO_SUCH_DEVICE, Reason.NO_SUCH_NODE}, "correct these nodes"),
     "GPUsInMigMode": Rule(),
     "OtherSharingMode": Rule(),
-    "FitsOnUnschedulable": Rule(),
-    "FitsOnUnschedulableGPUs": Rule(),
+    "FitsOnUnschedulable": Rule(or_wait=True),
+    "FitsOnUnschedulableGPUs": Rule(or_wait=True),
     "QueueBypassed": Rule(OF_CAPACITY, "wait, or have that workload recreated in a managed namespace"),
     "QueuePolicyForbids": Rule(OF_USE),
     "HeldByUnplannedPods": Rule(),
@@ -125,11 +130,11 @@ RULES = {
     "MinRuntime": Rule(OF_USE),
     "Cooldown": Rule(OF_USE),
     "LongerJobsYield": Rule(OF_USE),
-    "ClaimOfSeveralGangs": Rule(remedy="wait for them to end"),
-    "LowerPriorityStays": Rule(OF_USE, "wait for them to end"),
-    "BorrowersStay": Rule(OF_USE, "wait for them to end"),
+    "ClaimOfSeveralGangs": Rule(remedy=WAIT_FOR_THEM),
+    "LowerPriorityStays": Rule(OF_USE, WAIT_FOR_THEM),
+    "BorrowersStay": Rule(OF_USE, WAIT_FOR_THEM),
     "EvictedAsIdle": Rule(OF_USE),
-    "HeldByPodsWithoutGPUs": Rule(remedy="move those pods and taint the GPU nodes, or request less"),
+    "HeldByPodsWithoutGPUs": Rule(remedy="move those pods and taint the GPU nodes, or request less CPU or memory"),
     "ReservedGPUs": Rule(remedy="wait until that workload uses or releases them"),
     "ReservedSlices": Rule(remedy="wait until that workload uses or releases them"),
     "ShareRoundedUp": Rule(remedy=None),
@@ -140,7 +145,7 @@ RULES = {
     "QuotaOfBlocked": Rule({Reason.QUOTA}, remedy=None),
     "BlockedByRequests": Rule(OF_USE),
     "QuotaLent": Rule(OF_USE, remedy=None),
-    "CoveredInTheWay": Rule(OF_USE, "wait for them to end"),
+    "CoveredInTheWay": Rule(OF_USE, WAIT_FOR_THEM),
     "MustBorrow": Rule({Reason.GPUS, Reason.QUOTA}, remedy=None),
     "NodesReserved": Rule(OF_CAPACITY),
     "QuotaReserved": Rule({Reason.QUOTA}, remedy=None),
@@ -164,12 +169,14 @@ CONTINUES = {
 """Causes that are no causes of their own, and the cause whose sentence each continues."""
 
 IN_PART = f"if the pods of the Job need not start together, set {names.MIN_MEMBER} on it"
-WAIT = "wait for running workloads to end"
 LEVEL = f"use {names.PREFERRED_LEVEL} instead of a required level"
 
+LESS = {"GPUs": "fewer GPUs", "milli-CPU": "less CPU", "MiB of memory": "less memory", "pods": "fewer pods"}
+"""What "{less}" stands for in a remedy, by the resource that a gang lacks."""
+
 REMEDIES = {
-    Reason.TOO_LARGE: "request less, or add nodes",
-    Reason.POD_TOO_LARGE: "request less for each pod, or add a larger node",
+    Reason.TOO_LARGE: "request {less}, or add nodes",
+    Reason.POD_TOO_LARGE: "request {less} for each pod, or add a larger node",
     Reason.NO_SUCH_DEVICE: "correct the request, or check the nodes' driver or device plugin",
     Reason.NO_SUCH_LEVEL: "check the level's spelling, or add it to the nodes as a label",
     Reason.NO_SUCH_NODE: "correct its nodeSelector or affinity, or label nodes",
@@ -190,10 +197,10 @@ REMEDIES = {
 PERMANENT_REMEDIES = REMEDIES | {
     Reason.SHAPE: "use smaller pods, or add nodes",
     Reason.PARTITION: "request fewer or smaller MIG partitions, or add GPUs",
-    Reason.DOMAIN: f"request less, or {LEVEL}",
+    Reason.DOMAIN: f"request {{less}}, or {LEVEL}",
     Reason.SEGMENT: "use smaller segments or groups, or a larger level",
     Reason.SPREAD: "relax that rule, or add nodes in other domains",
-    Reason.QUOTA: "raise the quota, or request less",
+    Reason.QUOTA: "raise the quota, or request {less}",
 }
 
 ON_NODES = "if this persists, correct it on those nodes"
@@ -223,6 +230,17 @@ def could_start_in_part(refusal: Rejection, workload: observed_gangs.ObservedGan
 
 def remedy(refusal: Rejection, workload: observed_gangs.ObservedGang | None = None) -> str:
     """Return the remedy for a rejection."""
+    is_of_one_pod = refusal.reason is Reason.POD_TOO_LARGE and refusal.resource == "pods"
+    return _template(refusal, workload).format(less="less" if is_of_one_pod else LESS.get(refusal.resource, "less"))
+
+
+def without_waiting(remedy: str, instead: str) -> str:
+    """Replace the first alternative of a remedy if it is to wait for running gangs. `instead` may be ""."""
+    first, *others = remedy.split(", or ")
+    return ", or ".join(filter(None, (instead, *others))) if first in (WAIT, WAIT_FOR_THEM, "wait") else remedy
+
+
+def _template(refusal: Rejection, workload: observed_gangs.ObservedGang | None) -> str:
     if refusal.fact("Companions", "count"):
         return OWN
     if workload is not None and could_start_in_part(refusal, workload):
@@ -233,7 +251,7 @@ def remedy(refusal: Rejection, workload: observed_gangs.ObservedGang | None = No
         return AFTER_OWNER  # No priority takes another tenant's quota.
     if refusal.reason is Reason.CLOSED:
         return _of_exclusion(refusal)
-    return REMEDIES.get(refusal.reason, f"{WAIT}, or request less")
+    return REMEDIES.get(refusal.reason, f"{WAIT}, or request {{less}}")
 
 
 def _of_exclusion(refusal: Rejection) -> str:

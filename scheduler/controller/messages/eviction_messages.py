@@ -100,9 +100,11 @@ def _for_whom(facts: EvictionFacts) -> str:
 
 
 def _why(facts: EvictionFacts) -> str:
-    if facts.by and facts.by.in_exchange and facts.reason is effects.Eviction.RECLAIMED:
-        return gang_messages.EXCHANGED
-    return facts.reason.rule.because or facts.reason.rule.why
+    gang, by = facts.gang.workload.gang, facts.by
+    is_exchanged = by and by.in_exchange and facts.reason is effects.Eviction.RECLAIMED
+    because = gang_messages.EXCHANGED if is_exchanged else facts.reason.rule.because
+    tenant, other = f"tenant {gang.tenant}" if gang else "its tenant", f"tenant {by.tenant}" if by else "another tenant"
+    return because.format(tenant=tenant, other=other) or facts.reason.rule.why
 
 
 def _after_loss(facts: EvictionFacts, outlook: str) -> str:

@@ -29,7 +29,7 @@ SPARED = {
 """Explanations of why this victim was chosen over others, by `effects.Evict.spared`."""
 
 EXCHANGED = (
-    "its tenant has borrowed GPUs for other jobs, and the owner of those GPUs needs the node of this job; one of the "
+    "{tenant} has borrowed GPUs for other jobs, and the owner of those GPUs needs the node of this job; one of the "
     "other jobs takes its place in the quota"
 )
 """Why a small job is evicted although it is within its tenant's quota."""
@@ -521,7 +521,7 @@ def for_whom(by: effects.Claimant | None) -> str:
     """Format the last clause of a message about an eviction, which names who gets the capacity, or "" if nobody does."""
     if by is None:
         return ""
-    exchange = f", because {EXCHANGED}" if by.in_exchange else ""
+    exchange = f", because {EXCHANGED.format(tenant='its tenant')}" if by.in_exchange else ""
     return f"; evicted for tenant {by.tenant}" + (f" ({by.gang})" if by.gang else "") + exchange
 
 

@@ -69,7 +69,11 @@ def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         if ahead and (ledger.allows(other) or ledger.scope(other).node != other.tenant):
             own, rival = (side[-1] for side in ledger.tree.sides(gang.tenant, other.tenant))
             own_share, rival_share = (ledger.shares.share(ledger.use, each, machine.now) for each in (own, rival))
-            yield Cause.of("OverFairShare", tenant=own) if own_share > rival_share else Cause("BehindUnusedQuota")
+            if own_share > rival_share:
+                weight, rival_weight = ledger.tree[own].weight, ledger.tree[rival].weight
+                yield Cause.of("OverFairShare", tenant=own, rival=rival, weight=weight, rival_weight=rival_weight)
+            else:
+                yield Cause.of("BehindUnusedQuota", rival=rival)
             return
 
 

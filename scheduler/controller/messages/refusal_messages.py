@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from scheduler.controller.messages import calendar_messages, tenant_messages, verdict_messages, wording
+from scheduler.core.gang.diagnosis.closest_domains import FREE_SOONER
 from scheduler.core.gang.parts import reserved_capacity, run_times
 from scheduler.core.model import devices, gangs, levels, names, node_constraints, requests
 from scheduler.core.model.causes import Cause
@@ -52,7 +53,7 @@ def because(refusal: Rejection, cause: str) -> str:
 
 def detail(refusal: Rejection) -> str:
     """Format the detailed causes why a gang cannot be placed, such as untolerated taints or exhausted quota."""
-    return wording.describe(refusal.causes)
+    return wording.describe(each for each in refusal.causes if each.reason != FREE_SOONER)  # in the main clause
 
 
 def around(refusal: Rejection, words: str) -> str:
@@ -61,7 +62,7 @@ def around(refusal: Rejection, words: str) -> str:
 
 
 def _bracketed(refusal: Rejection) -> str:
-    return f" ({detail(refusal)})" if refusal.causes else ""
+    return f" ({words})" if (words := detail(refusal)) else ""
 
 
 def _of_fleet(refusal: Rejection) -> str:
@@ -85,9 +86,22 @@ def _of_fleet(refusal: Rejection) -> str:
             place = f"no {refusal.level} can" if refusal.level else "the cluster cannot"
             place = "the assigned domains cannot" if refusal.confined else place
             words = f"{place} hold {gang} {'even when empty' if refusal.permanent else 'now'}"
-            who = "it" if refusal.nearest == WHOLE_FLEET else f"the closest fit is {refusal.nearest}, which"
-            words += f"; {who} lacks {_lack(missing, refusal.resource)}" * bool(refusal.nearest)
+            words += f"; {_nearest(refusal)}" if refusal.nearest else ""
     return words
+
+
+def _nearest(refusal: Rejection) -> str:
+    """Format which domain a gang is waiting for, and what that domain lacks."""
+    lacks = f"lacks {_lack(refusal.missing, refusal.resource)}"
+    sooner = next((each for each in refusal.causes if each.reason == FREE_SOONER), None)
+    if sooner is None:
+        return (
+            f"it {lacks}" if refusal.nearest == WHOLE_FLEET else f"the closest fit is {refusal.nearest}, which {lacks}"
+        )
+    first = f"{refusal.level} {refusal.nearest} is expected to become free first"
+    if refusal.resource == "GPUs" and sooner.fact("free") + refusal.missing == sooner.fact("needed"):
+        return f"{first} ({wording.describe([sooner])})"
+    return f"{first}, but still {lacks}"
 
 
 def _lack(missing: int, unit: str) -> str:
@@ -241,7 +255,7 @@ wording.define(
     NoCommonAttribute=lambda names: (
         f"its devices have to agree on {' and '.join(names)}, which no device in the cluster has"
     ),
-    FreeSooner="others lack less, but are expected to stay busy for longer",
+    FreeSooner=lambda free, needed: f"it has {free} of the {counted(needed, 'required GPU')} free now",
     CommonAttribute=lambda names, nearest: (
         f"its devices have to agree on {' and '.join(names)}; {nearest} is the closest fit"
     ),

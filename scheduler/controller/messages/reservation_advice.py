@@ -1,9 +1,9 @@
-"""Explains why nothing is reserved for a gang that starves, or waits within its nominal quota."""
+"""Explains why nothing is reserved for a waiting gang, and finds the gangs for which waiting does not help."""
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
-from scheduler.controller.messages import calendar_messages, waits, wording
+from scheduler.controller.messages import calendar_messages, deciding_causes, unavailable_nodes, waits, wording
 from scheduler.core.gang.queries import node_pools
 from scheduler.core.gang.reservations import endless_gangs, idle_budget
 from scheduler.core.model import reasons
@@ -23,6 +23,20 @@ wording.define(
         "kubectl muster priority, or raise --reservation-idle-percent"
     ),
 )
+
+
+def is_waiting_futile(wait: waits.Wait, found: Sequence[Cause]) -> bool:
+    """Return whether a gang needs the quota or capacity of gangs that are not expected to end."""
+    if any(each.reason == "NoProspect" for each in found):
+        return True
+    machine, entry = wait.machine, wait.machine.queue.waiting.get(wait.refusal.gang)
+    if entry is None or wait.refusal.reason not in deciding_causes.OF_USE or wait.refusal.ends_soon or wait.is_far_back:
+        return False
+    endless = endless_gangs.EndlessGangs(machine)
+    # Reserved nodes become available again, and unmanaged pods may end at any time.
+    if not endless.staying(entry.gang) or unavailable_nodes.reserved_against(wait):
+        return False
+    return any(name in machine.held for name in endless.blockers(entry))
 
 
 def not_reserved(wait: waits.Wait) -> Iterator[Cause]:

@@ -26,6 +26,15 @@ def _who(tenant: str) -> str:
     return "the group of the tenants in --quotas" if tenant == tenant_trees.FILE else f"tenant {tenant}"
 
 
+def _borrows_first(rival: str) -> str:
+    return f"{_who(rival)} is also waiting to borrow GPUs, and goes first"
+
+
+def _over_fair_share(tenant: str, rival: str, weight: float, rival_weight: float) -> str:
+    weights = f", relative to their weights ({weight:g} and {rival_weight:g})" * (weight != rival_weight)
+    return f"{_borrows_first(rival)}, because {_who(tenant)} has recently borrowed more than {_who(rival)}{weights}"
+
+
 WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the arguments of `wording.define`
     LimitReached=lambda tenant, model, used, most, need: (
         f"{_who(tenant)} is using {used / 1000:g} of at most {most} {_gpus(model)}, and this workload needs "
@@ -44,13 +53,8 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
     ModelsWithQuota=lambda tenant, models: (
         f"tenant {tenant} has enough unused quota for it only on {some(models, NAMED)}"
     ),
-    OverFairShare=lambda tenant: (
-        f"it has to borrow GPUs, and another waiting tenant goes first, because {_who(tenant)} has recently borrowed "
-        "more than that tenant, relative to their weights; kubectl muster top shows the shares"
-    ),
-    BehindUnusedQuota=(
-        "it has to borrow GPUs, and another waiting tenant goes first, because that tenant's parent has unused quota"
-    ),
+    OverFairShare=_over_fair_share,
+    BehindUnusedQuota=lambda rival: f"{_borrows_first(rival)}, because that parent tenant has unused quota",
     TenantLabelIgnored=lambda label, namespace, tenant: (
         f"it counts against tenant {tenant}, because no Tenant {label} lists the namespace {namespace}: add the "
         f"namespace to that Tenant's spec.namespaces, or remove the label {names.TENANT}"

@@ -81,9 +81,9 @@ wording.define(
     NodesUnschedulable=describe,
     OtherNodesUnschedulable=describe,
     NodesUnread=describe,
-    FitsOnUnschedulable=lambda nodes, why, kind, cure: f"{describe(nodes, why, kind, cure)}, or wait",
+    FitsOnUnschedulable=describe,
     GPUsUnschedulable=_gpus,
-    FitsOnUnschedulableGPUs=lambda count, nodes, why: f"{_gpus(count, nodes, why)}, or wait",
+    FitsOnUnschedulableGPUs=_gpus,
     OtherGPUsUnschedulable=_gpus,
     IgnoredNodes="{nodes}",
 )
@@ -95,19 +95,23 @@ def of_waiting(wait: waits.Wait) -> Iterator[Cause]:
     if wait.refusal.reason in unavailable_nodes.NOT_FOR_CAPACITY:
         return
     if gang is not None and (compiled.closed or compiled.closed_gpus_at):
-        topology, row = compiled.topology, compiled.topology.row
-        selected = {each: node_masks.admitted(topology, each).selected for each in node_masks.asked_by(gang)}
-        nodes = [
-            node
-            for node in compiled.closed
-            if node in row and topology.gpus[row[node]]
-            if any(mask[row[node]] and compiled.closes(node, each) for each, mask in selected.items())
-        ]
-        yield from _of_nodes(wait, gang, nodes)
-        yield from _of_gpus(
-            wait, (at for at in compiled.closed_gpus_at if any(mask[row[at[0]]] for mask in selected.values()))
-        )
+        row = compiled.topology.row
+        masks = [node_masks.admitted(compiled.topology, each).selected for each in node_masks.asked_by(gang)]
+        yield from _of_nodes(wait, gang, selected_by(gang, compiled))
+        yield from _of_gpus(wait, (at for at in compiled.closed_gpus_at if any(mask[row[at[0]]] for mask in masks)))
     yield from _ignored(compiled)
+
+
+def selected_by(gang: gangs.Gang, compiled: fleet.Compiled) -> list[str]:
+    """Return the nodes with GPUs that a gang selects, but that are unschedulable for it."""
+    topology, row = compiled.topology, compiled.topology.row
+    selected = {each: node_masks.admitted(topology, each).selected for each in node_masks.asked_by(gang)}
+    return [
+        node
+        for node in compiled.closed
+        if node in row and topology.gpus[row[node]]
+        if any(mask[row[node]] and compiled.closes(node, each) for each, mask in selected.items())
+    ]
 
 
 def of_rejected(wait: waits.Wait) -> Iterator[Cause]:

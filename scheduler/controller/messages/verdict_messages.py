@@ -16,10 +16,12 @@ COMPLETE = frozenset({"OverLimit", "SharedLimit", "NotLentBy"})
 FOR_ADMINISTRATORS = frozenset({"RaiseLimit", "RaiseQuota", "Lend", "EnablePreemption"})
 
 
-def remedies(alternatives: Sequence[Cause]) -> str:
-    """Format what the gang's user can do, and then what an administrator can."""
+def remedies(alternatives: Sequence[Cause], found: Sequence[Cause] = ()) -> str:
+    """Format what the gang's user can do, and then what an administrator can, given the other causes `found`."""
     own = [wording.describe([each]) for each in alternatives if each.reason not in FOR_ADMINISTRATORS]
     theirs = " or ".join(wording.describe([each]) for each in alternatives if each.reason in FOR_ADMINISTRATORS)
+    if Cause("QuotaAndCapacity") in found:  # More quota would not start the gang.
+        theirs = ""
     return ", or ".join([*own, f"have an administrator {theirs}"] if theirs else own)
 
 
@@ -70,7 +72,7 @@ def _must_borrow(tenant: str, used: int, nominal: int, need: int, gangs: Sequenc
 
 def _blocked_by_requests(tenants: Sequence[str], resources: Sequence[str], is_charged: bool) -> str:
     what = " and ".join("CPU" if each == "cpu" else each for each in resources)
-    remedy = "have them request less" if is_charged else "have an administrator set --charge=blocked"
+    remedy = f"have them request less {what}" if is_charged else "have an administrator set --charge=blocked"
     return (
         f"pods of {_tenants(tenants)} make free GPUs unusable, because they request more {what} per GPU than the "
         f"nodes have; wait for them to end, or {remedy}"
@@ -111,7 +113,7 @@ wording.define(
     QuotaAndCapacity="more quota alone would not start it, because the nodes do not have enough free capacity for it either",
     WaitForEnds="wait for running workloads to end",
     WaitForGangs=lambda gangs: f"wait for {some(gangs, NAMED)} to end",
-    RequestLess="request less",
+    RequestLess="request fewer GPUs",
     RaiseQuota="raise the quota",
     RaiseLimit=lambda tenant, model, gpus: f"raise that limit by {counted(gpus, f'{model} GPU' if model else 'GPU')}",
     Lend=lambda tenants: f"raise the lendingLimit of {some(tenants, NAMED)}",

@@ -7,6 +7,7 @@ from scheduler.controller.messages import (
     card_units,
     deciding_causes,
     refusal_messages,
+    reservation_advice,
     unavailable_nodes,
     verdict_messages,
     waits,
@@ -21,6 +22,9 @@ from scheduler.core.model.reasons import Reason, Rejection
 
 LENGTH = 200
 """A message that would be longer, in characters, leaves the details of a shortage to `kubectl muster explain`."""
+
+FUTILE = Cause("WaitingIsFutile")
+"""Marks a summary whose remedies do not advise waiting."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,14 +66,17 @@ def summarize(
     deciding = deciding_causes.choose(refusal, unavailable_nodes.without_incidental(wait, others))
     present = {each.reason for each in others}
     rest = (each for each in others if each != deciding and CONTINUES.get(each.reason) not in present)
-    further = list(dict.fromkeys(_joined(*_parts(each, others)) for each in rest))
+    is_futile = reservation_advice.is_waiting_futile(wait, others)
+    further = list(dict.fromkeys(_aside(each, others, is_futile) for each in rest))
 
     checked = verdict_messages.remedies(
-        [workload_names.in_cause(each, lookup, wait.workload) for each in wait.remedies]
+        [workload_names.in_cause(each, lookup, wait.workload) for each in wait.remedies], others
     )
     remedy = "" if outlook else checked or deciding_causes.remedy(wait.refusal, wait.workload)
     headline = outlook or _headline
-    words, remedy = _parts(deciding, others, remedy) if deciding else ("", remedy)
+    words, remedy = _parts(deciding, others, is_futile, remedy) if deciding else ("", remedy)
+    if is_futile:
+        remedy = deciding_causes.without_waiting(remedy, deciding_causes.STOP)
     if deciding is None:
         cause = headline(refusal)
     elif RULES[deciding.reason].alone and not outlook:
@@ -83,13 +90,15 @@ def summarize(
     else:
         cause = _joined(headline(refusal), words)
         is_long = len(_joined(cause, remedy)) > LENGTH and len(refusal_messages.detail(refusal)) > len(_counted(1))
-        is_long &= closest_domains.FREE_SOONER not in refusal.causes  # Without it, "the closest fit" would be false.
+        is_long &= not refusal.fact(closest_domains.FREE_SOONER, "needed")  # Without it, "the closest fit" is false.
         is_long &= not (refusal_messages.is_told_by_causes(refusal) or refusal.fact("FreeButNotLent", "gpus"))
         if is_long and refusal.nearest and refusal.reason in deciding_causes.OF_USE:
             cause = _joined(headline(replace(refusal, causes=())), words)
             further.insert(0, refusal_messages.detail(refusal))
     message = _joined(cause, remedy) + _counted(len(further))
-    return Summary(wait.refusal, message, tuple(further), cause, remedy, (*others, *wait.remedies))
+    return Summary(
+        wait.refusal, message, tuple(further), cause, remedy, (*others, *wait.remedies, *[FUTILE] * is_futile)
+    )
 
 
 def _counted(further: int) -> str:
@@ -135,11 +144,17 @@ def _headline(refusal: Rejection) -> str:
     return refusal_messages.message(refusal.without(causes.TOO_FEW_NODES))
 
 
-def _parts(cause: Cause, others: Sequence[Cause], default: str = "") -> tuple[str, str]:
+def _aside(cause: Cause, others: Sequence[Cause], is_futile: bool) -> str:
+    """Format a cause that does not decide the wait, with its remedy."""
+    words, remedy = _parts(cause, others, is_futile)
+    return _joined(words, deciding_causes.without_waiting(remedy, "") if is_futile else remedy)
+
+
+def _parts(cause: Cause, others: Sequence[Cause], is_futile: bool, default: str = "") -> tuple[str, str]:
     """Format a cause with those of `others` that continue it, and return it with its own remedy or the `default`."""
     words = wording.describe([cause, *(each for each in others if CONTINUES.get(each.reason) == cause.reason)])
-    remedy = RULES[cause.reason].remedy if cause.reason in RULES else None
-    return words, default if remedy is None else remedy
+    rule = RULES.get(cause.reason, deciding_causes.Rule(remedy=None))
+    return words + ", or wait" * (rule.or_wait and not is_futile), default if rule.remedy is None else rule.remedy
 
 
 def _joined(first: str, second: str) -> str:

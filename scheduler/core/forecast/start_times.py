@@ -69,19 +69,19 @@ class Expected:
         """Format the forecast for users, relative to `now`.
 
         >>> Expected(700, 2500, 7300).in_words(100)
-        'starts in about 40 min (80 % likely between 10 min and 2 h)'
+        'starts in about 40 min (80 % chance that it starts in 10 min to 2 h)'
         >>> Expected(90, 100, 156).in_words(100)
-        'starts within a minute if the running jobs finish as expected (80 % likely between 0 s and 56 s)'
+        'starts within a minute if the running jobs finish as expected (80 % chance that it starts in 0 s to 56 s)'
         >>> Expected(100, 110, 7300).in_words(100)
-        'may start within a minute, or take up to 2 h (80 % likely): it depends on when the running jobs finish'
+        'may start within a minute, or take up to 2 h (80 % chance): it depends on when the running jobs finish'
         """
         if self.latest <= now:
             return "was expected to start by now"
         early, late = run_times.span(max(0.0, self.earliest - now)), run_times.span(self.latest - now)
         open_end = f"probably not within {early}, and possibly much later"
-        until = f"80 % likely between {early} and {late}" if self.latest < math.inf else open_end
+        until = f"80 % chance that it starts in {early} to {late}" if self.latest < math.inf else open_end
         if self.median - now < GRAIN_S and self.latest - now > SOON_S:
-            limit = f"up to {late} (80 % likely)" if self.latest < math.inf else "much longer"
+            limit = f"up to {late} (80 % chance)" if self.latest < math.inf else "much longer"
             return f"may start within a minute, or take {limit}: it depends on when the running jobs finish"
         if self.median - now < GRAIN_S:  # Hedge, since the forecast may come from a few short runs.
             return f"starts within a minute if the running jobs finish as expected ({until})"

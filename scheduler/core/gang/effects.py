@@ -43,7 +43,7 @@ class Eviction(Enum):
         "QuotaReclaimed",
         EvictionRule(
             "another tenant reclaimed the GPUs that its tenant had borrowed",
-            because="its tenant has borrowed GPUs from another tenant, which now needs them back",
+            because="{tenant} has borrowed GPUs beyond its quota, and {other} needs them back",
             caps_grace=True,
             chosen=True,
             preempts=True,
@@ -76,6 +76,7 @@ class Eviction(Enum):
         "FairSharing",
         EvictionRule(
             "its tenant is borrowing more than its fair share, and another tenant is waiting",
+            because="{tenant} is borrowing more than its fair share, and {other} is waiting",
             caps_grace=True,
             chosen=True,
             preempts=True,

@@ -15,7 +15,8 @@ class EvictionRule:
     why : str
         A clause about the gang, such as "one of its nodes failed", for Events and for the gang's history.
     because : str
-        Replaces `why` in Events, where it follows the word "because".
+        Replaces `why` in Events, where it follows the word "because". "{tenant}" stands for the tenant of the gang, and
+        "{other}" for the tenant that gets its capacity.
     gang_event, gang_message : str
         The reason and the message of the Event when the whole gang is evicted. `eviction_messages.PLACEHOLDERS` lists
         what a message may contain in braces.

@@ -267,8 +267,13 @@ def _tenants(explainer: explain_gangs.Explain) -> Iterator[answer_types.Tenant]:
             waiting=waiting[tenant],
             nominal=own.nominal if own else None,
             borrowed_milli=round(own.borrowed * quotas.WHOLE) if own else None,
-            share=round(own.share, 1) if own and loop.machine.ledger.tree.has_tenant_objects else None,
+            share=_rounded(own.share) if own and loop.machine.ledger.tree.has_tenant_objects else None,
         )
+
+
+def _rounded(share: float) -> float:
+    """Round to one decimal, but keep two significant digits, since even a tiny share decides who borrows first."""
+    return round(share, 1) if share >= 1 else float(f"{share:.2g}")
 
 
 def _busiest(counted: GpuUse, most: int) -> list[int]:

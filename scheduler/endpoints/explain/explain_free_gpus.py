@@ -80,15 +80,20 @@ def _on_excluded(loop: loop_views.LoopView, part: Part) -> Iterator[answer_types
 
 
 def _of_waiting(explainer: explain_gangs.Explain, why: Why, parts: Sequence[Part]) -> answer_types.FreeGpus:
-    """Name the gangs that want some GPUs. If more GPUs would not help the first, add its own cause and remedy."""
+    """Name the gangs that want some GPUs. If GPUs are not what the first lacks, add its own cause and remedy."""
     loop = explainer.loop
     named = list(dict.fromkeys(_name(loop, part.gang.name) for part in parts if part.gang))
     text = OF_WAITING[why].format(gangs=reasons.some(named, NAMED))
-    keys = (part.gang.name for part in parts if part.gang and explainer.readable.shows(part.gang.name))
-    facts = (loop.tracked[key].status.about for key in keys if key in loop.tracked)
-    first = next((each for each in facts if each.cause), None)
-    if first and (why in (Why.QUOTA, Why.OTHER) or first.reason is reasons.Reason.QUOTA):
+    shown = [(part.gang.name, part) for part in parts if part.gang and explainer.readable.shows(part.gang.name)]
+    if why is Why.TOO_FEW and len(shown) == len(parts):
+        least = reasons.counted(math.ceil(min(part.needed for part in parts)), "free GPU")
+        text += f", {'each of which' if named[1:] else 'which'} needs at least {least}"
+    facts = ((key, loop.tracked[key].status.about) for key, _ in shown if key in loop.tracked)
+    key, first = next(((key, about) for key, about in facts if about.cause), ("", None))
+    if first and why in (Why.QUOTA, Why.OTHER):
         text += f" ({'; '.join(filter(None, (first.cause, first.remedy)))})"
+    elif first and first.reason is reasons.Reason.QUOTA:
+        text += f"; {_name(loop, key)} also lacks quota"
     return answer_types.FreeGpus(cause=why.value, gpus=sum(int(part.gpus.sum()) for part in parts), text=text)
 
 

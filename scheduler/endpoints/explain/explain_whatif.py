@@ -10,7 +10,14 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.http import problems
-from scheduler.controller.messages import gang_messages, refusal_messages, wording
+from scheduler.controller.messages import (
+    gang_messages,
+    refusal_messages,
+    unavailable_nodes,
+    unschedulable_nodes,
+    wording,
+    workload_names,
+)
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.gang.diagnosis import blockers, preemptible_gangs, verdicts
 from scheduler.core.gang.handlers import commits
@@ -188,7 +195,7 @@ class Trial:
             domain=place.domain if place else "",
             bandwidth_mb_s=place.bandwidth_mb_s if place else 0,
             links_assumed=bool(place and place.links_assumed),
-            text=_outcome_text(place, why, search.better),
+            text=_outcome_text(place, why, search.better) + self._unschedulable(gang, why),
             roles=explain_gangs.roles(gang),
             members=names.members(asked, place) if place else [],
             compared=[explain_gangs.candidate(each) for each in story.compared] if place else [],
@@ -196,6 +203,17 @@ class Trial:
             refusal=explain_gangs.refused(why) if why else None,
             needs_to_go=opened,
             policy=story.policy,
+        )
+
+    def _unschedulable(self, gang: gangs.Gang, why: reasons.Rejection | None) -> str:
+        """Return a message suffix with the unschedulable nodes that a gang selects, if it lacks capacity for now."""
+        if why is None or why.permanent or why.reason in unavailable_nodes.NOT_FOR_CAPACITY:
+            return ""
+        compiled, live = self.explainer.loop.compiled, self.explainer.loop.cache.live
+        closed = ((node, compiled.closed[node]) for node in unschedulable_nodes.selected_by(gang, compiled))
+        return "".join(
+            f"; {unschedulable_nodes.state(nodes, reason, live.exclusion(nodes[0]))}"
+            for reason, nodes in unschedulable_nodes.by_reason(closed)
         )
 
 
@@ -330,7 +348,7 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
     return Trial(
         explainer,
         wanted,
-        [*asked.ignored, *(_named(gang) for gang in proposed if not _devices(gang))],
+        [*asked.ignored, *dict.fromkeys(_named(gang) for gang in proposed if not _devices(gang))],
         [],
         machine.snapshot,
         machine.scoring,
@@ -419,7 +437,7 @@ def _devices(asked: manifest.ManifestGang) -> bool:
 
 
 def _named(asked: manifest.ManifestGang) -> str:
-    return f"{asked.workload.identity.kind} {asked.workload.identity.key}"
+    return str(workload_names.of(asked.workload, whole=True))
 
 
 def clearing(

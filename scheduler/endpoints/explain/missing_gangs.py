@@ -43,6 +43,6 @@ def _of_existing(called: str, arguments: str, item: JsonObject) -> str:
             f"{called} is not in Muster's queue, since Muster schedules none of its pods; check that they request GPUs"
         )
     return (
-        f"{called} exists, but is not in the queue, because it has no pods that Muster schedules; if the API server "
-        f"refuses them, the Events in kubectl describe {arguments} say why"
+        f"{called} exists, but is not in the queue, because it has no pods that Muster schedules; check that they "
+        f"request GPUs; if the API server refuses them, the Events in kubectl describe {arguments} say why"
     )

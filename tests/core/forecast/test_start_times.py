@@ -42,7 +42,7 @@ def test_who_waits_starts_when_gangs_like_those_that_run_have_ended() -> None:
     held, waiting = len(home.machine.held), list(home.machine.queue.waiting)
     start = home.expected()["next"]
     assert 20.5 * HOUR < start.earliest < 21 * HOUR < start.latest and abs(start.median - 21 * HOUR) < 60
-    assert start.in_words(20.5 * HOUR).startswith("starts in about 30 min (80 % likely between ")
+    assert start.in_words(20.5 * HOUR).startswith("starts in about 30 min (80 % chance that it starts in ")
     assert (len(home.machine.held), list(home.machine.queue.waiting)) == (held, waiting), "nothing is changed"
     assert home.expected()["next"] == start, "and the same is said again"
 

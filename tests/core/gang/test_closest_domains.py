@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from scheduler.controller.messages import refusal_messages
 from scheduler.core.gang.diagnosis import blockers, closest_domains, diagnoses
 from tests.core.gang.three_racks import A, B, C, Site
 from tests.support.small_core import gang
@@ -33,7 +34,7 @@ def test_the_named_rack_is_the_first_to_become_free(in_a, nodes_of_a, in_b, rack
     site.submit(asked)
     refusal = diagnoses.why(site.machine, "own")
     assert refusal.nearest == f"block/{rack}"
-    assert (closest_domains.FREE_SOONER in refusal.causes) == lacks_more
+    assert bool(refusal.fact(closest_domains.FREE_SOONER, "needed")) == lacks_more
     assert blockers.behind(site.machine, asked, refusal).names == (rack,)
 
 
@@ -43,4 +44,7 @@ def test_a_rack_with_more_free_gpus_is_not_passed_over_in_silence():
         site.run(replace(gang(name, len(nodes), gpus), **fields), nodes)
     site.submit(gang("own", 2, 8, required="rack"))
     refusal = diagnoses.why(site.machine, "own")
-    assert refusal.nearest == "block/b" and closest_domains.FREE_SOONER in refusal.causes
+    assert refusal.nearest == "block/b"
+    assert refusal_messages.message(refusal).endswith(
+        "; rack block/b is expected to become free first (it has 0 of the 16 required GPUs free now)"
+    )

@@ -2,6 +2,7 @@
 
 import asyncio
 import datetime
+import io
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -19,6 +20,7 @@ from scheduler.endpoints.explain import explain_gangs, history
 from scheduler.inputs.objects.pods import Owner, read
 from scheduler.inputs.workloads import observed_gangs
 from scheduler.inputs.workloads.operators import jobsets
+from scheduler.kubectl import tables, views
 from scheduler.programs.service import app, config
 from tests.endpoints.explain import questions
 from tests.endpoints.explain.jobs import job
@@ -370,6 +372,36 @@ async def test_what_if_places_the_gangs_of_a_manifest_beside_each_other(
     assert [gang["fits"] for gang in forecast["gangs"]] == [True, False] and not forecast["fits"]
     assert forecast["ignored"] == ["Service front"]
     assert forecast["gangs"][1]["refusal"]["missing"] == 8
+
+
+@pytest.mark.regression
+async def test_what_if_says_that_a_job_requests_no_known_device(home: live.Cluster, asker: questions.Asker) -> None:
+    typo = job("res", 1)
+    container = {"name": "main", "image": "test", "resources": {"limits": {"nvidia.com/gpus": "1"}}}
+    typo["spec"]["template"]["spec"] = {"containers": [container]}
+    service = {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "front"}}
+    forecast = await asker.ask("/explain/whatif", yaml.safe_dump_all([typo, service]).encode())
+    views.whatif(tables.Paper(out := io.StringIO(), rich=False), forecast)
+    of_job, of_service = out.getvalue().splitlines()
+    assert of_job.startswith("Job default/res requests no devices that Muster knows.")
+    assert of_service.endswith("objects of these kinds: Service front.")
+
+
+@pytest.mark.regression
+async def test_what_if_names_the_cordon_of_the_node_that_a_job_selects(
+    home: live.Cluster, asker: questions.Asker
+) -> None:
+    node = min(home.scheduler.loop.compiled.topology.row)
+    await home.api.patch(f"/api/v1/nodes/{node}", {"spec": {"unschedulable": True}})
+    pinned = job("pin", 1)
+    pinned["spec"]["template"]["spec"]["nodeSelector"] = {"kubernetes.io/hostname": node}
+
+    async def refusal() -> str:
+        status, _, body = await asker.raw("/explain/whatif", yaml.safe_dump(pinned).encode())
+        gangs = yaml.safe_load(body)["gangs"] if status == 200 else []  # The scheduler first indexes the label.
+        return "".join(gang["text"] for gang in gangs if not gang["fits"])
+
+    assert (await home.until(refusal)).endswith(f"; node {node} is cordoned")
 
 
 async def test_whatever_makes_pods_is_read_as_the_pods_that_it_makes(

@@ -65,7 +65,7 @@ async def test_gangs_that_never_fit_are_rejected_within_a_second(team: teams.Tea
             name, placement = f"h{size}", f"gang-h{size}"
             began = await last_made(team, work.gang(name, size))
             lacks = f"lacks {8 * size - 80} GPUs on the nodes that it may use, even when empty"
-            text = f"GangLargerThanCluster: gang {team.name}/{placement} {lacks}; request less, or add nodes"
+            text = f"GangLargerThanCluster: gang {team.name}/{placement} {lacks}; request fewer GPUs, or add nodes"
             took[name] = (
                 await seen_in(team, seen, placement, f"Pod/{name}-0", ("Rejected", "GangRejected"), text) - began
             )

@@ -110,7 +110,7 @@ def test_a_tenant_that_has_borrowed_nothing_is_not_told_that_it_has_borrowed_mor
         await submit(cluster, "b", 1)
         await asyncio.sleep(20)
         causes = scenarios.further(cluster, placement(cluster, "a2")["metadata"]["name"])
-        assert "that tenant's parent has unused quota" in causes and "borrowed more" not in causes
+        assert "that parent tenant has unused quota" in causes and "borrowed more" not in causes
 
     scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=2")
 
@@ -127,7 +127,7 @@ def test_past_use_decides_after_a_restart_and_the_status_reports_it(tmp_path, mo
         await submit(cluster, "a", 1)
         await submit(cluster, "b", 1)
         await asyncio.sleep(20)
-        assert "tenant a has recently borrowed more than that tenant" in scenarios.further(
+        assert "tenant a has recently borrowed more than tenant b" in scenarios.further(
             cluster, placement(cluster, "a2")["metadata"]["name"]
         )
         assert "borrowed more" not in scenarios.further(cluster, placement(cluster, "b3")["metadata"]["name"])

@@ -48,7 +48,7 @@ def test_the_owner_is_told_that_covered_jobs_are_in_its_way():
             "tenant vision has enough quota for it, but taking back the GPUs borrowed by tenant speech would not"
             in message
         )
-        assert "request less" not in message
+        assert "request fewer" not in message
 
     run(play, nodes=2, speech=8, vision=8)
 

@@ -232,7 +232,7 @@ def test_the_owner_is_told_that_it_starts_when_its_victim_is_gone():
         await borrower(site)
         await reclaim(site)
         messages = " ".join(site.events("GangWaiting", "smoke"))
-        assert "it will start when they are gone" in messages and "request less" not in messages, messages
+        assert "it will start when they are gone" in messages and "request fewer" not in messages, messages
 
     run(play)
 

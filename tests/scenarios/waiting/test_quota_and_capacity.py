@@ -145,7 +145,8 @@ def test_an_eviction_names_the_workload_and_of_another_team_only_the_tenant():
         await teams.job("owner", "speech", 1)
         first, second = scenarios.last_event(teams.cluster, "loan", "GangEvicted").split(". ")
         assert first.startswith(
-            "Job default/loan is being evicted for Job default/owner, because its tenant has borrowed GPUs"
+            "Job default/loan is being evicted for Job default/owner, because tenant vision has borrowed GPUs "
+            "beyond its quota, and tenant speech needs them back"
         )
         assert second.endswith("queued again.")
 

@@ -66,7 +66,7 @@ def test_each_remedy_leads_to_the_next_cause(run):
         cluster.create(TENANTS, {"metadata": {"name": "default"}, "spec": quota})
         await submit(cluster, "first", 1, 4)
         await submit(cluster, "train", 2)
-        await reads(cluster, "is already using 4 of at most 16 GPUs", "raise that limit by 4 GPUs")
+        await reads(cluster, "is already using 4 of at most 16 GPUs", "wait for Job default/first to end")
         cluster.taint(N0, mock_clusters.CORDONED, True)
         cluster.taint(N1, TAINT, True)
         cluster.patch(TENANTS, "default", {"spec": {"quotas": [{"nominal": 24}]}})
@@ -230,5 +230,52 @@ def test_top_gives_the_remedy_of_the_gang_from_which_a_lending_limit_withholds_g
         [text] = [each.text for each in explain_fleet.top(explainer(cluster), 0).free_gpus if each.cause == "Quota"]
         assert "lendingLimit" in text and "borrowingLimit" not in text, text
         assert line.cause in text and line.remedy in text
+
+    run(play)
+
+
+@pytest.mark.regression
+def test_more_quota_is_no_remedy_while_gpus_are_lacking_too(run):
+    async def play(cluster):
+        quota = {"namespaces": ["default"], "quotas": [{"nominal": 16, "borrowingLimit": 0}]}
+        cluster.create(TENANTS, {"metadata": {"name": "default"}, "spec": quota})
+        await submit(cluster, "first", 1, 4)
+        await submit(cluster, "train", 2)
+        await reads(cluster, "at most 16 GPUs", "wait for Job default/first to end (kubectl muster explain shows")
+        assert (
+            "12 TooFew not enough to start Job default/train, which needs at least 16 free GPUs; "
+            "Job default/train also lacks quota"
+        ) in printed(views.top, explain_fleet.top(explainer(cluster), 0))
+
+    run(play)
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(
+    ("has_quota", "is_cordoned", "remedy"),
+    [
+        (False, False, "because they are not expected to end, or use smaller pods"),
+        (False, True, f"kubectl uncordon {N1}"),
+        (True, False, "stop or move these"),
+    ],
+)
+def test_no_remedy_advises_waiting_for_a_service(run, has_quota, is_cordoned, remedy):
+    async def play(cluster):
+        for name, nominal in (("default", 14 * has_quota), ("serving", 2)):
+            spec = {"namespaces": ["default"], "quotas": [{"nominal": nominal}]}
+            cluster.create(TENANTS, {"metadata": {"name": name}, "spec": spec})
+        pod = live.on_plugin(live.pod("chat-0"), 2)
+        pod["metadata"] |= {
+            "labels": {"gang": "chat", "pod-template-hash": "d5b4", names.TENANT: "serving"},
+            "ownerReferences": [cluster.controller("apps/v1", "ReplicaSet", "chat-d5b4")],
+        }
+        await asyncio.sleep(2)
+        cluster.create("pods", pod | {"spec": pod["spec"] | {"nodeSelector": {"kubernetes.io/hostname": N0}}})
+        await starts(cluster, "chat")
+        cluster.taint(N1, mock_clusters.CORDONED, is_cordoned)
+        await submit(cluster, "train", *((1, 8) if is_cordoned else (2, 7)))
+        await asyncio.sleep(15)
+        said = f"{scenarios.message(cluster, 'job-train')} {scenarios.further(cluster, 'job-train')}"
+        assert remedy in said and not re.search(r"\bwait\b", said), said
 
     run(play)

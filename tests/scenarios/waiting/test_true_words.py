@@ -50,7 +50,7 @@ def test_a_gang_lacks_gpus_on_its_own_nodes_and_follows_their_labels(lived):
         cluster.patch("nodes", N0, {"metadata": {"labels": {"pool": "x"}}})
         await submit(cluster, Gang("a", "bare", 1, 8, node=N0), Gang("b", "bare", 1, 8, node=N1))
         text = "gang default/gang-w lacks 2 GPUs on the nodes that it may use (only 1 of 3 nodes have pool=x)"
-        text += "; wait for running workloads to end, or request less"
+        text += "; wait for running workloads to end, or request fewer GPUs"
         assert await waits(cluster, gpus=1, nodeSelector={"pool": "x"}) == f"InsufficientGPUs | {text}"
         assert events(cluster, "GangWaiting") == [f"InsufficientGPUs: {text}"]
         cluster.patch("nodes", N1, {"metadata": {"labels": {"pool": "x"}}})

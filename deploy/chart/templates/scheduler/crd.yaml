@@ -25,12 +25,12 @@ spec:
         - {name: Pods, type: string, jsonPath: .status.podCount, description: Placed pods and desired pods}
         - {name: Level, type: string, jsonPath: .spec.plan.level}
         - {name: Domain, type: string, jsonPath: .spec.plan.domain, description: Tightest domain that holds all pods}
-        - {name: GB/s, type: string, jsonPath: .status.bandwidth, description: Predicted bandwidth of a collective}
-        - {name: Links, type: string, jsonPath: .status.links, description: Whether that prediction rests on assumed links}
+        - {name: Bandwidth-GB/s, type: string, jsonPath: .status.bandwidth, description: Predicted bandwidth of a collective}
+        - {name: Link-Speeds, type: string, jsonPath: .status.links, description: Whether that prediction rests on assumed links}
         - {name: Reason, type: string, jsonPath: .status.reason}
         - {name: Starts, type: string, jsonPath: .status.starts.median, description: When it is expected to start, priority: 1}
         - {name: Tenant, type: string, jsonPath: .spec.tenant, priority: 1}
-        - {name: Policy, type: string, jsonPath: .status.policy, priority: 1}
+        - {name: Scoring-Policy, type: string, jsonPath: .status.policy, priority: 1}
         - {name: Message, type: string, jsonPath: .status.message, priority: 1}
         - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
       schema:

@@ -12,6 +12,7 @@ import numpy as np
 
 from scheduler.core.gang.diagnosis import blockers, probes
 from scheduler.core.gang.queries import gang_times
+from scheduler.core.model import gangs
 from scheduler.core.model.causes import Cause
 from scheduler.core.model.devices import WHOLE_GPU_MILLI
 from scheduler.core.model.reasons import Reason, Rejection
@@ -23,7 +24,8 @@ NODES = 256
 UNKNOWN, NEVER = 1e300, math.inf
 """The ends of a job without a known run time, and of a gang that runs until it is stopped."""
 
-FREE_SOONER = Cause("FreeSooner")
+FREE_SOONER = "FreeSooner"
+"""The cause which means that other domains lack less than the named one, but stay busy for longer."""
 
 
 class _Outlook(NamedTuple):
@@ -51,7 +53,8 @@ def with_prospect(probe: probes.Probe, refusal: Rejection) -> Rejection:
     if there is None or there.reason is Reason.SEARCH_LIMIT or not there.nearest:
         return refusal
     lacks_more = any((each.pods, each.gpus) > (best.pods, best.gpus) for each in outlooks)
-    return (refusal if there is refusal else refusal.lacking_as(there)).preceded_by(*[FREE_SOONER] * lacks_more)
+    sooner = Cause.of(FREE_SOONER, free=best.gpus, needed=gangs.first(probe.asked, probe.asked.minimum).gpus)
+    return (refusal if there is refusal else refusal.lacking_as(there)).preceded_by(*[sooner] * lacks_more)
 
 
 def _outlooks(probe: probes.Probe, named: int) -> Iterator[_Outlook]:

@@ -42,12 +42,16 @@ OF_LAYOUT = frozenset({Reason.SHAPE, Reason.DOMAIN, Reason.SEGMENT, Reason.PARTI
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Part:
-    """GPUs that are free for one reason. `gpus` counts them by node, and `gang` is the first that waits for them."""
+    """GPUs that are free for one reason. `gpus` counts them by node, and `gang` is the first that waits for them.
+
+    If they are too few, `needed` is how many that gang needs.
+    """
 
     why: Why
     gpus: Counts
     reservation: Reservation | None = None
     gang: gangs.Gang | None = None
+    needed: float = 0
 
 
 def split(state: state_views.StateView, free: Counts, unqueued: Unqueued = ()) -> list[Part]:
@@ -86,7 +90,9 @@ def _claims(state: state_views.StateView, left: Counts, unqueued: Unqueued) -> I
             yield _of_growing(state, gang, reason, left)
         elif reason is Reason.QUOTA and gang.name not in only_quota:
             wanted = left * _suits(state, gang)
-            yield Part(Why.TOO_FEW if wanted.sum() < _least(gang) else Why.SCATTERED, wanted, gang=gang)
+            yield Part(
+                Why.TOO_FEW if wanted.sum() < _least(gang) else Why.SCATTERED, wanted, gang=gang, needed=_least(gang)
+            )
     yield Part(Why.UNWANTED, left.copy())
 
 
@@ -112,7 +118,7 @@ def _of_waiting(state: state_views.StateView, entry: queues.Waiting, wanted: Cou
     """Return why a gang does not start on free GPUs that suit it."""
     gang = entry.gang
     if wanted.sum() < _least(gang):
-        return Part(Why.TOO_FEW, wanted, gang=gang)
+        return Part(Why.TOO_FEW, wanted, gang=gang, needed=_least(gang))
     # A gang that lacks quota gets here only if too few of its pods fit.
     if wait_reasons.basic(state, entry, asks=True).reason in {*OF_LAYOUT, Reason.QUOTA}:
         return Part(Why.SCATTERED, wanted, gang=gang)
@@ -127,7 +133,7 @@ def _of_growing(state: state_views.StateView, gang: gangs.Gang, reason: Reason, 
         return Part(Why.QUOTA, _at_most(usable, pending), gang=gang)
     wanted = left * _suits(state, gang)
     if reason in {*OF_LAYOUT, Reason.GPUS, Reason.QUOTA}:
-        return Part(Why.TOO_FEW if wanted.sum() < pending else Why.SCATTERED, wanted, gang=gang)
+        return Part(Why.TOO_FEW if wanted.sum() < pending else Why.SCATTERED, wanted, gang=gang, needed=pending)
     return Part(Why.OTHER, _at_most(wanted, pending), gang=gang)
 
 

@@ -22,7 +22,7 @@ def waiting(row: Row, now: str) -> dict[str, str]:
     is_rejected = row["state"] == "Rejected"
     return _common(row, row["gpus"]) | {
         "WAIT": short_times.age(row["since"], now),
-        "RUNTIME": "" if seconds is None else short_times.duration(seconds) + _doubt(row),
+        "RUNTIME": "" if seconds is None else short_times.duration(seconds) + doubt(row),
         "START": "never" if is_rejected else _start(starts, now) if starts else "",
         "REASON": row["reason"],
     }
@@ -33,7 +33,7 @@ def running(row: Row, now: str, with_seconds: bool = True) -> dict[str, str]:
     return _common(row, row.get("totalGpus") or row["gpus"]) | {
         "NODES": str(row.get("totalNodes") or row["nodes"]),
         "ELAPSED": short_times.age(row["since"], now, with_seconds),
-        "LEFT": row["ends"] and short_times.age(now, row["ends"], with_seconds) + _doubt(row),
+        "LEFT": row["ends"] and short_times.age(now, row["ends"], with_seconds) + doubt(row),
         "STATUS": row["reason"],
     }
 
@@ -63,5 +63,5 @@ def _start(starts: Row, now: str) -> str:
     return f"~{short_times.duration(60 * minutes)}" if minutes > 0 else "soon"
 
 
-def _doubt(row: Row) -> str:
+def doubt(row: Row) -> str:
     return "?" if row["runTime"]["source"] == "Guess" else ""

@@ -39,7 +39,7 @@ async def test_a_gang_that_waits_learns_when_it_starts_and_a_running_one_says_no
         return (await asker.ask("/explain/gangs/default/gang/later"))["gang"]["starts"]
 
     expected = await home.until(starts)
-    assert expected["text"].startswith("starts in about ") and "(80 % likely between " in expected["text"]
+    assert expected["text"].startswith("starts in about ") and "(80 % chance that it starts in " in expected["text"]
     early, median, late = (timestamps.seconds(expected[name]) for name in ("earliest", "median", "latest"))
     assert early < median < late
 
