@@ -255,7 +255,9 @@ wording.define(
     NoCommonAttribute=lambda names: (
         f"its devices have to agree on {' and '.join(names)}, which no device in the cluster has"
     ),
-    FreeSooner=lambda free, needed: f"it has {free} of the {counted(needed, 'required GPU')} free now",
+    FreeSooner=lambda free, needed: (
+        f"{free} of the {counted(needed, 'required GPU')} {'is' if free == 1 else 'are'} free there now"
+    ),
     CommonAttribute=lambda names, nearest: (
         f"its devices have to agree on {' and '.join(names)}; {nearest} is the closest fit"
     ),

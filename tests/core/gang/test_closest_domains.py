@@ -46,5 +46,5 @@ def test_a_rack_with_more_free_gpus_is_not_passed_over_in_silence():
     refusal = diagnoses.why(site.machine, "own")
     assert refusal.nearest == "block/b"
     assert refusal_messages.message(refusal).endswith(
-        "; rack block/b is expected to become free first (it has 0 of the 16 required GPUs free now)"
+        "; rack block/b is expected to become free first (0 of the 16 required GPUs are free there now)"
     )

@@ -18,8 +18,9 @@ VARYING = (
     r"simulated-[0-9a-f]{12}",
     r"\b(\d+m)?\d+ ?s\b( \(x\d+ over \w+\))?",
     r"\b\d+ (min|h)\b",
+    r"(?<=; rack )\S+",
 )
-"""UUIDs, ages and forecasts."""
+"""UUIDs, ages, forecasts, and which of several equal racks a message names."""
 
 
 def commands(page: str, title: str) -> list[str]:
