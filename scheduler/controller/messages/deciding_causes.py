@@ -22,7 +22,6 @@ OWN = ""
 
 WAIT = "wait for running workloads to end"
 WAIT_FOR_THEM = "wait for them to end"
-STOP = "stop or move the workloads that block it, because they are not expected to end"
 
 MOVE_AHEAD = "have an administrator reorder the queue with kubectl muster priority"
 AFTER_IT = f"wait for that workload, or {MOVE_AHEAD}"

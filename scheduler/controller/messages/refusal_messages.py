@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 
 from scheduler.controller.messages import calendar_messages, tenant_messages, verdict_messages, wording
-from scheduler.core.gang.diagnosis.closest_domains import FREE_SOONER
 from scheduler.core.gang.parts import reserved_capacity, run_times
 from scheduler.core.model import devices, gangs, levels, names, node_constraints, requests
 from scheduler.core.model.causes import Cause
@@ -53,7 +52,7 @@ def because(refusal: Rejection, cause: str) -> str:
 
 def detail(refusal: Rejection) -> str:
     """Format the detailed causes why a gang cannot be placed, such as untolerated taints or exhausted quota."""
-    return wording.describe(each for each in refusal.causes if each.reason != FREE_SOONER)  # in the main clause
+    return wording.describe(each for each in refusal.causes if each.reason != "FreeSooner")  # in the main clause
 
 
 def around(refusal: Rejection, words: str) -> str:
@@ -93,7 +92,7 @@ def _of_fleet(refusal: Rejection) -> str:
 def _nearest(refusal: Rejection) -> str:
     """Format which domain a gang is waiting for, and what that domain lacks."""
     lacks = f"lacks {_lack(refusal.missing, refusal.resource)}"
-    sooner = next((each for each in refusal.causes if each.reason == FREE_SOONER), None)
+    sooner = next((each for each in refusal.causes if each.reason == "FreeSooner"), None)
     if sooner is None:
         return (
             f"it {lacks}" if refusal.nearest == WHOLE_FLEET else f"the closest fit is {refusal.nearest}, which {lacks}"

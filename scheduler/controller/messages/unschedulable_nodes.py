@@ -156,7 +156,7 @@ def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iter
         if not own:
             yield Cause.of("OtherNodesUnschedulable", nodes=nodes, why=why, kind=kind, cure=cure, only="")
         elif wait.refusal.reason in reasons.SHORTAGES:  # The end of other gangs would help too.
-            yield Cause.of("FitsOnUnschedulable", nodes=own, why=why, kind=kind, cure=cure)
+            yield Cause.of("FitsOnUnschedulable", nodes=own, why=why, kind=kind, cure=cure, only="")
         else:
             yield Cause.of(
                 "NodesUnschedulable", nodes=own, why=why, kind=kind, cure=cure, only=_only(wait.refusal, own)

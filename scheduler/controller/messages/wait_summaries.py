@@ -15,7 +15,6 @@ from scheduler.controller.messages import (
     workload_names,
 )
 from scheduler.controller.messages.deciding_causes import CONTINUES, RULES
-from scheduler.core.gang.diagnosis import closest_domains
 from scheduler.core.model import causes, reasons
 from scheduler.core.model.causes import Cause
 from scheduler.core.model.reasons import Reason, Rejection
@@ -23,8 +22,10 @@ from scheduler.core.model.reasons import Reason, Rejection
 LENGTH = 200
 """A message that would be longer, in characters, leaves the details of a shortage to `kubectl muster explain`."""
 
-FUTILE = Cause("WaitingIsFutile")
-"""Marks a summary whose remedies do not advise waiting."""
+STOP = Cause("StopBlockers")
+"""The remedy that replaces waiting, if waiting does not help."""
+
+wording.define(StopBlockers="stop or move the workloads that block it, because they are not expected to end")
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +77,7 @@ def summarize(
     headline = outlook or _headline
     words, remedy = _parts(deciding, others, is_futile, remedy) if deciding else ("", remedy)
     if is_futile:
-        remedy = deciding_causes.without_waiting(remedy, deciding_causes.STOP)
+        remedy = deciding_causes.without_waiting(remedy, wording.describe([STOP]))
     if deciding is None:
         cause = headline(refusal)
     elif RULES[deciding.reason].alone and not outlook:
@@ -90,15 +91,13 @@ def summarize(
     else:
         cause = _joined(headline(refusal), words)
         is_long = len(_joined(cause, remedy)) > LENGTH and len(refusal_messages.detail(refusal)) > len(_counted(1))
-        is_long &= not refusal.fact(closest_domains.FREE_SOONER, "needed")  # Without it, "the closest fit" is false.
+        is_long &= not refusal.fact("FreeSooner", "needed")  # Without it, "the closest fit" is false.
         is_long &= not (refusal_messages.is_told_by_causes(refusal) or refusal.fact("FreeButNotLent", "gpus"))
         if is_long and refusal.nearest and refusal.reason in deciding_causes.OF_USE:
             cause = _joined(headline(replace(refusal, causes=())), words)
             further.insert(0, refusal_messages.detail(refusal))
     message = _joined(cause, remedy) + _counted(len(further))
-    return Summary(
-        wait.refusal, message, tuple(further), cause, remedy, (*others, *wait.remedies, *[FUTILE] * is_futile)
-    )
+    return Summary(wait.refusal, message, tuple(further), cause, remedy, (*others, *wait.remedies, *[STOP] * is_futile))
 
 
 def _counted(further: int) -> str:

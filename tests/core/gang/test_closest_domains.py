@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from scheduler.controller.messages import refusal_messages
-from scheduler.core.gang.diagnosis import blockers, closest_domains, diagnoses
+from scheduler.core.gang.diagnosis import blockers, diagnoses
 from tests.core.gang.three_racks import A, B, C, Site
 from tests.support.small_core import gang
 
@@ -34,7 +34,7 @@ def test_the_named_rack_is_the_first_to_become_free(in_a, nodes_of_a, in_b, rack
     site.submit(asked)
     refusal = diagnoses.why(site.machine, "own")
     assert refusal.nearest == f"block/{rack}"
-    assert bool(refusal.fact(closest_domains.FREE_SOONER, "needed")) == lacks_more
+    assert bool(refusal.fact("FreeSooner", "needed")) == lacks_more
     assert blockers.behind(site.machine, asked, refusal).names == (rack,)
 
 

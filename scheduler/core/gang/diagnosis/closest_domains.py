@@ -24,9 +24,6 @@ NODES = 256
 UNKNOWN, NEVER = 1e300, math.inf
 """The ends of a job without a known run time, and of a gang that runs until it is stopped."""
 
-FREE_SOONER = "FreeSooner"
-"""The cause which means that other domains lack less than the named one, but stay busy for longer."""
-
 
 class _Outlook(NamedTuple):
     """When a domain has the GPUs for a gang, how many of its pods it holds now, and its free GPUs."""
@@ -53,7 +50,7 @@ def with_prospect(probe: probes.Probe, refusal: Rejection) -> Rejection:
     if there is None or there.reason is Reason.SEARCH_LIMIT or not there.nearest:
         return refusal
     lacks_more = any((each.pods, each.gpus) > (best.pods, best.gpus) for each in outlooks)
-    sooner = Cause.of(FREE_SOONER, free=best.gpus, needed=gangs.first(probe.asked, probe.asked.minimum).gpus)
+    sooner = Cause.of("FreeSooner", free=best.gpus, needed=gangs.first(probe.asked, probe.asked.minimum).gpus)
     return (refusal if there is refusal else refusal.lacking_as(there)).preceded_by(*[sooner] * lacks_more)
 
 
