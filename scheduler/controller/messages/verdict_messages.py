@@ -59,13 +59,13 @@ def _not_lent(tenants: Sequence[str], model: str, need: int, left: int, ever: bo
 def _must_borrow(tenant: str, used: int, nominal: int, need: int, gangs: Sequence[str]) -> str:
     if not used:
         return (
-            f"it has to borrow GPUs, because it needs {_gpus(need)} and the quota of tenant {tenant} is "
+            f"the workload has to borrow GPUs, because it needs {_gpus(need)} and the quota of tenant {tenant} is "
             f"{_number(nominal)}"
         )
     holders = f" for {some(gangs, NAMED)}" if gangs else ""
     needs = f"it needs {_number(need)}, while " if used < nominal else ""
     return (
-        f"it has to borrow GPUs, because {needs}tenant {tenant} has a quota of {_gpus(nominal)} and is using "
+        f"the workload has to borrow GPUs, because {needs}tenant {tenant} has a quota of {_gpus(nominal)} and is using "
         f"{_number(used)}{holders}"
     )
 
