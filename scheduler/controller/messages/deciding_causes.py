@@ -21,7 +21,7 @@ OWN = ""
 """The wording of the cause includes its remedy, or the time at which it ends."""
 
 WAIT = "wait for running workloads to end"
-WAIT_FOR_THEM = "wait for them to end"
+WAIT_FOR_PROTECTED = "wait for the end of the workloads that it cannot preempt"
 
 MOVE_AHEAD = "have an administrator reorder the queue with kubectl muster priority"
 AFTER_IT = f"wait for that workload, or {MOVE_AHEAD}"
@@ -129,9 +129,9 @@ RULES = {
     "MinRuntime": Rule(OF_USE),
     "Cooldown": Rule(OF_USE),
     "LongerJobsYield": Rule(OF_USE),
-    "ClaimOfSeveralGangs": Rule(remedy=WAIT_FOR_THEM),
-    "LowerPriorityStays": Rule(OF_USE, WAIT_FOR_THEM),
-    "BorrowersStay": Rule(OF_USE, WAIT_FOR_THEM),
+    "ClaimOfSeveralGangs": Rule(remedy=WAIT_FOR_PROTECTED),
+    "LowerPriorityStays": Rule(OF_USE, WAIT_FOR_PROTECTED),
+    "BorrowersStay": Rule(OF_USE, WAIT_FOR_PROTECTED),
     "EvictedAsIdle": Rule(OF_USE),
     "HeldByPodsWithoutGPUs": Rule(remedy="move those pods and taint the GPU nodes, or request less CPU or memory"),
     "ReservedGPUs": Rule(remedy="wait until that workload uses or releases them"),
@@ -144,7 +144,7 @@ RULES = {
     "QuotaOfBlocked": Rule({Reason.QUOTA}, remedy=None),
     "BlockedByRequests": Rule(OF_USE),
     "QuotaLent": Rule(OF_USE, remedy=None),
-    "CoveredInTheWay": Rule(OF_USE, WAIT_FOR_THEM),
+    "CoveredInTheWay": Rule(OF_USE, WAIT_FOR_PROTECTED),
     "MustBorrow": Rule({Reason.GPUS, Reason.QUOTA}, remedy=None),
     "NodesReserved": Rule(OF_CAPACITY),
     "QuotaReserved": Rule({Reason.QUOTA}, remedy=None),
@@ -236,14 +236,14 @@ def remedy(refusal: Rejection, workload: observed_gangs.ObservedGang | None = No
 def without_waiting(remedy: str, instead: str) -> str:
     """Replace the first alternative of a remedy if it is to wait for running gangs. `instead` may be ""."""
     first, *others = remedy.split(", or ")
-    return ", or ".join(filter(None, (instead, *others))) if first in (WAIT, WAIT_FOR_THEM, "wait") else remedy
+    return ", or ".join(filter(None, (instead, *others))) if first in (WAIT, WAIT_FOR_PROTECTED, "wait") else remedy
 
 
 def _template(refusal: Rejection, workload: observed_gangs.ObservedGang | None) -> str:
     if refusal.fact("Companions", "count"):
         return OWN
     if workload is not None and could_start_in_part(refusal, workload):
-        return f"add nodes, or {IN_PART}"
+        return f"request {{less}}, or add nodes, or {IN_PART}"
     if refusal.permanent:
         return PERMANENT_REMEDIES.get(refusal.reason, REMEDIES[Reason.TOO_LARGE])
     if workload and workload.gang and refusal.fact("BehindQuota", "tenant") not in (None, workload.gang.tenant):

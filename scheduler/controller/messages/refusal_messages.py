@@ -121,11 +121,11 @@ def _exclusions(domains: Sequence[str], causes: Sequence[Cause]) -> str:
 
 
 def _every(count: int, gpus: bool) -> str:
-    return ("the only node" if count == 1 else f"all {count} nodes") + " with such devices" * gpus
+    return ("the only node" if count == 1 else f"all {count} nodes") + " with the requested devices" * gpus
 
 
 def _none_selected(count: int, gpus: bool, nodes: NodeConstraints) -> str:
-    such = " with such devices" * gpus
+    such = " with the requested devices" * gpus
     return f"the only node{such} does not have {nodes}" if count == 1 else f"none of {count} nodes{such} has {nodes}"
 
 
@@ -210,7 +210,7 @@ wording.define(
     ),
     AllExcluded=_all_excluded,
     Selected=lambda count, total, gpus, nodes: (
-        f"only {count} of {total} nodes{' with such devices' * gpus} have {nodes}"
+        f"only {count} of {total} nodes{' with the requested devices' * gpus} have {nodes}"
     ),
     SelectedWithoutDevices=lambda count, names: (
         f"{counted(count, 'more node that it selects publishes', 'more nodes that it selects publish')} "

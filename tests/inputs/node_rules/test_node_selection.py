@@ -114,7 +114,7 @@ async def test_a_gang_goes_to_the_nodes_that_its_selector_names_and_waits_for_th
     await home.create(wanting("a", "picky", 2, **chosen))
     await home.create(wanting("b", "picky", 2, **chosen))
     text = await reason(home, "gang-picky", "NoNodeMatchesSelector")
-    assert "none of 4 nodes with such devices has pool=ml" in text
+    assert "none of 4 nodes with the requested devices has pool=ml" in text
     assert await home.claims() == {}
     await change(home, last, metadata=labelled(pool="ml"))
     text = await reason(home, "gang-picky", "GangLargerThanCluster")

@@ -396,7 +396,10 @@ def test_selected_nodes_that_publish_no_devices_yet_are_named(lived: Live) -> No
         cluster.bring_back(new)
         await asyncio.sleep(40)
         text = last_event(cluster, "w-0", "GangRejected")
-        assert "1 of 2 nodes with such devices have pool=ml" in text and f"publishes no such devices: {new}" in text
+        assert (
+            "1 of 2 nodes with the requested devices have pool=ml" in text
+            and f"publishes no such devices: {new}" in text
+        )
 
     lived(play)
 

@@ -330,7 +330,7 @@ def test_exclusive_placement_is_called_as_users_wrote_it(lived, label, annotatio
         text = events(cluster, "GangWaiting")[-1]
         assert f"exclusive-topology of a {kind}" in text and "c045d7" not in text and "podAntiAffinity" not in text
         assert text.count("exclusive-topology") == 1
-        assert "the only node with such devices that has" in text
+        assert "the only node with the requested devices that has" in text
 
     lived(play)
 

@@ -114,7 +114,7 @@ def refused(answer: object) -> reasons.Rejection:
 def test_a_selector_that_no_node_has_is_named_and_permanent() -> None:
     refusal = refused(place(pools(), gang(1, selector(pool="nowhere"))))
     assert refusal.reason is reasons.Reason.NO_SUCH_NODE and refusal.permanent
-    assert "none of 6 nodes with such devices has pool=nowhere" in refusal_messages.summary(refusal)
+    assert "none of 6 nodes with the requested devices has pool=nowhere" in refusal_messages.summary(refusal)
 
 
 def test_taints_are_named_and_never_permanent() -> None:
