@@ -16,6 +16,7 @@ from pathlib import Path
 
 import hypothesis
 import pytest
+import structlog
 
 from scheduler.common import heap
 from tests.failures import pytest_configure  # noqa: F401  a hook
@@ -59,6 +60,14 @@ def rare_collections() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(heap, "settle", lambda: None)  # each start of a scheduler would walk over them all
         yield
+
+
+@pytest.fixture(autouse=True)
+def own_logging() -> Iterator[None]:
+    """Undo the logging setup of a command that runs in the test's process. Its level would hide the logs of later tests."""
+    before = structlog.get_config()
+    yield
+    structlog.configure(**before)
 
 
 @pytest.fixture(scope="session")

@@ -64,7 +64,7 @@ async def test_a_gang_waits_whole_until_there_are_enough_values(home: live.Clust
     await label(home, "xxyy")
     await home.start()
     await home.create(*members("abc", "podAntiAffinity"))
-    assert f"one of its pods for each {LABEL}" in " ".join(await home.until(lambda: notes(home, "a")))
+    assert f"one of its pods for each value of {LABEL}" in " ".join(await home.until(lambda: notes(home, "a")))
     assert not await home.claims()
     assert await values_of(home, "abc", await label(home, "xxyz")) == "xyz"
 
@@ -96,7 +96,7 @@ async def test_racks_of_one_name_are_one_value(home: live.Cluster) -> None:
     await label(home, "xxxy", "muster.dev/rack")
     await home.start()
     await home.create(*members("abc", "podAntiAffinity", key="muster.dev/rack"))
-    assert "one of its pods for each muster.dev/rack" in " ".join(await home.until(lambda: notes(home, "a")))
+    assert "one of its pods for each value of muster.dev/rack" in " ".join(await home.until(lambda: notes(home, "a")))
 
 
 async def test_pods_that_share_a_new_volume_get_one_value_of_its_label(home: live.Cluster) -> None:
