@@ -114,7 +114,7 @@ def test_slices_are_reported_as_missing_for_the_time_in_which_they_existed(tmp_p
             await asyncio.sleep(700)
         await cluster.restart()
         await asyncio.sleep(3600)
-        assert any("missing" in note and resource in note for note in explain_usage._notes(statement(cluster)))
+        assert any("not counted" in note and resource in note for note in explain_usage._notes(statement(cluster)))
         assert not statements.of(cluster.home.scheduler.loop.current_account(), (), time.time() - 1).omitted
 
     scenarios.run(tmp_path, monkeypatch, play, PLUGIN)
