@@ -35,6 +35,7 @@ from scheduler.inputs.workloads import interfaces, plans, replacements
 
 def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -> Step[None]:
     """Carry out, in order, the scheduling decisions (start, wait, evict and others) that resulted from one event."""
+    last_decision, has_started = ctx.machine.decisions, any(isinstance(each, effects.Start) for each in decided)
     for turn, effect in enumerate(_with_victims(decided)):
         if isinstance(effect, effects.EvictPods) and effect.reason.rule.untracked:
             yield EvictUntracked(
@@ -47,6 +48,10 @@ def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -
             continue
         if gang is None:
             continue
+        if isinstance(effect, effects.Wait):
+            if gang.decision > last_decision:
+                continue  # An earlier effect has led to another event, which has started the gang.
+            gang.status.is_reason_due = has_started and _depends_on_other_pods(ctx, gang, effect.rejection)
         if isinstance(effect, effects.Evict | effects.Expire):
             ctx.registry.mark_displaced(gang)
         preempted = isinstance(effect, effects.Evict) and not effect.requested
@@ -55,6 +60,15 @@ def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -
         if preempted and gang.plan is not None:
             _note_preemptor(ctx, gang, decided[turn:])
         yield from _apply(ctx, gang, effect, now)
+
+
+def _depends_on_other_pods(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection) -> bool:
+    """Return whether a queued gang was refused by node rules that the start of another gang may have changed.
+
+    For example, a pod needs no disk of its own once another pod with the same volume has been placed.
+    """
+    is_queued = gang.plan is None and not gang.reserver and gang.key not in ctx.machine.held
+    return is_queued and rejection.reason is reasons.Reason.CLOSED and gang.key in ctx.cache.gangs.subscriptions
 
 
 def _with_victims(decided: Sequence[effects.Effect]) -> Iterator[effects.Effect]:
@@ -137,7 +151,7 @@ def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) 
             node_shortages.note_refusal(ctx, gang, rejection, now)
             if gang.key not in ctx.machine.held:  # else it keeps what it has, and waits for more
                 gang.waits()
-            yield Report(gang, Topic.WAITING, rejection=rejection)
+            yield Requeue(gang) if gang.status.is_reason_due else Report(gang, Topic.WAITING, rejection=rejection)
         case effects.Reject(_, rejection):
             yield from _reject(ctx, gang, rejection, now)
         case effects.Evict():

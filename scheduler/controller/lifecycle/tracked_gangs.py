@@ -128,6 +128,8 @@ class Status:
         When that reason has lasted long enough for an Event. Every start briefly passes through several reasons.
     inactivity : (Activity, float) or None
         While the gang is idle or hung, the activity and the `Holding.idle_deadline` of which an Event has warned.
+    is_reason_due : bool
+        Whether the report of why the gang is waiting was postponed until the gang has been read again.
     """
 
     message: str = ""
@@ -151,6 +153,7 @@ class Status:
     obstacle: str | None = None
     obstacle_event_at: float = math.inf
     inactivity: tuple[activities.Activity, float] | None = None
+    is_reason_due: bool = False
 
 
 @dataclass(slots=True)

@@ -82,6 +82,18 @@ async def test_replicas_that_share_a_claim_take_one_disk(home: live.Cluster, at_
         assert "lack disks" not in " ".join(await notes(home, name))
 
 
+async def test_a_pod_is_told_that_it_lacks_a_disk_although_the_same_pass_starts_another(home: live.Cluster) -> None:
+    await disk(home, "a", "host-0")
+    await home.start()
+    await home.create(await with_claims(home, live.pod("a", claim="one"), "1Gi"))
+    await home.bound("a")
+    await home.stop()
+    await home.create(await with_claims(home, live.pod("b", "g", 1, "one"), "1Gi"), live.pod("c", claim="one"))
+    await home.start()
+    await home.bound("c")
+    assert "lack disks" in " ".join(await home.until(lambda: notes(home, "b")))
+
+
 async def test_disks_are_counted_where_only_one_role_needs_them(home: live.Cluster) -> None:
     await disk(home, "a", "host-0")
     await disk(home, "b", "host-1")

@@ -29,12 +29,13 @@ def step_new(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def step_queued(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    """Update a queued gang in the decision machine, and report why it waits if it has just become complete again."""
+    """Update a queued gang in the decision machine, and report why it is waiting if it lacked pods or that report is due."""
     assert gang.workload.gang is not None
     replaces = yield from replica_starts.replace_ended(ctx, gang, now)
     if not (replaces or gang.has_old_pods):  # do not preempt on behalf of evicted pods
         yield Decide(events.GangChanged(gang.workload.gang))
-    if gang.regained():
+    if gang.regained() or gang.status.is_reason_due:
+        gang.status.is_reason_due = False
         yield Report(gang, Topic.STILL_WAITING)
 
 
