@@ -98,7 +98,7 @@ async def test_only_true_answers_pass(cluster: clusters.Cluster, space: fixtures
         item = await approvals.answered(alice, space.name, "t-agent", "Denied", "too dear")
         assert item["status"]["by"] == "alice"
         assert approval_objects.answer(item)["approved"] is False
-        with pytest.raises(scheduler_client.Refused, match="alice has answered"):
+        with pytest.raises(scheduler_client.Refused, match="alice has already answered"):
             await approvals.answered(carol, space.name, "t-agent", "Approved", "")
         assert "answered already" in await refusal(answer(carol, space.name, "t-agent", by="carol"))
         path = paths.of("muster.dev/v1alpha1", "approvals", space.name, "t-agent")
