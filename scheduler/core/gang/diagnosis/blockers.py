@@ -103,7 +103,8 @@ class Check:
         asked = gangs.closed_to(asked, self._reserved)
         if self.gang.minimum == self.gang.size:
             asked = followed_gangs.with_followers(asked, state.scoring.topology)
-        free = state.capacity.open_soon(self.gang, [grant for each in gone for grant in each.grants])
+        listed = {holder for each in gone for holder in state.records.hidden_holders(each.gang.name)}
+        free = state.capacity.open_soon(self.gang, [grant for each in gone for grant in each.grants], but=listed)
         if not engine.fits(free, asked, state.scoring, state.tiers):
             return None
         answer = one_model.place(state, asked, lambda way: refilling.fill(state, free, way, {}, gone=names))

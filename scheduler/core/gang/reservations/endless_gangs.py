@@ -101,9 +101,7 @@ class EndlessGangs:
 
     @cached_property
     def _unmanaged(self) -> set[str]:
-        return self.state.foreign.running_on_gpus().difference(
-            *(each.holders for each in self.state.records.hidden.values())
-        )
+        return self.state.foreign.running_on_gpus() - node_choice.hidden_holders(self.state)
 
     @cached_property
     def _lasting(self) -> eviction_contexts.EvictionContext:
@@ -178,7 +176,9 @@ class EndlessGangs:
             gang = followed_gangs.with_followers(gang, state.scoring.topology)
         # The gangs are made to end one in each second, so the time of the start counts those that had to.
         ends = [(turn, own[name]) for turn, name in enumerate(order, 1)]
-        free = state.capacity.open_without(gang, victims | state.foreign.ending, freed)
+        free = state.capacity.open_without(
+            gang, victims | (state.foreign.ending - node_choice.hidden_holders(state)), freed
+        )
         nodes, gone = node_choice.earliest(state.search.on(free), gang, ends, 0)
         ended = order[: int(gone)] if nodes else []
         there = ((name, node) for name in ended for node in nodes.intersection(state.capacity.nodes_of(own[name])))

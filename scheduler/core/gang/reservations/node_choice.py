@@ -36,6 +36,11 @@ def hidden_grants(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tu
             yield gang, grants
 
 
+def hidden_holders(state: state_views.StateView) -> set[str]:
+    """Return the pods and claims behind `hidden_grants`. Even terminating ones must not be freed a second time."""
+    return {holder for each in state.records.hidden.values() for holder in each.holders}
+
+
 def earliest(
     search: searches.Search, gang: gangs.Gang, ends: Sequence[End], now: float
 ) -> tuple[frozenset[str], float]:

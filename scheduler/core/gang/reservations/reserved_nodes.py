@@ -417,7 +417,7 @@ def _choose(
     if not state.config.rules.by_deadline:
         # Nodes with terminating pods become free first, and would go to later gangs. Holders that represent a hidden
         # gang only go when that gang does.
-        hidden = {holder for each in state.records.hidden.values() for holder in each.holders}
+        hidden = node_choice.hidden_holders(state)
         search = (
             state.search.on(state.capacity.open_without(gang, victims | (state.foreign.ending - hidden), lent))
             if state.foreign.ending or lent or victims

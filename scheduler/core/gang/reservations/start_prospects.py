@@ -26,7 +26,7 @@ def of(state: state_views.StateView, name: str) -> Prospect:
         return Prospect.NONE
     gang, staying = entry.gang, endless_gangs.EndlessGangs(state).staying(entry.gang)
     freed = [grant for other, grants in node_choice.running(state) if other.name not in staying for grant in grants]
-    of_hidden = {holder for each in state.records.hidden.values() for holder in each.holders}
+    of_hidden = node_choice.hidden_holders(state)
 
     def fits_without(pods: Set[str]) -> bool:
         return _fits(state, gang, state.capacity.open_without(gang, pods - of_hidden, freed))

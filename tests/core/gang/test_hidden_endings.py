@@ -1,0 +1,34 @@
+"""A terminating pod of a hidden gang is known twice, as that gang and as a pod. Its GPUs must be freed only once."""
+
+import pytest
+
+from scheduler.core.gang import events
+from scheduler.core.gang.diagnosis import blockers
+from scheduler.core.gang.reservations import endless_gangs
+from scheduler.core.snapshot import snapshots
+from tests.core.gang.small_sites import machine, run_on, submit
+from tests.support.small_core import gang
+
+
+def with_terminating_pod(serves):
+    """Two nodes of four GPUs. One has a service, and the other a hidden gang. A gang waits for both nodes."""
+    core = machine(preempt=False)
+    run_on(core, 0, gang("service", 1, 4, serves=True))
+    node = core.snapshot.topology.nodes[1].name
+    core.handle(events.Occupied("pod/old", node, snapshots.Grant(1, 0b1111, 1000)), 0)
+    core.handle(events.GangHidden(gang("hidden", 1, 4, serves=serves), held_as=("pod/old",)), 0)
+    core.handle(events.Ending("pod/old"), 0)
+    submit(core, gang("wide", 2, 4), 1)
+    return core, core.queue.waiting["wide"]
+
+
+@pytest.mark.parametrize("serves", [False, True])
+def test_the_service_is_found_as_the_gang_without_an_end(serves):
+    core, entry = with_terminating_pod(serves)
+    assert "service" in endless_gangs.EndlessGangs(core).blockers(entry)
+
+
+@pytest.mark.parametrize("serves", [False, True])
+def test_a_pod_that_is_ending_anyway_is_no_blocker(serves):
+    core, entry = with_terminating_pod(serves)
+    assert blockers.find(core, entry.gang).names == ("service",)
