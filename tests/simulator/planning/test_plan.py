@@ -276,7 +276,7 @@ def test_the_report_of_a_plan_begins_with_the_answer(files: Path) -> None:
     page = (files / "out" / "report.html").read_text()
     assert page.index(got["answers"][0].replace("<", "&lt;")) < page.index("<table>")
     titles = re.findall(r"<figcaption>(.*?)</figcaption>", page)
-    assert [title.split(" ")[0] for title in titles] == ["Wait", "GPU-hours", "Who"]
+    assert [title.split(" ")[0] for title in titles] == ["Wait", "GPU-hours", "GPU"]
     assert page.count("<code>muster-sim plan jobs.csv --fleet fleet.yaml") == len(titles)
     assert "<title>j0, a</title>" in page
     assert json.loads((files / "out" / "result.json").read_text())["answers"] == got["answers"]

@@ -53,7 +53,7 @@ def test_every_pbs_run_counts_once_or_is_named(tmp_path, order):
         ("4", 0, 3600),
     ]
     assert all(
-        text in str(trace.notes) for text in ("until then (3)", "run time (4)", "missing (5)", "not counted (6)")
+        text in str(trace.notes) for text in ("run time so far (3)", "run time (4)", "missing (5)", "not counted (6)")
     )
 
 
