@@ -155,7 +155,11 @@ async def test_a_jobset_without_restarts_comes_back_whole(team, shape):
         await team.apply(jobset(team, shape))
         before = {pod["metadata"]["uid"] for pod in await running(team, "train", 2)}
         await reclaim(team, owner, 2)
-        assert before.isdisjoint(pod["metadata"]["uid"] for pod in await running(team, "train", 2))
+
+        async def are_replaced():  # The owner runs on other nodes, so it may have ended before the old pods have.
+            return before.isdisjoint(pod["metadata"]["uid"] for pod in await running(team, "train", 2))
+
+        await team.until(are_replaced)
         suspensions = await uncounted(team)
         assert shape == "stages" or suspensions == {"train-first-0": 1, "train-second-0": 1}
 

@@ -174,12 +174,17 @@ async def kill_a_node(team: teams.Team, case: Case, pods: list[JsonDict]) -> str
     return lost["spec"]["nodeName"]
 
 
-async def kill_the_leader_during_a_removal(team: teams.Team) -> None:
-    """Let the leader die after it has removed the first finalizer. The next one waits for the Lease to expire."""
+async def kill_the_leader_during_a_removal(team: teams.Team) -> set[str]:
+    """Let the leader die after it has removed the first finalizer. The next one waits for the Lease to expire.
+
+    Return the nodes that still have pods. For a pod that is gone already, the leader may have died before sending the Event.
+    """
     doom = doomed.Doom(team, "pod-untracked", OPTIONS)
     doom.start()
     await doom.died(lease_expires=True)
+    nodes = {pod["spec"].get("nodeName") for pod in await team.pods()}
     doomed.run(team.site, OPTIONS, ready=False)
+    return nodes
 
 
 async def recovery_times(team: teams.Team, dead: dict[Case, str]) -> dict[str, int]:
@@ -214,8 +219,9 @@ async def test_every_kind_of_job_runs_again_and_the_returned_nodes_are_used_once
     async with witness.Witness.watching(team.api, team.name, defaultdict(lambda: 1)) as seen:
         started = await start_all(team)
         dead = {case: await kill_a_node(team, case, pods) for case, pods in started.items()}
+        reported = set(dead.values())
         if kills_leader:
-            await kill_the_leader_during_a_removal(team)
+            reported &= await kill_the_leader_during_a_removal(team)
         print("seconds from the last heartbeat until all ranks run:", await recovery_times(team, dead))
 
         for item in await team.list(work.BATCH, "jobs"):
@@ -224,7 +230,7 @@ async def test_every_kind_of_job_runs_again_and_the_returned_nodes_are_used_once
 
         async def all_are_named() -> bool:
             notes = " ".join(await team.event_notes("PodsReplaced"))
-            return all(f"node {node} is unreachable" in notes for node in dead.values())
+            return all(f"node {node} is unreachable" in notes for node in reported)
 
         await team.until(all_are_named)
         await use_returned_nodes(team, dead)
