@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
@@ -142,6 +143,7 @@ def test_gangs_start_whole_on_the_plugin(story: Story, home: clusters.Cluster) -
     gangs.start(home, job("large", 3, 4))
     gangs.until("it waits whole", lambda: phase(home, "large") == "Waiting")
     assert states(home, "large") == ["SchedulingGated"] * 3
+    time.sleep(2)  # The record counts its wait in whole seconds.
     end(home, "small")
     gangs.until("it starts whole", lambda: states(home, "large") == ["Running"] * 3)
     assert not listed(home, "resourceclaims,daemonsets", "-A")
