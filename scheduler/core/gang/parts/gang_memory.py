@@ -195,6 +195,10 @@ class GangMemory:
         hidden = self.hidden.get(name)
         return hidden.holders if hidden else ()
 
+    def holders_of_all_hidden(self) -> set[str]:
+        """Return the pods and claims through which the devices of any hidden gang are counted."""
+        return {holder for each in self.hidden.values() for holder in each.holders}
+
     def set_hidden(self, name: str, hidden: Hidden | None) -> None:
         self._set(name, "hidden", hidden)
 

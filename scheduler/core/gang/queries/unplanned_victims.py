@@ -42,7 +42,7 @@ def candidates(state: StateView, gang: gangs.Gang, evicted: Collection[snapshots
 def unmanaged(state: StateView, gang: gangs.Gang) -> set[str]:
     """Return the possible victims that belong to no hidden gang. A reservation can count on their devices."""
     able = set(candidates(state, gang))
-    return able and able.difference(*(each.holders for each in state.records.hidden.values()))
+    return able and able - state.records.holders_of_all_hidden()
 
 
 def of_other_tenants(state: StateView, gang: gangs.Gang) -> set[str]:

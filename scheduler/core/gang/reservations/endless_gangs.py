@@ -101,7 +101,7 @@ class EndlessGangs:
 
     @cached_property
     def _unmanaged(self) -> set[str]:
-        return self.state.foreign.running_on_gpus() - node_choice.hidden_holders(self.state)
+        return self.state.foreign.running_on_gpus() - self.state.records.holders_of_all_hidden()
 
     @cached_property
     def _lasting(self) -> eviction_contexts.EvictionContext:
@@ -176,9 +176,7 @@ class EndlessGangs:
             gang = followed_gangs.with_followers(gang, state.scoring.topology)
         # The gangs are made to end one in each second, so the time of the start counts those that had to.
         ends = [(turn, own[name]) for turn, name in enumerate(order, 1)]
-        free = state.capacity.open_without(
-            gang, victims | (state.foreign.ending - node_choice.hidden_holders(state)), freed
-        )
+        free = node_choice.free_later(state, gang, freed, victims)
         nodes, gone = node_choice.earliest(state.search.on(free), gang, ends, 0)
         ended = order[: int(gone)] if nodes else []
         there = ((name, node) for name in ended for node in nodes.intersection(state.capacity.nodes_of(own[name])))

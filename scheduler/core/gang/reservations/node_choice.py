@@ -2,7 +2,7 @@
 
 import bisect
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import replace
 
 from scheduler.core.gang import state_views
@@ -36,9 +36,16 @@ def hidden_grants(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tu
             yield gang, grants
 
 
-def hidden_holders(state: state_views.StateView) -> set[str]:
-    """Return the pods and claims behind `hidden_grants`. Even terminating ones must not be freed a second time."""
-    return {holder for each in state.records.hidden.values() for holder in each.holders}
+def free_later(
+    state: state_views.StateView, gang: gangs.Gang, freed: Sequence[snapshots.Grant], pods: Set[str] = frozenset()
+) -> snapshots.Snapshot:
+    """Return the capacity open to a gang without the grants `freed`, the non-gang `pods` and all terminating pods.
+
+    Use it in every search that frees the grants of `running`. Those grants include the pods of hidden gangs, so such a
+    pod stays here until its gang's grants are freed, even if it is terminating. Otherwise it would be freed twice.
+    """
+    gone = (state.foreign.ending | pods) - state.records.holders_of_all_hidden()
+    return state.capacity.open_without(gang, gone, freed)
 
 
 def earliest(

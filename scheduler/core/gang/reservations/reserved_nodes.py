@@ -415,11 +415,9 @@ def _choose(
     staying |= backfillers
     victims = unplanned_victims.unmanaged(state, gang)
     if not state.config.rules.by_deadline:
-        # Nodes with terminating pods become free first, and would go to later gangs. Holders that represent a hidden
-        # gang only go when that gang does.
-        hidden = node_choice.hidden_holders(state)
+        # Nodes with terminating pods become free first, and would go to later gangs.
         search = (
-            state.search.on(state.capacity.open_without(gang, victims | (state.foreign.ending - hidden), lent))
+            state.search.on(node_choice.free_later(state, gang, lent, victims))
             if state.foreign.ending or lent or victims
             else state.search
         )

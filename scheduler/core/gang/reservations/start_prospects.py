@@ -1,7 +1,6 @@
 """Finds out whether a waiting gang will start on the present nodes, and on what that depends."""
 
 import enum
-from collections.abc import Set
 
 from scheduler.core.gang import state_views
 from scheduler.core.gang.constraints import followed_gangs
@@ -26,15 +25,12 @@ def of(state: state_views.StateView, name: str) -> Prospect:
         return Prospect.NONE
     gang, staying = entry.gang, endless_gangs.EndlessGangs(state).staying(entry.gang)
     freed = [grant for other, grants in node_choice.running(state) if other.name not in staying for grant in grants]
-    of_hidden = node_choice.hidden_holders(state)
-
-    def fits_without(pods: Set[str]) -> bool:
-        return _fits(state, gang, state.capacity.open_without(gang, pods - of_hidden, freed))
-
-    if fits_without(state.foreign.ending):
+    if _fits(state, gang, node_choice.free_later(state, gang, freed)):
         return Prospect.CERTAIN
     unmanaged = state.foreign.running_on_gpus()
-    return Prospect.UNCERTAIN if unmanaged and fits_without(state.foreign.ending | unmanaged) else Prospect.NONE
+    if unmanaged and _fits(state, gang, node_choice.free_later(state, gang, freed, unmanaged)):
+        return Prospect.UNCERTAIN
+    return Prospect.NONE
 
 
 def is_held_back(state: state_views.StateView, name: str) -> bool:

@@ -74,8 +74,7 @@ def declines_mix(state: StateView, entry: queues.Waiting, placement: placements.
         return False
     staying = endless_gangs.outlasting(state, entry)
     freed = [grant for other, grants in node_choice.running(state) if other.name not in staying for grant in grants]
-    free = state.capacity.open_soon(entry.gang, freed, but=node_choice.hidden_holders(state))
-    later = preferences.Choice(state, demands.of_waiting(entry), free)
+    later = preferences.Choice(state, demands.of_waiting(entry), node_choice.free_later(state, entry.gang, freed))
     request = placing.restricted_request(state, state.ledger.trimmed_to_quota(entry.gang))
     each_model = one_model.ways(state.scoring, followed_gangs.with_followers(request, state.scoring.topology))
     return any(isinstance(later.fit(each), placements.Placement) for each in each_model)
