@@ -21,7 +21,7 @@ OWN = ""
 """The wording of the cause includes its remedy, or the time at which it ends."""
 
 WAIT = "wait for running workloads to end"
-WAIT_FOR_PROTECTED = "wait for the end of the workloads that it cannot preempt"
+WAIT_FOR_PROTECTED = "wait until the workloads that it cannot preempt have ended"
 
 MOVE_AHEAD = "have an administrator reorder the queue with kubectl muster priority"
 AFTER_IT = f"wait for that workload, or {MOVE_AHEAD}"
@@ -243,7 +243,7 @@ def _template(refusal: Rejection, workload: observed_gangs.ObservedGang | None) 
     if refusal.fact("Companions", "count"):
         return OWN
     if workload is not None and could_start_in_part(refusal, workload):
-        return f"request {{less}}, or add nodes, or {IN_PART}"
+        return f"{REMEDIES[Reason.TOO_LARGE]}, or {IN_PART}"
     if refusal.permanent:
         return PERMANENT_REMEDIES.get(refusal.reason, REMEDIES[Reason.TOO_LARGE])
     if workload and workload.gang and refusal.fact("BehindQuota", "tenant") not in (None, workload.gang.tenant):

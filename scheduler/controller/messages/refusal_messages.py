@@ -120,13 +120,18 @@ def _exclusions(domains: Sequence[str], causes: Sequence[Cause]) -> str:
     return "; also excluded: ".join(filter(None, (_listed(domains), rules)))
 
 
+def _with_devices(gpus: bool) -> str:
+    return " with the requested devices" if gpus else ""
+
+
 def _every(count: int, gpus: bool) -> str:
-    return ("the only node" if count == 1 else f"all {count} nodes") + " with the requested devices" * gpus
+    return ("the only node" if count == 1 else f"all {count} nodes") + _with_devices(gpus)
 
 
 def _none_selected(count: int, gpus: bool, nodes: NodeConstraints) -> str:
-    such = " with the requested devices" * gpus
-    return f"the only node{such} does not have {nodes}" if count == 1 else f"none of {count} nodes{such} has {nodes}"
+    if count == 1:
+        return f"the only node{_with_devices(gpus)} does not have {nodes}"
+    return f"none of {count} nodes{_with_devices(gpus)} has {nodes}"
 
 
 def _all_excluded(
@@ -209,9 +214,7 @@ wording.define(
         f"{_every(count, gpus)} {'has' if count == 1 else 'have'} taints that it does not tolerate: {_taints(taints)}"
     ),
     AllExcluded=_all_excluded,
-    Selected=lambda count, total, gpus, nodes: (
-        f"only {count} of {total} nodes{' with the requested devices' * gpus} have {nodes}"
-    ),
+    Selected=lambda count, total, gpus, nodes: f"only {count} of {total} nodes{_with_devices(gpus)} have {nodes}",
     SelectedWithoutDevices=lambda count, names: (
         f"{counted(count, 'more node that it selects publishes', 'more nodes that it selects publish')} "
         f"no such devices: {first(names, NAMED)}"

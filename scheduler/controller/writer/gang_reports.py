@@ -56,7 +56,7 @@ RESUMED = "not scheduled yet: waiting for its replacement pods"
 
 KEPT = "devices are reserved for it, but "
 
-UNEXPECTED = "it has not started, and Muster can no longer estimate when it will; ignore the earlier estimate"
+UNEXPECTED = "Muster can no longer estimate when the workload will start; ignore the earlier estimate"
 
 log = structlog.get_logger()
 

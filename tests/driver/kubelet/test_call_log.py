@@ -36,14 +36,12 @@ def records() -> Any:
         entries.append({**record, "level": name})
         raise structlog.DropEvent
 
-    before = structlog.get_config()
     structlog.configure(
         processors=[structlog.contextvars.merge_contextvars, keep],
         wrapper_class=structlog.make_filtering_bound_logger(logging.DEBUG),
         cache_logger_on_first_use=False,
     )
-    yield entries
-    structlog.configure(**before)
+    return entries
 
 
 async def test_calls_are_logged_with_number_method_duration_and_payload(
