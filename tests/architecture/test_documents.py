@@ -182,9 +182,9 @@ def test_every_page_is_in_an_index(index: str, folder: str) -> None:
     assert {name for name in PAGES if re.fullmatch(f"{index}{folder}[^/]+", name)} <= linked
 
 
-def test_the_output_in_the_readme_is_what_the_test_of_the_quickstart_sees() -> None:
+def test_the_output_in_the_readme_is_what_the_test_of_a_guide_sees() -> None:
     [(command, shown)] = transcripts.of(ROOT / "README.md").items()
-    assert "\n".join([command, "```", "", "```text", *shown, "```"]) in PAGES["docs/quickstart.md"]
+    assert transcripts.of(ROOT / "docs/guides/researchers.md")[command] == shown
 
 
 @pytest.mark.parametrize(
