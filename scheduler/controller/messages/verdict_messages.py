@@ -62,11 +62,11 @@ def _must_borrow(tenant: str, used: int, nominal: int, need: int, gangs: Sequenc
             f"the workload has to borrow GPUs, because it needs {_gpus(need)} and the quota of tenant {tenant} is "
             f"{_number(nominal)}"
         )
-    holders = f" for {some(gangs, NAMED)}" if gangs else ""
+    holders = f" (for {some(gangs, NAMED)})" if gangs else ""
     needs = f"it needs {_number(need)}, while " if used < nominal else ""
     return (
-        f"the workload has to borrow GPUs, because {needs}tenant {tenant} has a quota of {_gpus(nominal)} and is using "
-        f"{_number(used)}{holders}"
+        f"the workload has to borrow GPUs, because {needs}tenant {tenant} has a quota of {_gpus(nominal)} and is "
+        f"already using {_number(used)}{holders}"
     )
 
 

@@ -43,7 +43,7 @@ def test_a_full_cluster():
     async def play(teams):
         await teams.usual_day()
         await teams.submit("finetune", "sweep")
-        uses = "quota of 48 GPUs and is using 48 for Job default/pretrain"
+        uses = "quota of 48 GPUs and is already using 48 (for Job default/pretrain)"
         assert len(reads(teams, "sweep", "InsufficientGPUs", "lacks 36 GPUs", "does not lend 7 of", uses)) == 1
         await teams.job("huge", "vision", 20)
         assert not reads(teams, "huge", "GangLargerThanCluster", "lacks 32 GPUs", "add nodes")
@@ -131,7 +131,7 @@ def test_without_preemption_a_team_learns_what_stands_between_it_and_its_quota()
     async def play(teams):
         await teams.usual_day()
         await teams.submit("ablation", "check", "finetune")
-        why = "it needs 48, while tenant speech has a quota of 48 GPUs and is using 1 for Job default/check"
+        why = "it needs 48, while tenant speech has a quota of 48 GPUs and is already using 1 (for Job default/check)"
         assert reads(teams, "finetune", "InsufficientGPUs", why) == ["ablation"]
         await teams.job("within", "speech", 5)
         reads(teams, "within", "InsufficientGPUs", "tenant vision has borrowed", "--preempt execute")
