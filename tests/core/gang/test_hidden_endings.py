@@ -5,9 +5,7 @@ import pytest
 from scheduler.core.gang import events
 from scheduler.core.gang.diagnosis import blockers
 from scheduler.core.gang.reservations import endless_gangs, start_prospects
-from scheduler.core.model import gangs, requests
 from scheduler.core.snapshot import snapshots
-from tests.core.gang import test_slow_placements as racks
 from tests.core.gang.small_sites import machine, run_on, submit
 from tests.support.small_core import gang
 
@@ -41,16 +39,3 @@ def test_a_gang_can_count_on_the_gpus_of_a_terminating_hidden_gang():
     submit(core, gang("one-node", 1, 4), 2)
     assert start_prospects.of(core, "one-node") is start_prospects.Prospect.CERTAIN
     assert start_prospects.of(core, "wide") is start_prospects.Prospect.NONE
-
-
-def test_a_gang_waits_for_the_gpu_model_of_a_terminating_hidden_gang():
-    """Each of two racks has its own GPU model and one free node. Only the hidden gang will free a second one."""
-    core = racks.cluster(racks.MODELS)
-    hidden = gangs.Gang("hidden", (gangs.Role("worker", 1, requests.PodRequest(gpus=8)),), expected_s=600.0)
-    core.handle(events.Occupied("pod/old", "b0", snapshots.Grant(4, 0b1111_1111, 1000)), 0)
-    core.handle(events.GangHidden(hidden, held_as=("pod/old",)), 0)
-    racks.submit(core, "a", 3, within="a", serves=True)
-    racks.submit(core, "b", 2, within="b", serves=True)
-    core.handle(events.Ending("pod/old"), 0)
-    racks.submit(core, "train", 2)
-    assert racks.racks(core) == ""

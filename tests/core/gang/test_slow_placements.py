@@ -135,6 +135,19 @@ def test_only_stated_speeds_make_a_gang_wait(speeds, rack):
     assert racks(machine) == rack
 
 
+def test_a_gang_waits_for_the_model_of_a_hidden_gang_whose_pod_is_terminating():
+    """Each model has one free node. Only the hidden gang will free a second one, and its pod must be freed only once."""
+    machine = cluster(MODELS)
+    hidden = gangs.Gang("hidden", (gangs.Role("worker", 1, requests.PodRequest(gpus=8)),), expected_s=600.0)
+    machine.handle(events.Occupied("pod/old", "b0", snapshots.Grant(4, 0b1111_1111, 1000)), 0)
+    machine.handle(events.GangHidden(hidden, held_as=("pod/old",)), 0)
+    submit(machine, "a", 3, within="a", serves=True)
+    submit(machine, "b", 2, within="b", serves=True)
+    machine.handle(events.Ending("pod/old"), 0)
+    submit(machine, "train", 2)
+    assert racks(machine) == ""
+
+
 def test_a_preemptor_takes_one_model_and_no_other_victim():
     machine = cluster(MODELS, replace(QUEUE, preempt=True))
     submit(machine, "fixed", 3, within="a", preemptible=False)
