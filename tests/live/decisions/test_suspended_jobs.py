@@ -2,14 +2,16 @@
 
 import asyncio
 import contextlib
+import itertools
 import os
 import signal
 
 import pytest
 
-from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver import client, errors, paths, watch
 from scheduler.core.model import names
 from tests.live import doomed, queued_jobs, queues, sites, teams, work
+from tests.patience import patient
 from tests.testbed import bodies
 from tests.testbed.controllers import kueue, manifests
 
@@ -71,22 +73,52 @@ async def are_gone(team, prefix):
     return not any(pod["metadata"]["name"].startswith(prefix) for pod in await team.pods())
 
 
-async def uncounted(team):
-    """Check that no Job has counted a pod, and return how often each was suspended."""
+@contextlib.asynccontextmanager
+async def watching_jobs(team):
+    """Yield a list that collects every version of the team's Jobs. The block has to begin before any Job exists."""
+    versions, listed = [], asyncio.Event()
+
+    async def follow():
+        async for event in watch.follow(team.api, team.path(work.BATCH, "jobs")):
+            if isinstance(event, watch.Listed):
+                listed.set()
+            elif isinstance(event, watch.Changed):
+                versions.append(event.item)
+
+    task = asyncio.create_task(follow())
+    try:
+        await asyncio.wait_for(listed.wait(), patient(20))
+        yield versions
+    finally:
+        task.cancel()
+        await asyncio.gather(task, return_exceptions=True)
+
+
+async def uncounted(team, versions):
+    """Check that no Job has counted a pod, and return how often each was suspended.
+
+    Events cannot tell that: the Job controller records `Suspended` again whenever its write of the status has a conflict.
+    """
     jobs = await team.list(work.BATCH, "jobs")
     assert [(job["status"].get("failed"), job["status"].get("succeeded")) for job in jobs] == [(None, None)] * len(jobs)
     assert not any(job["spec"]["suspend"] for job in jobs)
-    events = [each for each in await team.list("v1", "events") if each["reason"] == "Suspended"]
-    counts = {job["metadata"]["name"]: 0 for job in jobs}
-    for each in (each for each in events if each["involvedObject"]["kind"] == "Job"):
-        counts[each["involvedObject"]["name"]] += each.get("count") or 1
-    return counts
+
+    async def has_caught_up():
+        seen = {each["metadata"]["resourceVersion"] for each in versions}
+        return all(job["metadata"]["resourceVersion"] in seen for job in jobs)
+
+    def suspensions(name):
+        states = [each["spec"]["suspend"] for each in versions if each["metadata"]["name"] == name]
+        return sum(is_suspended for is_suspended, _ in itertools.groupby(states))
+
+    await team.until(has_caught_up)
+    return {job["metadata"]["name"]: suspensions(job["metadata"]["name"]) for job in jobs}
 
 
 @pytest.mark.proof
 @pytest.mark.floor
 async def test_a_job_without_retries_is_reclaimed_three_times_and_completes(team):
-    async with sharing(team, 16) as owner:
+    async with sharing(team, 16) as owner, watching_jobs(team) as jobs:
         await team.apply(work.job("train", 2) | {"spec": without_retries(team, work.job_spec(2))})
         await running(team, "train", 2)
         await reclaim(team, owner, 2)
@@ -101,7 +133,9 @@ async def test_a_job_without_retries_is_reclaimed_three_times_and_completes(team
 
             await reclaim(team, owner, 2, take_over)
             pods = await running(team, "train", 2)
-        assert await uncounted(team) == {"train": 2}, "the last leader found only marked pods, and evicted them itself"
+        assert await uncounted(team, jobs) == {"train": 2}, (
+            "the last leader found only marked pods, and evicted them itself"
+        )
         for pod in pods:
             path = team.path("v1", "pods", pod["metadata"]["name"], "status")
             await team.api.patch(path, {"status": {"phase": "Succeeded"}})
@@ -111,7 +145,7 @@ async def test_a_job_without_retries_is_reclaimed_three_times_and_completes(team
 @pytest.mark.parametrize("policy", ["TerminatingOrFailed", "Failed"])
 async def test_a_job_without_retries_replaces_a_pod_only_when_it_has_ended(team, policy):
     spec = without_retries(team, work.job_spec(1), podReplacementPolicy=policy)
-    async with sharing(team, 8) as owner:
+    async with sharing(team, 8) as owner, watching_jobs(team) as jobs:
         await team.apply(work.job("train", 1) | {"spec": spec})
         [old] = await running(team, "train", 1)
 
@@ -125,7 +159,7 @@ async def test_a_job_without_retries_replaces_a_pod_only_when_it_has_ended(team,
             await asyncio.sleep(3)
             assert {pod["metadata"]["name"] for pod in await team.pods()} == {"owner", old["metadata"]["name"]}
         await team.until(lambda: has(active=1, podReplacementPolicy=policy), doomed.PATIENCE_S)
-        assert await uncounted(team) == {"train": 1}
+        assert await uncounted(team, jobs) == {"train": 1}
 
 
 @contextlib.contextmanager
@@ -151,7 +185,7 @@ def jobset(team, shape):
 @pytest.mark.floor
 @pytest.mark.parametrize("shape", ["one gang", "leader", "stages"])
 async def test_a_jobset_without_restarts_comes_back_whole(team, shape):
-    async with sharing(team, 16) as owner:
+    async with sharing(team, 16) as owner, watching_jobs(team) as jobs:
         await team.apply(jobset(team, shape))
         before = {pod["metadata"]["uid"] for pod in await running(team, "train", 2)}
         await reclaim(team, owner, 2)
@@ -160,7 +194,7 @@ async def test_a_jobset_without_restarts_comes_back_whole(team, shape):
             return before.isdisjoint(pod["metadata"]["uid"] for pod in await running(team, "train", 2))
 
         await team.until(are_replaced)
-        suspensions = await uncounted(team)
+        suspensions = await uncounted(team, jobs)
         assert shape == "stages" or suspensions == {"train-first-0": 1, "train-second-0": 1}
 
 
@@ -174,7 +208,7 @@ async def test_kueue_requeues_a_jobset_with_claims_also_for_a_new_leader(team):
         [workload] = await team.list(kueue.VERSION, "workloads")
         return "Admitted" not in queued_jobs.true(workload) and await are_gone(team, "train")
 
-    async with sharing(team, 16) as owner:
+    async with sharing(team, 16) as owner, watching_jobs(team) as jobs:
         await team.apply(item)
         for point in ("", "pod-marked"):
             await running(team, "train", 2)
@@ -190,11 +224,11 @@ async def test_kueue_requeues_a_jobset_with_claims_also_for_a_new_leader(team):
 
             await reclaim(team, owner, 2, meanwhile)
         await running(team, "train", 2)
-        assert len(await uncounted(team)) == 2
+        assert len(await uncounted(team, jobs)) == 2
 
 
 async def test_no_job_of_a_jobset_counts_a_pod_once_the_first_can_stop(team):
-    async with sharing(team, 16) as owner:
+    async with sharing(team, 16) as owner, watching_jobs(team) as jobs:
         await team.apply(jobset(team, "one gang"))
         await running(team, "train", 2)
         doom = doomed.Doom(team, "pod-untracked:2", EXECUTE)
@@ -209,7 +243,7 @@ async def test_no_job_of_a_jobset_counts_a_pod_once_the_first_can_stop(team):
 
         await reclaim(team, owner, 2, crash)
         await running(team, "train", 2)
-        assert len(await uncounted(team)) == 2
+        assert len(await uncounted(team, jobs)) == 2
 
 
 @pytest.mark.parametrize("pods", [1, 2], ids=["one pod", "whole"])
@@ -218,7 +252,7 @@ async def test_exit_code_0_on_sigterm_completes_nothing(real_team, pods):
     spec = work.job_spec(2) | {"template": {"spec": bodies.pod("", template="eight")["spec"]}}
     notes = {names.MIN_MEMBER: "1"} if pods == 1 else {}
     job = work.job("train", 2, annotations=notes) | {"spec": without_retries(team, spec, podFailurePolicy=ignores)}
-    async with sharing(team, 16) as owner:
+    async with sharing(team, 16) as owner, watching_jobs(team) as jobs:
         try:
             await team.apply(job)
             await running(team, "train", 2)
@@ -230,7 +264,7 @@ async def test_exit_code_0_on_sigterm_completes_nothing(real_team, pods):
             await running(team, "owner", pods)
             await give_back(team, owners)
             await running(team, "train", 2)
-            assert await uncounted(team) == {"train": pods - 1}
+            assert await uncounted(team, jobs) == {"train": pods - 1}
         finally:
             team.kubectl("delete", "jobs,pods", "--all")
 
