@@ -6,15 +6,13 @@ whose decision it was.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Self
 
-from scheduler.common.apiserver import client, paths, watch
-from tests.live import teams
-from tests.patience import patient
+from scheduler.common.apiserver import client, paths
+from tests.live import teams, watches
 
 OURS = "muster"
 """The field manager of Muster's writes."""
@@ -40,27 +38,9 @@ class Allocations:
     @contextlib.asynccontextmanager
     async def watching(cls, api: client.Client) -> AsyncIterator[Self]:
         """Watch until the end of the block."""
-        story, listed = cls(), asyncio.Event()
-        task = asyncio.create_task(story._follow(api, listed))
-        try:
-            async with asyncio.timeout(patient(20)):
-                await listed.wait()
+        story, path = cls(), paths.of(paths.RESOURCE, "resourceclaims")
+        async with watches.watching(api, path, lambda claim, there: story.seen.append(given(claim, there))):
             yield story
-            if task.done():
-                task.result()
-        finally:
-            task.cancel()
-            await asyncio.gather(task, return_exceptions=True)
-
-    async def _follow(self, api: client.Client, listed: asyncio.Event) -> None:
-        async with contextlib.aclosing(watch.follow(api, paths.of(paths.RESOURCE, "resourceclaims"))) as events:
-            async for event in events:
-                if isinstance(event, watch.Listed):
-                    assert not listed.is_set(), "the watch had a gap: the story is not whole"
-                    self.seen += [given(item, True) for item in event.items]
-                    listed.set()
-                elif isinstance(event, watch.Changed | watch.Deleted):
-                    self.seen.append(given(event.item, isinstance(event, watch.Changed)))
 
     @property
     def claims(self) -> set[str]:

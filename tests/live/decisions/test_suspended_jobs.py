@@ -8,10 +8,9 @@ import signal
 
 import pytest
 
-from scheduler.common.apiserver import client, errors, paths, watch
+from scheduler.common.apiserver import client, errors, paths
 from scheduler.core.model import names
-from tests.live import doomed, queued_jobs, queues, sites, teams, work
-from tests.patience import patient
+from tests.live import doomed, queued_jobs, queues, sites, teams, watches, work
 from tests.testbed import bodies
 from tests.testbed.controllers import kueue, manifests
 
@@ -46,27 +45,39 @@ def without_retries(team, spec, **more):
     return spec | {"backoffLimit": 0} | more
 
 
+async def alive(team, prefix):
+    return [pod for pod in await team.pods() if pod["metadata"]["name"].startswith(prefix) and teams.alive(pod)]
+
+
 async def running(team, prefix, count):
     async def ask():
-        own = [pod for pod in await team.pods() if pod["metadata"]["name"].startswith(prefix) and teams.alive(pod)]
+        own = await alive(team, prefix)
         return len(own) == count and all(pod["status"]["phase"] == "Running" for pod in own) and own
 
     return await team.until(ask, doomed.PATIENCE_S)
 
 
-async def give_back(team, pods):
-    for pod in pods:
-        await team.delete("v1", "pods", pod["metadata"]["name"])
-
-
 async def reclaim(team, labels, count, meanwhile=None):
+    """Let the owner take its GPUs and give them back. Afterwards, `running` finds only replacements of the victims."""
+    victims = {pod["metadata"]["uid"] for pod in await alive(team, "train")}
+
+    async def are_evicted():
+        return victims.isdisjoint(pod["metadata"]["uid"] for pod in await alive(team, "train"))
+
     pods = [work.pod(f"owner-{number}", labels=labels) for number in range(count)]
     await team.create(pods)
     if meanwhile:
         await meanwhile()
     await running(team, "owner", count)
+    # The owner takes back a quota, not certain nodes, so it can run on other nodes before the victims are deleted.
+    await team.until(are_evicted, doomed.PATIENCE_S)
     await give_back(team, pods)
     await team.until(lambda: are_gone(team, "owner"))
+
+
+async def give_back(team, pods):
+    for pod in pods:
+        await team.delete("v1", "pods", pod["metadata"]["name"])
 
 
 async def are_gone(team, prefix):
@@ -76,22 +87,9 @@ async def are_gone(team, prefix):
 @contextlib.asynccontextmanager
 async def watching_jobs(team):
     """Yield a list that collects every version of the team's Jobs. The block has to begin before any Job exists."""
-    versions, listed = [], asyncio.Event()
-
-    async def follow():
-        async for event in watch.follow(team.api, team.path(work.BATCH, "jobs")):
-            if isinstance(event, watch.Listed):
-                listed.set()
-            elif isinstance(event, watch.Changed):
-                versions.append(event.item)
-
-    task = asyncio.create_task(follow())
-    try:
-        await asyncio.wait_for(listed.wait(), patient(20))
+    versions = []
+    async with watches.watching(team.api, team.path(work.BATCH, "jobs"), lambda job, _: versions.append(job)):
         yield versions
-    finally:
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
 
 
 async def uncounted(team, versions):
@@ -187,13 +185,9 @@ def jobset(team, shape):
 async def test_a_jobset_without_restarts_comes_back_whole(team, shape):
     async with sharing(team, 16) as owner, watching_jobs(team) as jobs:
         await team.apply(jobset(team, shape))
-        before = {pod["metadata"]["uid"] for pod in await running(team, "train", 2)}
+        await running(team, "train", 2)
         await reclaim(team, owner, 2)
-
-        async def are_replaced():  # The owner runs on other nodes, so it may have ended before the old pods have.
-            return before.isdisjoint(pod["metadata"]["uid"] for pod in await running(team, "train", 2))
-
-        await team.until(are_replaced)
+        await running(team, "train", 2)
         suspensions = await uncounted(team, jobs)
         assert shape == "stages" or suspensions == {"train-first-0": 1, "train-second-0": 1}
 
