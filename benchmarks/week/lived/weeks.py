@@ -5,6 +5,7 @@ The webhook and the Lease do not run: pods are created with the gate, and a new 
 
 import asyncio
 import contextlib
+import functools
 import logging
 import random
 import tempfile
@@ -19,9 +20,10 @@ import structlog
 
 from benchmarks.week import demand, measures
 from benchmarks.week.checker import complaints, observers
-from benchmarks.week.lived import admissions, people, sites
+from benchmarks.week.lived import admissions, people, repeatable_loops, sites
+from scheduler.controller.writer import event_recorder
 from scheduler.inputs.workloads import derivations
-from scheduler.programs.service.loop import control_loop
+from scheduler.programs.service.loop import capacity_offers, control_loop
 from scheduler.programs.service.replica import defects
 from tests.support import clocks, live, mock_clusters
 from tests.testbed.embedded import objects, owners
@@ -79,7 +81,7 @@ def run(week: demand.Week, peer: str = "", checked: bool = False, forecasts: boo
         _make_repeatable(patched)
         if not checked:
             _as_installed(patched, errors)
-        return clocks.run(_play(week, peer, Path(folder), errors), patched)
+        return clocks.run(_play(week, peer, Path(folder), errors, patched), patched)
 
 
 @contextlib.contextmanager
@@ -97,6 +99,10 @@ def _make_repeatable(patched: pytest.MonkeyPatch) -> None:
     patched.setattr(objects, "SEED", 1)
     patched.setattr(clocks, "START", EPOCH)
     patched.setattr(time, "perf_counter", lambda: time.monotonic())  # The loop's budgets would follow the host's load.
+    # Their default clocks were bound at import. They decide how many writes there are, and thus which writes fail.
+    recorder, search = event_recorder.EventRecorder, capacity_offers.OfferSearch
+    patched.setattr(recorder, "__init__", functools.partialmethod(recorder.__init__, clock=lambda: time.time()))
+    patched.setattr(search, "__init__", functools.partialmethod(search.__init__, clock=time.perf_counter))
 
 
 def _as_installed(patched: pytest.MonkeyPatch, errors: list[str]) -> None:
@@ -112,7 +118,8 @@ def _as_installed(patched: pytest.MonkeyPatch, errors: list[str]) -> None:
     patched.setattr(derivations, "reuse", derivations.reuse.__wrapped__)
 
 
-async def _play(week: demand.Week, peer: str, folder: Path, errors: list[str]) -> Lived:
+async def _play(week: demand.Week, peer: str, folder: Path, errors: list[str], patched: pytest.MonkeyPatch) -> Lived:
+    repeatable_loops.install(patched)
     async with live.cluster(folder, "") as home, asyncio.TaskGroup() as group:
         site, unhandled = sites.Site(home, week), []
         asyncio.get_running_loop().set_exception_handler(lambda _, context: unhandled.append(context))

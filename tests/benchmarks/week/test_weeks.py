@@ -125,6 +125,16 @@ def test_each_draw_has_other_jobs_and_the_same_load():
         assert {job.gpus for job in week.jobs} == {1, 8, 32}
 
 
+@pytest.mark.slow
+def test_a_week_takes_the_same_course_in_every_run():
+    loans = (Job(f"loan-{n}", "speech", 20 * (n // 8), 900, 1, 4) for n in range(40))
+    owners = (Job(f"own-{n}", "vision", 200 + 100 * (n // 4), 600, 1, 4) for n in range(12))
+    week = demand.Week(clusters.SIXTEEN, HOUR_S, (*loans, *owners), new_leaders_s=(350,), failed_write_share=0.05)
+    first, second = weeks.run(week), weeks.run(week)
+    assert first.observer.evictions and first.failed_writes == second.failed_writes > 0
+    assert (first.fates, first.observer.evictions) == (second.fates, second.observer.evictions)
+
+
 @pytest.mark.parametrize("days", [pytest.param(1, marks=pytest.mark.proof), 7])
 def test_muster_lives_through_ordinary_days(traces, days):
     week = runs.Run(runs.LIVED, clusters.SIXTEEN.name, MUSTER, 0, days).week(traces)

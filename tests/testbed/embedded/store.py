@@ -55,7 +55,7 @@ class Store:
         self.floor = FIRST  # changes up to this version are forgotten
         self.objects: dict[str, dict[Key, JsonDict]] = {}
         self.log: list[Change] = []
-        self._news: set[News] = set()
+        self._news: dict[News, None] = {}  # ordered, so that listeners wake in the same order in every run
 
     def get(self, storage: str, namespace: str, name: str) -> JsonDict | None:
         return self.objects.get(storage, {}).get((namespace, name))
@@ -120,8 +120,8 @@ class Store:
     def listen(self, *storages: str) -> News:
         """Return an event that is told of each change, until `deafen`."""
         news = News(storages)
-        self._news.add(news)
+        self._news[news] = None
         return news
 
     def deafen(self, news: News) -> None:
-        self._news.discard(news)
+        self._news.pop(news, None)
