@@ -95,16 +95,18 @@ def without_incidental(wait: waits.Wait, found: Sequence[Cause]) -> Sequence[Cau
 
 
 def _needs_reserved_nodes(wait: waits.Wait, is_booked: bool) -> bool:
-    """Return whether the gang would fit on the reserved nodes now, or the others could not hold it even when idle."""
+    """Return whether the reserved nodes could hold the gang now or after a reclaim, or the others could never hold it."""
     entry, reason = wait.machine.queue.waiting.get(wait.refusal.gang), wait.refusal.reason
-    # The diagnosis leaves a shortage only if the reserved nodes would not end it. Only a booking outlasts a shortage.
-    if entry is None or reason in NOT_FOR_CAPACITY or (reason in reasons.SHORTAGES and not is_booked):
+    # The diagnosis leaves a shortage only if the free GPUs of the reserved nodes would not end it, but borrowed GPUs
+    # still might. Only a booking outlasts a shortage.
+    is_short = reason in reasons.SHORTAGES and not is_booked
+    if entry is None or reason in NOT_FOR_CAPACITY or (is_short and not wait.loans):
         return reason is reasons.Reason.CLOSED
     probe, nodes = probes.Probe(wait.machine, entry.gang, entry), reserved_against(wait)
     relaxed = gangs.with_nodes(
         probe.asked, lambda own: replace(own, closed=tuple(name for name in own.closed if name not in nodes))
     )
-    if not probe.may_fit_when_idle(probe.asked) and probe.may_fit_when_idle(relaxed):
+    if not is_short and not probe.may_fit_when_idle(probe.asked) and probe.may_fit_when_idle(relaxed):
         return True
     machine = wait.machine
     return placing.has_capacity(machine, machine.capacity.open_to(entry.gang, wait.loans), relaxed)

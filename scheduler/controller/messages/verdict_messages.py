@@ -97,8 +97,8 @@ def _covered_in_the_way(tenant: str, borrowers: Sequence[str]) -> str:
         )
     return (
         f"tenant {tenant} has enough quota for it, but taking back the GPUs borrowed by {_tenants(borrowers)} would "
-        "not free enough; the other workloads on those nodes are within their quotas, and Muster may not evict "
-        "enough of them"
+        "not free enough where it may run; the other workloads there are within their quotas, and Muster may not "
+        "evict enough of them"
     )
 
 
