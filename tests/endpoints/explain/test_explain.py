@@ -121,12 +121,14 @@ async def test_nodes_that_are_kept_for_a_gang_are_named_with_who_uses_them(
     await home.bound("first-0", "first-1", "first-2")
     await gang(home, "second", 4, expected_seconds="0.001")
     await waiting(home, asker, "gang-second")
+    loop = home.scheduler.loop  # type: ignore[union-attr]
+    [second] = loop.machine.queue.waiting.values()
+    await asyncio.sleep(second.deadline - loop.clock())  # Until then, a small gang may take the free node.
     await gang(home, "small", 1)
     assert "nodes are reserved for" in (await waiting(home, asker, "gang-small"))["why"]
     kept = (await asker.ask("/explain/gangs/default/gang/second"))["kept"]
     assert sorted(node["usedBy"] for node in kept) == [[], *[["default/gang-first"]] * 3]
     assert all(node["freeAt"] for node in kept)
-    loop = home.scheduler.loop  # type: ignore[union-attr]
     begun = loop.clock
     loop.clock = lambda: begun() + 36_000  # nothing happens meanwhile, and "first" runs on
     kept = (await asker.ask("/explain/gangs/default/gang/second"))["kept"]
