@@ -20,7 +20,7 @@ export PYTHONDONTWRITEBYTECODE :=
 
 TARGETS := $(shell grep -oE '^[a-z-]+:' Makefile | tr -d :)
 BENCHMARKS := $(filter bench-%,$(TARGETS))
-STAGES := lint arch types collection parts computing waiting released testbed installation quick-computing quick-waiting
+STAGES := lint arch types collection parts computing waiting testbed installation quick-computing quick-waiting
 .PHONY: $(TARGETS) $(STAGES:%=stage-%)
 
 help: ## list the targets
@@ -164,11 +164,8 @@ reference: $(STAMP) ## the generated pages of docs/reference; PAGES="flags metri
 manifests: $(STAMP) ## deploy/driver, deploy/scheduler and the schema of the chart's values, all from the chart; needs helm
 	$(BIN)/python -m tools.manifests
 
-former-names: $(STAMP) ## after moving modules or names: update the table of former names in scheduler/compat
-	$(BIN)/python -m tests.released.former_rows
-
 durations: $(STAMP) ## after a run of the tests: update the list of those that are too slow for `make test`
-	$(BIN)/python -m tests.durations $(wildcard $(patsubst %,build/junit/%.xml,computing waiting released))
+	$(BIN)/python -m tests.durations $(wildcard $(patsubst %,build/junit/%.xml,computing waiting))
 
 testbed-checks: $(STAMP) ## after changing the testbed: run its own tests and record their pass, so that CI leaves them out; needs root
 	@$(MAKE) --no-print-directory parts TIERS=ci

@@ -17,5 +17,3 @@ protocols            -- the code that is generated from the kubelet's gRPC defin
 conformance          -- tests any DRA driver against the kubelet's contract
 metrics, commands    -- metrics; `discover`, `slices`, `health`, `doctor`
 """
-
-import scheduler  # noqa: F401 installs the hook for former names

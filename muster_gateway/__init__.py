@@ -14,5 +14,3 @@ admission     -- the same policy for pods
 workers       -- one keeper that follows the outside, and workers that answer from what it published
 commands      -- the commands of `muster-gateway`
 """
-
-import scheduler  # noqa: F401 installs the hook for former names

@@ -11,5 +11,3 @@ planning      -- capacity plans: calibration, cases side by side, and the search
 observed      -- a cluster's record beside its replay, for `kubectl muster report`
 report        -- results as tables, plots and files
 """
-
-import scheduler  # noqa: F401 installs the hook for former names

@@ -16,7 +16,7 @@ from tests.testbed import build, fixtures
 
 TESTS = Path(__file__).parent
 TIERS = ("quick", "ci", "long")
-STAGES = ("computing", "waiting", "released", "testbed", "installation")
+STAGES = ("computing", "waiting", "testbed", "installation")
 COMPUTING = (
     *("architecture/", "benchmarks/", "core/", "inputs/", "record/", "scenarios/", "simulator/"),
     *("controller/kueue/", "controller/lifecycle/", "controller/messages/"),
@@ -67,8 +67,6 @@ def tier_of(item: pytest.Item) -> str:
 
 
 def stage_of(item: pytest.Item) -> str:
-    if item.nodeid.startswith("tests/released/"):
-        return "released"
     return next(filter(item.get_closest_marker, ("installation", "testbed", "computing")), "waiting")
 
 

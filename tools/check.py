@@ -14,7 +14,6 @@ import pytest
 ROOT = Path(__file__).parents[1]
 LIMIT_S = 50
 TESTS_OF = {
-    "scheduler/compat/": "tests/released/",
     "scheduler/controller/documents/": "tests/scenarios/documents/",
     "scheduler/inputs/policies/": "tests/scenarios/documents/",
     "scheduler/": "tests/",

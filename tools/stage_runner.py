@@ -18,7 +18,6 @@ from tools import passed_tests, run_durations
 
 LOGS, REPORTS = Path("build/stages"), Path("build/junit")
 FOLDERS = ("scheduler", "simulator", "dra_driver", "muster_gateway", "benchmarks", "tools", "tests")
-RELEASED = "tests/released"
 ON_CLUSTERS = ("testbed", "installation")
 MAKE = ("make", "--no-print-directory")
 
@@ -72,7 +71,7 @@ def wanted(goals: Sequence[str], tiers: Sequence[str], only: Sequence[str]) -> l
     static = ["lint", "arch", "types"] if {"test", "test-all"} & set(goals) and not only else []
     beyond_quick = {goal for goal in goals if goal in TIERS and TIERS[goal] != ("quick",)}
     on_real_parts = ON_CLUSTERS if set(tiers) != {"quick"} and beyond_quick != {"test-long"} else ()
-    return list(dict.fromkeys([*static, "collection", "computing", "waiting", "released", *on_real_parts, *single]))
+    return list(dict.fromkeys([*static, "collection", "computing", "waiting", *on_real_parts, *single]))
 
 
 def define(
@@ -83,8 +82,6 @@ def define(
     `only` limits the tests to folders, `flags` go to pytest, and `record` keeps the tests that have passed.
     """
     folders = [os.path.relpath(path) for path in only] or FOLDERS
-    released = [RELEASED] if "tests" in folders else [path for path in folders if path.startswith(RELEASED)]
-    others = [path for path in folders if not path.startswith(RELEASED)]
     replays = any(path == "tests" or path.startswith(("tests/simulator", "tests/benchmarks")) for path in folders)
     prepared = ["collection", "kernels"] if replays and "long" in tiers else ["collection"]
     parts = [*MAKE, "parts", f"TIERS={' '.join(tiers)}"]
@@ -93,7 +90,7 @@ def define(
     pytest = [sys.executable, "-m", "pytest", "-q", "-rfEs", "--continue-on-collection-errors"]
     pytest += [f"--tier={tier}" for tier in tiers]
     pytest += ["-p", passed_tests.__name__, f"--passed={record}"] if record else []
-    staged = [*pytest, "-p", "tests.without_compat", "-p", "tests.stages", f"--stage-files={LOGS}", *others]
+    staged = [*pytest, "-p", "tests.stages", f"--stage-files={LOGS}", *folders]
 
     def tests(name: str, options: str) -> list[str]:
         return [*staged, f"--stage={name}", f"--junitxml={REPORTS / name}.xml", *options.split(), *flags]
@@ -104,19 +101,13 @@ def define(
         # What only computes takes the processor time that the other stages leave while they wait.
         "types": Stage(["nice", *MAKE, "types"]),
         "kernels": Stage([*MAKE, "kernels"]),
-        "collection": Stage([*staged, "--collect-only", "-q"] if others else [], may_be_empty=True),
+        "collection": Stage([*staged, "--collect-only", "-q"], may_be_empty=True),
         "parts": Stage(parts, ["collection"], listed=True, shown=True),
         "computing": Stage(
             ["nice", *tests("computing", "-n 2 --dist worksteal --timeout 1800")], prepared, listed=True, shown=True
         ),
         # Half of their time these tests wait for sockets, timers and programs.
         "waiting": Stage(tests("waiting", "-n 2 --dist worksteal"), [*prepared, "parts"], listed=True),
-        # This is the only stage that loads the wrappers of scheduler/compat.
-        "released": Stage(
-            [*pytest, f"--junitxml={REPORTS}/released.xml", *released, *flags] if released else [],
-            prepared,
-            may_be_empty=True,
-        ),
         "installation": Stage(tests("installation", "-s"), ["parts"], listed=True),
         # Real clusters have leases and time limits, so they start after the other stage that needs the processor on time.
         "testbed": Stage(

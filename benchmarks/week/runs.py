@@ -177,11 +177,9 @@ def workers(commit: str, processes: int) -> Iterator[futures.Executor]:
 
 
 def _begin(sources: str) -> None:
-    """Prefer the packages in a folder, and run them as Muster's own programs do."""
+    """Prefer the packages in a folder."""
     assert "scheduler" not in sys.modules, "this worker would measure the checkout, whatever commit it was given"
     sys.path.insert(0, sources)
     from scheduler.common import heap
-    from scheduler.compat import hook
 
-    hook.is_own_program = lambda: True
     heap.collect_seldom()

@@ -93,7 +93,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: scaler
-          image: muster-gateway:0.7.0
+          image: muster-gateway:0.8.0
           imagePullPolicy: IfNotPresent
           command: [muster-gateway, scaler]
           args:

@@ -1,5 +1,5 @@
 """The commands of `muster-scheduler`: the scheduler itself, observe mode, and the checks of an installation.
 
 Code belongs here if it reads flags, starts tasks or connects the other groups. It may import every folder of `scheduler`
-except `kubectl` and `compat`. `installation.programs` has the entry points of all five programs, and loads each by name.
+except `kubectl`. `installation.programs` has the entry points of all five programs, and loads each by name.
 """

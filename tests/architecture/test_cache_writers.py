@@ -57,7 +57,7 @@ def writes(source: str) -> Iterator[int]:
 
 def test_only_the_cluster_folder_writes_fields_of_the_cache() -> None:
     paths = (path.relative_to(SCHEDULER) for path in SCHEDULER.rglob("*.py"))
-    others = (path for path in paths if not path.as_posix().startswith(("inputs/cluster/", "compat/")))
+    others = (path for path in paths if not path.as_posix().startswith("inputs/cluster/"))
     sources = {path: (SCHEDULER / path).read_text() for path in others}
     assert [f"{path}:{line}" for path, text in sources.items() if "cache." in text for line in writes(text)] == []
 

@@ -63,7 +63,7 @@ def found(pattern: str, below: str = "", but: tuple[str, ...] = ()) -> list[str]
 
 def test_only_drivers_have_more_than_a_view() -> None:
     whole = r"(?<!Journal \| )decision_machine\.Machine\b|machine_state\.MachineState"
-    assert found(whole, but=("core/gang/", "compat/", *DRIVERS)) == []
+    assert found(whole, but=("core/gang/", *DRIVERS)) == []
     assert (
         found(whole, "core/gang/queries") == found(whole, "core/gang/ways") == found(whole, "core/gang/diagnosis") == []
     )
@@ -78,7 +78,7 @@ def test_no_part_is_changed_through_a_view() -> None:
     )
     call = rf"\b(machine|state)(\.capacity)?\.({'|'.join(changes)})\("
     assert found(call, "core/gang/handlers")
-    assert found(call, but=("core/gang/", "compat/", *DRIVE_COPIES)) == []
+    assert found(call, but=("core/gang/", *DRIVE_COPIES)) == []
     assert found(call, "core/gang/queries") == found(call, "core/gang/ways") == found(call, "core/gang/diagnosis") == []
 
 

@@ -55,10 +55,9 @@ def functions() -> list[tuple[str, ast.stmt]]:
     """Return the functions, methods and module-level statements of the product, with their files."""
     found = []
     for path in (path for package in ("scheduler", "simulator") for path in (ROOT / package).rglob("*.py")):
-        if "compat" not in path.parts:
-            top = ast.parse(path.read_text(encoding="utf-8")).body
-            lines = [each for line in top for each in (line.body if isinstance(line, ast.ClassDef) else [line])]
-            found += [(path.relative_to(ROOT).as_posix(), line) for line in lines]
+        top = ast.parse(path.read_text(encoding="utf-8")).body
+        lines = [each for line in top for each in (line.body if isinstance(line, ast.ClassDef) else [line])]
+        found += [(path.relative_to(ROOT).as_posix(), line) for line in lines]
     return found
 
 

@@ -50,8 +50,7 @@ EXEMPT = {
 
 def sources() -> Iterator[tuple[Path, ast.Module]]:
     for path in sorted(SCHEDULER.rglob("*.py")):
-        if "compat" not in path.relative_to(SCHEDULER).parts:
-            yield path, ast.parse(path.read_bytes())
+        yield path, ast.parse(path.read_bytes())
 
 
 def operator_of(path: Path) -> str:

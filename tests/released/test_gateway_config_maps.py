@@ -11,6 +11,7 @@ import pytest
 from muster_gateway.costs import ledger_stores, ledgers
 from muster_gateway.policies import policy_documents
 from muster_gateway.workers import certificates
+from scheduler.common import document
 from tests.released import stored
 from tests.support import live
 
@@ -25,13 +26,17 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
         yield cluster
 
 
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")
 async def test_the_accounts_keep_what_was_used(release: Path, home: live.Cluster) -> None:
     was = stored.load("gateway/accounts.json", release)
     home.server.store.put("configmaps", was["object"])
     ledger = ledgers.decode(await ledger_stores.ConfigMap(home.api, SPACE, "muster-gateway-accounts").read())
     assert list(stored.differences(msgspec.to_builtins(ledger), was["ledger"])) == []
-    budgets = ledger.view(policy_documents.read(release / "gateway/policy.yaml").spec.tenants, was["now"])
+    budgets = ledger.view(
+        policy_documents.checked(
+            document.read(release / "gateway/policy.yaml", policy_documents.PolicyError)
+        ).spec.tenants,
+        was["now"],
+    )
     assert budgets["research"]["refuse"] and list(stored.differences(budgets, was["budgets"])) == []
 
 

@@ -14,6 +14,7 @@ from muster_gateway.policies import approvals, policy_documents
 from muster_gateway.policies.gateway_requests import GatewayRequest
 from muster_gateway.principals.principals import Credentials
 from muster_gateway.workers import approval_files, approval_objects, state_files
+from scheduler.common import document
 from tests.gateway.authorisation import setups
 from tests.released import stored
 
@@ -35,10 +36,11 @@ def records(folder: Path) -> list[dict]:
     return [log.record(entry) for _, entry in log.all()]
 
 
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")
 @WITH_GATEWAY
 def test_the_policy_reads_as_it_did_and_passes_its_examples(release: Path) -> None:
-    policy = policy_documents.read(release / "gateway/policy.yaml").model_dump(mode="json", by_alias=True)
+    policy = policy_documents.checked(
+        document.read(release / "gateway/policy.yaml", policy_documents.PolicyError)
+    ).model_dump(mode="json", by_alias=True)
     assert list(stored.differences(policy, stored.load("gateway/read.json", release)["policy"])) == []
     assert (
         cli.main(["policy", "test", str(release / "gateway/policy.yaml"), str(release / "gateway/examples.yaml")]) == 0

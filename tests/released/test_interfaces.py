@@ -4,6 +4,7 @@ import ast
 import functools
 import importlib
 import json
+import pkgutil
 import re
 from collections import defaultdict
 from collections.abc import Iterator
@@ -14,7 +15,6 @@ from typing import Any
 import aiohttp
 import click
 import jsonschema
-import pytest
 import yaml
 
 from dra_driver.metrics import server
@@ -23,8 +23,7 @@ from muster_gateway.authorisation import evaluations
 from muster_gateway.scaling import room_metrics
 from muster_gateway.workers import operations
 from scheduler.controller.writer import kubernetes_events
-from scheduler.core.model import names
-from tests.released import public_names, schemas, stored
+from tests.released import schemas, stored
 from tests.support import live
 from tests.testbed.machine import ports
 from tools.manual import registries
@@ -75,17 +74,19 @@ def test_every_command_takes_the_options_that_it_took(release: Path) -> None:
     assert not problems, "\n".join(problems)
 
 
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+@functools.cache
+def constants() -> set[str]:
+    """Return the values of the product's string constants."""
+    packages = map(importlib.import_module, ("scheduler", "dra_driver", "simulator", "muster_gateway"))
+    found = (each.name for top in packages for each in pkgutil.walk_packages(top.__path__, f"{top.__name__}."))
+    modules = (importlib.import_module(name) for name in found if not name.endswith("__main__"))
+    return {value for module in modules for value in vars(module).values() if isinstance(value, str)}
+
+
 def test_annotations_labels_and_event_reasons_are_called_as_they_were(release: Path) -> None:
-    """The constants that hold the keys were public before 0.2.0. Since then, only their values are."""
     was = stored.load("names.json", release)
-    assert list(stored.differences(names, was.get("constants", {}))) == []
-    if "values" in was:
-        modules = map(importlib.import_module, public_names.modules())
-        values = {value for module in modules for value in vars(module).values() if isinstance(value, str)}
-        assert set(was["values"]) - values == set()
-    for path, key in was.get("keys", {}).items():
-        assert resolve_name(":".join(path.rsplit(".", 1))) == key, path
+    manifests = "".join(path.read_text() for path in (DEPLOY / "driver").glob("*.yaml"))  # They name the DeviceClasses.
+    assert [value for value in was.get("values", ()) if value not in constants() and value not in manifests] == []
     reasons = [list(reason.value) for reason in kubernetes_events.Reason]
     assert [reason for reason in was["reasons"] if reason not in reasons] == []
 

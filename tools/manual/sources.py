@@ -48,9 +48,9 @@ def parsed(path: str) -> ast.Module:
 
 
 def files(*patterns: str) -> list[str]:
-    """Return the files that match, except adapters for earlier releases and generated protocols."""
+    """Return the files that match, except generated protocols."""
     found = (path.relative_to(ROOT) for pattern in patterns for path in ROOT.glob(pattern))
-    return sorted(path.as_posix() for path in found if not {"compat", "protocols"} & set(path.parts))
+    return sorted(path.as_posix() for path in found if "protocols" not in path.parts)
 
 
 def definitions(path: str, owner: str = "") -> Iterator[Entry]:

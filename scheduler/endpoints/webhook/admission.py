@@ -48,17 +48,12 @@ class ClusterLookup(Protocol):
     """The webhook's read-only view of the cluster cache. No method does I/O."""
 
     def ours(self, namespace: str, kind: str, name: str) -> bool | None:
-        """Return whether a ResourceClaim or ResourceClaimTemplate requests Muster's devices, or None if unknown.
-
-        The optional method `owned` takes the same arguments, and returns whether it certainly requests devices that
-        only Muster may allocate.
-        """
+        """Return whether a ResourceClaim or ResourceClaimTemplate requests Muster's devices, or None if unknown."""
 
     def gang(self, pod: JsonObject) -> str:
         """Return the name of the pod's GangPlacement, or "" if it cannot be determined yet.
 
-        `pod` is the object under review, with `metadata.namespace` set. Its name is "" if it uses `generateName`. The
-        optional method `accompanies` returns whether a pod without claims must wait for its gang to fit.
+        `pod` is the object under review, with `metadata.namespace` set. Its name is "" if it uses `generateName`.
 
         Raises
         ------
@@ -81,11 +76,25 @@ class ClusterLookup(Protocol):
         """Return the extended resources that the webhook converts to claims, mapped to their DeviceClasses.
 
         `node` is the pod's `nodeName`, if set. Resources that a device plugin serves there are not converted.
-
-        Optional methods: `class_of` returns the DeviceClass for any other resource, or "". `keeps_resource` returns
-        whether a namespace opted out of conversion. `plans_on_plugin` returns whether an unconverted resource gates the
-        pod.
         """
+
+    def owned(self, namespace: str, kind: str, name: str) -> bool:
+        """Return whether a claim certainly requests devices that only Muster may allocate."""
+
+    def accompanies(self, pod: JsonObject) -> bool:
+        """Return whether a pod without claims must wait for its gang to fit."""
+
+    def only_tenant(self, namespace: str) -> str:
+        """Return the tenant that overrides the labels of a namespace's pods, or an empty string."""
+
+    def class_of(self, resource: str) -> str:
+        """Return the DeviceClass of any other extended resource, or an empty string."""
+
+    def keeps_resource(self, namespace: str, resource: str) -> bool:
+        """Return whether a namespace has opted out of converting a resource."""
+
+    def plans_on_plugin(self, resource: str, scheduler: str) -> bool:
+        """Return whether an unconverted resource gates the pod."""
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
         """Return the LimitRanges of a namespace."""
@@ -183,18 +192,14 @@ def _claimed(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec)
     """Return the convertible extended resources with their DeviceClasses, or {} if the pod requests none of them."""
     asked = {resource for resource, _ in _extended(spec)}
     classes = dict(lookup.claimed_resources(spec.node_name))
-    if hasattr(lookup, "class_of"):  # lookups written for release 0.1.0 lack it
-        classes |= {resource: name for resource in sorted(asked) if (name := lookup.class_of(resource))}
-    if hasattr(lookup, "keeps_resource"):
-        classes = {
-            resource: name for resource, name in classes.items() if not lookup.keeps_resource(namespace, resource)
-        }
+    classes |= {resource: name for resource in sorted(asked) if (name := lookup.class_of(resource))}
+    classes = {resource: name for resource, name in classes.items() if not lookup.keeps_resource(namespace, resource)}
     return {} if asked.isdisjoint(classes) else classes
 
 
 def _asks_plugin(lookup: ClusterLookup, spec: admission_review.Spec) -> bool:
     """Return whether a pod without `nodeName` requests a device plugin resource for which Muster does the scheduling."""
-    if spec.node_name or not hasattr(lookup, "plans_on_plugin"):
+    if spec.node_name:
         return False
     # The API server has written the amounts in their canonical form.
     asked = (resource for resource, amount in _extended(spec) if str(amount) != "0")
@@ -234,7 +239,7 @@ def _is_scored(lookup: ClusterLookup, namespace: str, spec: admission_review.Spe
     The pod must claim devices that Muster owns or, if it names Muster's kube-scheduler, devices that may be Muster's.
     """
     claims = spec.resource_claims or ()
-    if spec.scheduler_name == names.KUBE_SCHEDULER or not hasattr(lookup, "owned"):
+    if spec.scheduler_name == names.KUBE_SCHEDULER:
         return _waits(lookup, namespace, claims)
     return any(
         lookup.owned(namespace, CLAIM, claim.resource_claim_name)
@@ -320,14 +325,9 @@ def _without_devices(
 
 
 def _accompanies(lookup: ClusterLookup, pod: admission_review.Pod, whole: Callable[[], JsonObject]) -> bool:
-    """Return whether a pod without claims must be gated with its gang. Always False for lookups written for 0.1.0."""
+    """Return whether a pod without claims must be gated with its gang."""
     marked = {*(pod.metadata.labels or ()), *(pod.metadata.annotations or ())}
-    if (
-        pod.spec.node_name
-        or pod.spec.resource_claims
-        or marked.isdisjoint(GROUPED)
-        or not hasattr(lookup, "accompanies")
-    ):
+    if pod.spec.node_name or pod.spec.resource_claims or marked.isdisjoint(GROUPED):
         return False
     try:
         return bool(lookup.accompanies(whole()))
@@ -398,7 +398,7 @@ def _stamp(
 
 def _tenant(lookup: ClusterLookup, namespace: str, metadata: admission_review.Metadata) -> str:
     """Return a pod's tenant: the one that its namespace enforces, else its label, else the namespace's default."""
-    only = lookup.only_tenant(namespace) if hasattr(lookup, "only_tenant") else ""
+    only = lookup.only_tenant(namespace)
     return only or (metadata.labels or {}).get(names.TENANT) or lookup.tenant(namespace)
 
 

@@ -30,6 +30,24 @@ class Cluster:
     def claimed_resources(self, node: str = "") -> Mapping[str, str]:
         return self.resources
 
+    def owned(self, namespace: str, kind: str, name: str) -> bool:
+        return self.ours(namespace, kind, name) is not False
+
+    def accompanies(self, pod: Mapping[str, Any]) -> bool:
+        return False
+
+    def only_tenant(self, namespace: str) -> str:
+        return ""
+
+    def class_of(self, resource: str) -> str:
+        return ""
+
+    def keeps_resource(self, namespace: str, resource: str) -> bool:
+        return False
+
+    def plans_on_plugin(self, resource: str, scheduler: str) -> bool:
+        return False
+
     def limit_ranges(self, namespace: str) -> Sequence[dict[str, Any]]:
         return self.ranges
 

@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 import pytest
 
-from scheduler.compat import quota_files
 from scheduler.core.gang import queue_config
 from scheduler.inputs.policies import quota_documents
 from simulator import settings
-from tests.patience import patient
 
 FIRST = (queue_config.Quota("ml", 8, 4),)
 
@@ -29,18 +26,3 @@ def test_replays_and_the_live_scheduler_read_one_document(tmp_path: Path) -> Non
     written(path, "name: ml, nominl: 8")
     with pytest.raises(quota_documents.QuotaError, match=r"line 5, field spec\.tenants\[0\]\.nominl: unknown field"):
         quota_documents.read(path)
-
-
-async def test_a_file_is_followed_and_a_wrong_one_changes_nothing(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(quota_files, "REREAD_S", 0.01)
-    path, seen = written(tmp_path / "quotas.yaml", "name: ml, nominal: 8, borrow: 4"), asyncio.Queue()
-    following = asyncio.create_task(quota_files.follow(path, FIRST, seen.put_nowait))
-    for broken in ("kind: Quotas", ""):
-        path.write_text(broken)
-        await asyncio.sleep(0.05)
-    written(path, "name: ml, nominal: 9")
-    assert await asyncio.wait_for(seen.get(), patient(10)) == (queue_config.Quota("ml", 9),)
-    following.cancel()
-    assert seen.empty()

@@ -9,7 +9,6 @@ import pytest
 
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
-from scheduler.compat import replica_calls
 from scheduler.core.gang import queue_config
 from scheduler.core.model import names, requests
 from scheduler.inputs.objects import pods
@@ -45,7 +44,7 @@ from tests.scenarios.operators.batch_groups import (
     subgroup,
     tier,
 )
-from tests.support import bodies, invariants, live, mock_clusters, scenarios
+from tests.support import bodies, invariants, live, mock_clusters, quota_changes, scenarios
 from tests.support.groups import job, running
 
 KOORDINATOR = koordinator.KIND
@@ -215,7 +214,7 @@ def test_a_queue_is_the_tenant_once_the_quotas_name_it(lived: Play, kind: str) -
         async def allow(**gpus: int) -> None:
             assert cluster.home.scheduler and cluster.home.scheduler.loop
             quotas = tuple(queue_config.Quota(*each) for each in gpus.items())
-            replica_calls.set_quotas(cluster.home.scheduler.loop, quotas)
+            quota_changes.set_quotas(cluster.home.scheduler.loop, quotas)
             await asyncio.sleep(10)
 
         await serve(cluster, kind)

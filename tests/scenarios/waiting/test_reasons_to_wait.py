@@ -8,7 +8,6 @@ from typing import Any, cast
 
 import pytest
 
-from scheduler.compat import replica_calls
 from scheduler.controller.lifecycle import overdue_pods, patience
 from scheduler.controller.messages import operator_advice, overdue_messages, refusal_messages, wording
 from scheduler.core.gang import effects, events, queue_config
@@ -21,7 +20,7 @@ from scheduler.inputs.workloads.operators import leader_worker_sets
 from scheduler.programs.service.loop import capacity_offers
 from tests.inputs.node_rules import growth
 from tests.patience import until
-from tests.support import live, small_core
+from tests.support import live, quota_changes, small_core
 from tests.support.statuses import notes
 
 PODS = "/api/v1/namespaces/default/pods"
@@ -155,7 +154,7 @@ async def test_a_tenant_reads_the_quota_of_now(home: live.Cluster, tmp_path: Pat
     await home.bound("runs")
     await home.create(live.pod("waits", claim="one"))
     await told(home, "waits", "using 2 GPUs, has a quota of 2 and may borrow 0")
-    replica_calls.set_quotas(home.scheduler.loop, (queue_config.Quota("default", 1),))
+    quota_changes.set_quotas(home.scheduler.loop, (queue_config.Quota("default", 1),))
     await told(home, "waits", "using 2 GPUs, has a quota of 1 and may borrow 0")
 
 

@@ -8,7 +8,7 @@ import pytest
 from tools import stage_runner
 from tools.stage_runner import LOGS, REPORTS, Stage
 
-QUICK = ["collection", "computing", "waiting", "released"]
+QUICK = ["collection", "computing", "waiting"]
 
 
 @pytest.fixture(autouse=True)
