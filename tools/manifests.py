@@ -37,6 +37,7 @@ OPERATOR_RULES = CHART / "templates" / "scheduler" / "_operators.tpl"
 DOCUMENT_RULES = OPERATOR_RULES.with_name("_documents.tpl")
 DOCUMENT_CRDS = OPERATOR_RULES.with_name("document-crds.yaml")
 NAMESPACE = "muster-system"
+GATE_POLICY_API = "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy"
 KEPT = re.compile(r"(?m)^    helm[.]sh/resource-policy: keep\n")
 SOURCE = re.compile(r"(?m)^---\n# Source: .*\n")
 
@@ -61,7 +62,7 @@ MANIFESTS: dict[str, tuple[str, dict[str, Any]]] = {
     ),
     "scheduler/binding.yaml": ("scheduler/binding.yaml", WITH_FILES | {"bindPods": True}),
     "scheduler/queue-policy.yaml": ("scheduler/queue-policy.yaml", WITH_FILES | {"protectQueue": "true"}),
-    "scheduler/job-policy.yaml": ("scheduler/webhook-policy.yaml", WITH_FILES | {"gate": "both"}),
+    "scheduler/job-policy.yaml": ("scheduler/webhook-policy.yaml", WITH_FILES),
     "scheduler/webhook-policy.yaml": ("scheduler/webhook-policy.yaml", WITH_FILES | {"gate": "policy"}),
     **{
         f"driver/{name}.yaml": (f"driver/{name}.yaml", LABELLED)
@@ -97,6 +98,7 @@ def rendered(helm: Path) -> Iterator[tuple[Path, str]]:
     for name, (template, values) in MANIFESTS.items():
         argv = [str(helm), "template", "muster", str(CHART), "--namespace", NAMESPACE]
         argv += ["--kube-version", "v1.37.0"]  # older servers drop what they don't know
+        argv += ["--api-versions", GATE_POLICY_API]
         argv += ["--show-only", f"templates/{template}", "--values", "-"]
         done = subprocess.run(argv, input=json.dumps(values), capture_output=True, text=True, check=False)
         if done.returncode:

@@ -5,9 +5,6 @@
 #
 # These values differ from the chart's defaults, which stay as they are so that no upgrade begins to evict pods.
 
-# On Kubernetes 1.36 and later, new jobs wait while Muster is down, instead of starting in part and beyond their quotas.
-gate: both
-
 driver:
   # The device plugin keeps assigning the GPUs, so nothing privileged is installed.
   enabled: false

@@ -201,9 +201,9 @@ certificates:
 
 # How pods in managed namespaces get the scheduling gate muster.dev/placement. `webhook`: from Muster's webhook, which
 # also validates annotations and implements `extendedResources`. `policy`: from a MutatingAdmissionPolicy inside the API
-# server, on Kubernetes 1.36 and later. `both`: from the webhook. On 1.36 and later, the policy also gates the pods of
-# jobs, so that they wait while Muster is down. `none`: the chart installs neither.
-gate: webhook
+# server, on Kubernetes 1.36 and later. `both`: from the webhook. If the API server serves such policies, the policy
+# also gates the pods of jobs, so that they wait while Muster is down. `none`: the chart installs neither.
+gate: both
 
 # Whether Muster binds the pods that have `schedulerName: muster` (docs/reference/binding.md). This lets the scheduler
 # create pods/binding, and get and patch PersistentVolumeClaims, in all namespaces. Other pods are gated as before.

@@ -133,6 +133,8 @@ def test_the_defaults_are_those_of_the_chart(extras, driver):
         f"--values={manifests.CHART / 'values-recommended.yaml'}",
         f"--set=driver.enabled={str(driver).lower()}",
     ]
+    if int(version.split(".")[1]) >= 36:
+        argv += ["--api-versions", manifests.GATE_POLICY_API]
     if extras:
         argv += ["--api-versions", "resource.k8s.io/v1/DeviceTaintRule,kueue.x-k8s.io/v1beta2/AdmissionCheck"]
     text = subprocess.run(argv, capture_output=True, text=True, check=True).stdout

@@ -9,6 +9,7 @@ import yaml
 
 from tests.deploy.chart.releases import helm
 from tests.testbed import clusters
+from tools import manifests
 
 Item = dict[str, Any]
 
@@ -27,6 +28,8 @@ class Application:
             "get", "crd", "-o", "jsonpath={.items[?(@.spec.group=='muster.dev')].spec.names.kind}"
         )
         served = [f"--api-versions=muster.dev/v1alpha1/{kind}" for kind in kinds.split() if self.passes_kinds]
+        if self.passes_kinds and self.home.kubernetes.minor >= 36:
+            served.append(f"--api-versions={manifests.GATE_POLICY_API}")
         version = f"--kube-version={self.home.kubernetes.version}"
         text = helm(self.home, "template", "muster", str(chart), "--no-hooks", version, *served, *values)
         self.home.kubectl("apply", "-f", "-", stdin=text)

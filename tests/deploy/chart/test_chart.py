@@ -20,7 +20,7 @@ def helm():
     return build.binary("helm")
 
 
-def render(helm, version="v1.37.2-gke.1", **values):
+def render(helm, version="v1.37.2-gke.1", served=(), **values):
     argv = [
         str(helm),
         "template",
@@ -30,6 +30,7 @@ def render(helm, version="v1.37.2-gke.1", **values):
         "gpu",
         "--kube-version",
         version,
+        *(f"--api-versions={api}" for api in served),
     ]
     return subprocess.run(
         [*argv, "--values", "-"], input=yaml.safe_dump(values), capture_output=True, text=True, check=False
@@ -239,9 +240,12 @@ def test_the_secret_for_prometheus_is_mounted_where_the_scheduler_reads_it(helm)
 
 @pytest.mark.proof
 @pytest.mark.testbed
-@pytest.mark.parametrize(("version", "has_policy"), [("v1.35.4", False), ("v1.36.0-eks-1", True)])
-def test_the_recommended_installation_adds_the_policy_to_the_webhook_where_it_is_served(helm, version, has_policy):
-    values = yaml.safe_load((manifests.CHART / "values-recommended.yaml").read_text()) | {"version": version}
+@pytest.mark.parametrize(
+    ("served", "has_policy"),
+    [((), False), ((manifests.GATE_POLICY_API.replace("v1", "v1beta1"),), False), ((manifests.GATE_POLICY_API,), True)],
+)
+def test_the_chart_adds_the_policy_to_the_webhook_only_where_its_api_is_served(helm, served, has_policy):
+    values = {"served": served}
     made = objects(helm, **values)
     for kind in ("MutatingAdmissionPolicy", "MutatingAdmissionPolicyBinding"):
         assert bool(made.pop((kind, "muster-placement"), None)) is has_policy

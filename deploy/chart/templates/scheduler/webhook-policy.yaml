@@ -1,4 +1,4 @@
-{{- $onlyJobs := and (eq .Values.gate "both") (semverCompare ">=1.36-0" .Capabilities.KubeVersion.Version) }}
+{{- $onlyJobs := and (eq .Values.gate "both") (.Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy") }}
 {{- if and (include "muster.schedules" .) (or $onlyJobs (eq .Values.gate "policy")) }}
 {{- if $onlyJobs }}
 # Beside webhook.yaml, on Kubernetes 1.36 and later: the API server itself gates the pods of jobs in managed namespaces, so
