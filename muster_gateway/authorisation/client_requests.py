@@ -49,7 +49,6 @@ def read(
     is_plain = message.method in bodies.WRITING and message.content and body is not bodies.NOT_READ
     if is_plain and not (action or unread) and model_routes.runs_model(path, pool not in ("", pool_access.NO_POOL)):
         action, unread = "infer", model_routes.UNNAMED
-    near = route.get("near", "")
     return GatewayRequest(
         method=message.method,
         host=spellings.host(message.host),
@@ -59,7 +58,6 @@ def read(
         tool=body.tool,
         action=action,
         arguments=body.arguments,
-        near=sent.get(near, "") if near else "",
         ambiguous=doubt,
         unread=unread,
         traceparent=_traceparent(message, traceparent),

@@ -219,22 +219,20 @@ class Decider:
         request, pool, tenant = case.request, case.request.pool, case.verdict.tenant
         if self.knowledge.hint is None or is_away:
             return case.refused("unavailable", f"the endpoints are not known: {AWAY}", 1.0)
-        choice = self.knowledge.hint(pool, tenant, request.near)
+        choice = self.knowledge.hint(pool, tenant)
         if not choice.endpoints and choice.owner not in ("", tenant):
             denied = case.refused("denied", f"pool {pool} belongs to another tenant")
             return dataclasses.replace(denied, rule=FOREIGN_POOL, cause="other-tenants")
         # Without a hint, a request can reach a pod that starts later. That pod has to be the caller's, or be confirmed.
         if choice.known and envoy_configs.is_extended(request.context):
             return case.allowed(known=choice.known)
-        is_too_long = choice.header is None and request.context.get("hint") == "header"
-        if choice.known and not (choice.may_be_divided or is_too_long):
-            # Configurations up to 0.4.0 read a missing header as "no endpoint". The hook for ext_proc goes by `known`.
+        if choice.known and not choice.may_be_divided:  # other gateways confirm no pod, so they also get the hint
             return case.allowed(choice.header or "", choice.known)
         if not choice.endpoints:
             return case.unserved(*_lack(choice, pool, tenant), retry_after_s=1.0)
         if envoy_configs.is_guarded(request.context):
             return dataclasses.replace(case.allowed(), subset=choice.endpoints)
-        if is_too_long:
+        if choice.header is None and request.context.get("hint") == "header":
             reason = f"the endpoints of pool {pool} do not fit into a header; configure the hint by ext_proc"
             return case.unserved("long-hint", reason)
         return case.allowed(choice.header or "")
@@ -305,7 +303,6 @@ class _Case:
             ticket=self.ticket,
             endpoints=endpoints,
             known=known,
-            near=self.request.near,
             slot=open_requests.slot(self.now),
             estimated_input=token_counts.input_with_media(self.request.content, content_type),
         )

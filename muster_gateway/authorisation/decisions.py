@@ -58,8 +58,6 @@ class Decision:
         Set in place of `endpoints` for a gateway that reads the hint from the decision's metadata.
     cause : str
         Set if it is refused for lack of an endpoint.
-    near : str
-        Endpoint of the partner that was chosen already.
     challenges : str
         Header ``www-authenticate``: which credentials would help, and what is wrong with the token.
     login, login_scopes : tuple of str
@@ -92,7 +90,6 @@ class Decision:
     retry_after_s: float = 0.0
     ticket: str = ""
     endpoints: str = ""
-    near: str = ""
     challenges: str = ""
     login: tuple[str, ...] = ()
     is_too_large: bool = False

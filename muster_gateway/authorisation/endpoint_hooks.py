@@ -15,7 +15,7 @@ from muster_gateway.endpoints import envoy_configs
 from muster_gateway.endpoints.hints import MAX_CACHED, Hints
 from muster_gateway.protocols.ext_proc import ext_proc_pb2, ext_proc_pb2_grpc
 
-Question = tuple[str, str, str]
+Question = tuple[str, str]
 
 
 class ExternalProcessor(ext_proc_pb2_grpc.ExternalProcessorServicer):
@@ -52,9 +52,7 @@ class ExternalProcessor(ext_proc_pb2_grpc.ExternalProcessorServicer):
         if envoy_configs.AUTHORISATION not in metadata:
             return _refused("Envoy forwards no decision: add it to forwarding_namespaces")
         decision = metadata[envoy_configs.AUTHORISATION].fields
-        pool, tenant, near = (
-            decision[name].string_value if name in decision else "" for name in ("pool", "tenant", "near")
-        )
+        pool, tenant = (decision[name].string_value if name in decision else "" for name in ("pool", "tenant"))
         if not pool:
             return _refused("the route names no pool")
         if "known" in decision and decision["known"].string_value:  # no endpoint has to be left out
@@ -66,7 +64,7 @@ class ExternalProcessor(ext_proc_pb2_grpc.ExternalProcessorServicer):
             return _refused("no endpoints are known yet")
         if hints is not self._known or len(self._answers) >= MAX_CACHED:
             self._known, self._answers = hints, {}
-        question = (pool, tenant, near if hints.endpoint(near) else "")
+        question = (pool, tenant)
         answer = self._answers.get(question)
         if answer is None:
             answer = self._answers[question] = _answer(hints.subset(*question), pool, tenant)

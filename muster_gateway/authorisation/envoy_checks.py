@@ -156,7 +156,6 @@ def answered(
         ("pool", decision.pool),
         ("rule", decision.rule),
         ("outcome", decision.outcome),
-        ("near", decision.near),
         ("known", decision.known),
         ("traceparent", traceparent),
         *decision.accounting().items(),

@@ -22,7 +22,7 @@ class Authenticate(Protocol):
 class Hint(Protocol):
     """A function that returns the endpoints of a pool that may serve a tenant."""
 
-    def __call__(self, pool: str, tenant: str, near: str) -> Choice:
+    def __call__(self, pool: str, tenant: str) -> Choice:
         """Return where a request may go."""
 
 

@@ -20,7 +20,7 @@ WAIT_S, POLL_S = 1.5, 0.05
 async def refusal(known: Knowledge, allowed: Decision, picked: str) -> Decision | None:
     """Return why an allowed request may not go to the comma-separated endpoints, or None if it may."""
     wanted, until = {address.strip() for address in picked.split(",")}, time.monotonic() + WAIT_S
-    while known.hint is None or not wanted.issubset(known.hint(allowed.pool, allowed.tenant, "").permitted):
+    while known.hint is None or not wanted.issubset(known.hint(allowed.pool, allowed.tenant).permitted):
         if time.monotonic() >= until:
             reason = (
                 f"the picker chose no healthy endpoint of pool {allowed.pool} for tenant {allowed.tenant or 'none'}"

@@ -26,6 +26,8 @@ def command() -> None:
 def check(policy: Path) -> int:
     """Validate a policy, and report rules that can't work as written."""
     compiled = compiled_policies.read(policy)
+    for note in policy_checks.notes(str(policy), compiled):
+        click.echo(f"note: {note}")
     if faults := policy_checks.faults(str(policy), compiled):
         click.echo("\n".join(f"muster-gateway: {fault}" for fault in faults), err=True)
         return 2

@@ -54,13 +54,11 @@ def of_response(noted: Mapping[str, int], estimated_input: int, is_inference: bo
     noted : mapping
         What ``token_usage.lua`` found in the response. ``input``, ``output`` and ``seconds`` are from its usage, which
         is ``partial`` before a stream's total. ``chunks`` came before any usage and ``later`` ones after the last.
-        ``text`` is the bytes of generated text. The script of 0.2.0 also notes ``prompt``, ``completion`` and ``total``.
+        ``text`` is the bytes of generated text.
     is_inference : bool
         Whether a model has worked on the request, so that it is not free even if the response has no count.
     """
-    output = noted.get("completion") or noted.get("output", 0)
-    given = noted.get("prompt") or noted.get("input") or max(0, noted.get("total", 0) - output)
-    later = noted.get("later", 0)
+    given, output, later = (noted.get(name, 0) for name in ("input", "output", "later"))
     if given and later <= 1 and not noted.get("partial"):  # one more chunk may give the reason for the stream's end
         return Tokens(given, output)
     if given or output:

@@ -1,1 +1,1 @@
-"""Endpoints of inference pools: which of them suit a request, by devices, health, tenant and distance."""
+"""Endpoints of inference pools: which of them suit a request, by tenant and by the health of their devices."""

@@ -1,4 +1,4 @@
-"""Devices of pods: where they are, and whether a fault keeps requests away from them."""
+"""Devices of pods: which GPUs they are, and whether a fault keeps requests away from them."""
 
 from __future__ import annotations
 
@@ -34,18 +34,12 @@ class Device:
         UUID of the physical GPU, also for a partition; "" for other devices.
     gpu_milli : int
         Thousandths of a GPU.
-    numa : int
-        -1 where it is not known.
-    nvlink : str
-        Its NVLink fabric of several nodes, "" without one.
     taints : tuple of Taint
         Those that keep pods off or end them.
     """
 
     gpu: str = ""
     gpu_milli: int = 0
-    numa: int = -1
-    nvlink: str = ""
     taints: tuple[node_constraints.Taint, ...] = ()
 
 
@@ -123,9 +117,8 @@ def _entries(item: JsonObject) -> Iterator[tuple[fields.PublishedDevice, list[An
 def _device(device: fields.PublishedDevice, taints: list[Any]) -> Device:
     kept = tuple(taint for item in taints if (taint := _taint(item)) is not None)
     try:
-        numa = device.number(f"{fields.STANDARD}/numaNode", device.number("numaNode"))
         gpu = device.text("parentUUID") or device.text("uuid")
-        return Device(gpu, _milli(device) if gpu else 0, numa, device.text("nvlinkDomain"), kept)
+        return Device(gpu, _milli(device) if gpu else 0, kept)
     except fields.SliceError:
         return Device(taints=kept)
 

@@ -1,4 +1,4 @@
-"""Chooses the endpoints that suit a request: healthy, open to its tenant, and near its partner.
+"""Chooses the endpoints that suit a request: those that are healthy and open to its tenant.
 
 A pod's label ``muster.dev/tenant`` says whose quota it uses. It also restricts who may call the pod, but only if it names a
 present or former tenant of the policy and the pool has no `callers`.
@@ -20,19 +20,11 @@ from muster_gateway.endpoints import pool_pods
 from muster_gateway.endpoints.pool_views import Endpoint
 from muster_gateway.policies import policy_documents
 
-LEVELS = ("numa", "node", "nvlink", "rack")
-"""How near two endpoints can be, nearest first. What is near at one level is near at those after it."""
-
-ANY_LEVEL = len(LEVELS) - 1
-DEFAULT_LEVEL = LEVELS.index("nvlink")
-
 MAX_HEADER = 8191
 """Bytes of a value that Envoy's ``header_to_metadata`` takes over; it drops longer ones without a word."""
 
 MAX_CACHED = 4096
-"""Answers kept; clients can name any partner, so there is a limit."""
-
-Place = tuple[str, ...]
+"""Answers kept; AuthZEN's callers can name any pool, so there is a limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +38,7 @@ class Choice:
     header : str or None
         The same for Envoy; see `Hints.header`.
     permitted : frozenset of str
-        Those that may serve the tenant at all, however far they are.
+        Those that may serve the tenant at all, including those that are only a last resort.
     known : str
         Set only if no endpoint of the pool is left out, so that no hint is needed: the endpoints between commas. It is
         one comma if there is none, or if they don't fit into a header.
@@ -71,12 +63,11 @@ class Choice:
 
 @dataclass(slots=True, eq=False)
 class _Candidates:
-    """Endpoints of a pool that a tenant may use, and which of them are at each place."""
+    """Endpoints of a pool that a tenant may use."""
 
     endpoints: tuple[str, ...]
     permitted: frozenset[str]
     own: frozenset[str]
-    places: dict[Place, list[int]] = field(default_factory=dict)
 
 
 @dataclass(slots=True, eq=False)
@@ -88,7 +79,7 @@ class Hints:
     pools : mapping of str to sequence of Endpoint
         By namespace and name.
     policies : mapping of str to Pool
-        What the policy says of them: whose they are, and who is their partner.
+        What the policy says of them: whose they are, and who may call them.
     tenants : collection of str, or None
         The present and former tenants of the policy. With None, every label counts as one.
     """
@@ -97,7 +88,7 @@ class Hints:
     policies: Mapping[str, policy_documents.Pool] = field(default_factory=dict)
     _by_address: dict[str, Endpoint] = field(default_factory=dict)
     _candidates: dict[tuple[str, str], _Candidates] = field(default_factory=dict)
-    _choices: dict[tuple[str, str, str], Choice] = field(default_factory=dict)
+    _choices: dict[tuple[str, str], Choice] = field(default_factory=dict)
     tenants: Collection[str] | None = None
     _owners: dict[str, list[pool_pods.Pod]] = field(default_factory=dict)
 
@@ -116,7 +107,7 @@ class Hints:
         owners = pool_pods.by_address(pool_pods.load(value).values())
         return cls(pools, {pool.name: pool for pool in policies}, by_address, tenants=tenants, _owners=owners)
 
-    def subset(self, pool: str, tenant: str, near: str = "") -> tuple[str, ...]:
+    def subset(self, pool: str, tenant: str) -> tuple[str, ...]:
         """Return the endpoints that a request may go to.
 
         Parameters
@@ -125,18 +116,15 @@ class Hints:
             Namespace and name.
         tenant : str
             Endpoints of other tenants are left out; those without a tenant are for all.
-        near : str
-            Endpoint of the partner that was chosen already. Without one, the partner is what the policy says.
 
         Notes
         -----
         An endpoint with a device that ends its pods (``NoExecute``) is never chosen. One with a device that only takes no new
-        pods (``NoSchedule``) is chosen where no other is left: its server still answers. Distance alone leaves none out
-        if none is nearer.
+        pods (``NoSchedule``) is chosen where no other is left: its server still answers.
         """
-        return self.choice(pool, tenant, near).endpoints
+        return self.choice(pool, tenant).endpoints
 
-    def header(self, pool: str, tenant: str, near: str = "") -> str | None:
+    def header(self, pool: str, tenant: str) -> str | None:
         """Return the subset as a header for Envoy's ``header_to_metadata``.
 
         Returns
@@ -144,7 +132,7 @@ class Hints:
         str or None
             "" where there is no endpoint; None where the header would be too long, so that ``ext_proc`` has to give the hint.
         """
-        return self.choice(pool, tenant, near).header
+        return self.choice(pool, tenant).header
 
     def endpoint(self, address: str) -> Endpoint | None:
         """Return what is known of an endpoint: its pod, claims and GPUs."""
@@ -158,20 +146,18 @@ class Hints:
         pod = next((pod for pod in reversed(owners) if pod.addressed <= time), owners[0])
         return pod.server, pod.until
 
-    def choice(self, pool: str, tenant: str, near: str) -> Choice:
+    def choice(self, pool: str, tenant: str) -> Choice:
         """Return the subset, with what tells whether a hint is needed."""
-        question = (pool, tenant, near)
+        question = (pool, tenant)
         choice = self._choices.get(question)
         if choice is None:
-            if near and near not in self._by_address:  # would fill the cache with what clients make up
-                return self.choice(pool, tenant, "")
-            endpoints = self._chosen(pool, tenant, near)
+            usable, every = self._usable(pool, tenant), self.pools.get(pool, ())
+            endpoints = usable.endpoints
             if len(self._choices) >= MAX_CACHED:
                 self._choices.clear()
             header, known = encoded(endpoints), ""
             if pool in self.pools and len(endpoints) == len(self.pools[pool]):
                 known = f",{','.join(endpoints)}," if header else ","
-            usable, every = self._usable(pool, tenant), self.pools.get(pool, ())
             is_settled = self._has_callers(pool) or bool(self._owner(pool))
             choice = self._choices[question] = Choice(
                 endpoints,
@@ -204,27 +190,6 @@ class Hints:
             return self.policies[pool].has_caller(tenant)
         return (self._labelled(endpoint) or self._owner(pool) or tenant) == tenant
 
-    def _chosen(self, pool: str, tenant: str, near: str) -> tuple[str, ...]:
-        candidates = self._usable(pool, tenant)
-        partner = getattr(self.policies.get(pool), "partner", None)
-        level = DEFAULT_LEVEL
-        if partner is not None:
-            level = LEVELS.index(partner.level) if partner.level in LEVELS else ANY_LEVEL
-        if near:
-            partners: Iterable[Endpoint] = (self._by_address[near],)
-        elif partner is not None:
-            usable = set(self._usable(partner.pool, tenant).endpoints)
-            partners = [endpoint for endpoint in self.pools.get(partner.pool, ()) if endpoint.address in usable]
-        else:
-            return candidates.endpoints
-        places = [_places(endpoint) for endpoint in partners]
-        for reach in range(level, len(LEVELS)):
-            shared = {place for levels in places for place in levels[: reach + 1] if place}
-            rows = sorted({row for place in shared for row in candidates.places.get(place, ())})
-            if rows:
-                return tuple(candidates.endpoints[row] for row in rows)
-        return candidates.endpoints
-
     def _usable(self, pool: str, tenant: str) -> _Candidates:
         """Return the healthy endpoints of a pool for a tenant."""
         candidates = self._candidates.get((pool, tenant))
@@ -235,9 +200,6 @@ class Hints:
             permitted = frozenset(endpoint.address for endpoints in by_effect for endpoint in endpoints)
             addresses = frozenset(endpoint.address for endpoint in own)
             candidates = _Candidates(tuple(endpoint.address for endpoint in usable), permitted, addresses)
-            for row, endpoint in enumerate(usable):
-                for place in filter(None, _places(endpoint)):
-                    candidates.places.setdefault(place, []).append(row)
             self._candidates[pool, tenant] = candidates
         return candidates
 
@@ -251,14 +213,3 @@ def encoded(endpoints: Sequence[str]) -> str | None:
     )
     text = base64.b64encode(value.SerializeToString()).decode()
     return text if len(text) <= MAX_HEADER else None
-
-
-def _places(endpoint: Endpoint) -> tuple[Place, ...]:
-    """Return where an endpoint is at each level; () where that is not known."""
-    node = endpoint.node
-    return (
-        ("numa", node, str(endpoint.numa)) if node and endpoint.numa >= 0 else (),
-        ("node", node) if node else (),
-        ("nvlink", endpoint.nvlink) if endpoint.nvlink else (),
-        ("rack", endpoint.rack) if endpoint.rack else (),
-    )

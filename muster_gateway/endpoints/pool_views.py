@@ -15,23 +15,13 @@ import msgspec
 
 from muster_gateway.endpoints import device_views
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.core.model import claims, devices, levels, names, plugin_resources
+from scheduler.core.model import claims, devices, names, plugin_resources
 
 ACTIVE_PORTS = ("llm-d.ai/active-ports", "inference.networking.k8s.io/active-ports")
 """Annotations of pods that name the ports in use; the first that is there counts."""
 
-FABRIC_LABELS = (
-    levels.CLIQUE,
-    "network.topology.nvidia.com/accelerator",
-    "accelerator.topograph.run/domain",
-    "accelerator.topograph.run/sub-domain",
-)
-"""Labels of nodes that name an NVLink domain."""
-
 GROUP, NUMBER = "leaderworkerset.sigs.k8s.io/group-key", "leaderworkerset.sigs.k8s.io/worker-index"
 """Labels of pods that serve together; the first of them answers for all."""
-
-PLACE_LABELS = tuple(key for key in levels.FINE if key not in FABRIC_LABELS)
 
 
 class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -47,12 +37,6 @@ class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True):
         Id of the decision that placed the pod.
     traceparent : str
         Of the plan by which it was placed.
-    nvlink : str
-        NVLink domain of several nodes; "" where NVLink ends with the node.
-    rack : str
-        All domains of the node down to its rack, since racks of two rooms may have one name.
-    numa : int
-        NUMA node of all its devices; -1 where they have several or are on several nodes, or none is known.
     devices : tuple of str
         ``driver/pool/device``.
     gpus : tuple of str
@@ -71,9 +55,6 @@ class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True):
     decision: str = ""
     tenant: str = ""
     node: str = ""
-    nvlink: str = ""
-    rack: str = ""
-    numa: int = -1
     claims: tuple[str, ...] = ()
     devices: tuple[str, ...] = ()
     gpus: tuple[str, ...] = ()
@@ -92,7 +73,6 @@ class ClusterObjects:
     claims: Sequence[JsonObject] = ()
     slices: Sequence[JsonObject] = ()
     taint_rules: Sequence[JsonObject] = ()
-    nodes: Sequence[JsonObject] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +104,6 @@ class _Cluster:
     devices: device_views.Devices
     pods: dict[tuple[str, str, str], list[JsonObject]] = field(default_factory=dict)
     workers: dict[tuple[str, str], list[JsonObject]] = field(default_factory=dict)
-    nodes: dict[str, JsonObject] = field(default_factory=dict)
     claims: dict[str, JsonObject] = field(default_factory=dict)
     reserved: dict[str, list[str]] = field(default_factory=dict)
     facts: dict[str, Endpoint] = field(default_factory=dict)
@@ -168,7 +147,6 @@ def _indexed(objects: ClusterObjects) -> _Cluster:
             cluster.pods.setdefault((_namespace(pod), label, labels[label]), []).append(pod)
         if GROUP in labels and labels.get(NUMBER) != "0":
             cluster.workers.setdefault((_namespace(pod), labels[GROUP]), []).append(pod)
-    cluster.nodes = {item["metadata"]["name"]: item["metadata"].get("labels") or {} for item in objects.nodes}
     for claim in objects.claims:
         cluster.claims[_key(claim)] = claim
         for user in (claim.get("status") or {}).get("reservedFor") or ():
@@ -267,7 +245,7 @@ def _active(pod: JsonObject, ports: Iterable[int | None]) -> Iterator[int]:
 def _facts(cluster: _Cluster, pod: JsonObject, with_workers: bool = True) -> Endpoint:
     """Return what all endpoints of a pod have in common; the address lacks its port."""
     metadata, address, node = pod["metadata"], _ip(pod), _node(pod)
-    labels, own_labels = cluster.nodes.get(node, {}), metadata.get("labels") or {}
+    labels = metadata.get("labels") or {}
     workers = _workers(cluster, pod) if with_workers else []
     annotations = metadata.get("annotations") or {}
     own = dict.fromkeys(key for member in (pod, *workers) for key in _claims(cluster, member) if key in cluster.claims)
@@ -278,20 +256,14 @@ def _facts(cluster: _Cluster, pod: JsonObject, with_workers: bool = True) -> End
         for device, result in used.items()
     ]
     effects = [taint[2] for taint in taints if taint is not None]
-    numas, fabrics = {device.numa for device in known if device.gpu}, {device.nvlink for device in known if device.gpu}
-    fabric = fabrics.pop() if len(fabrics) == 1 else ""
-    fabric = fabric or next((labels[key] for key in FABRIC_LABELS if labels.get(key)), "")
     return Endpoint(
         f"[{address}]" if ":" in address else address,
         pod=_key(pod),
         uid=metadata.get("uid") or "",
         decision=annotations.get(names.DECISION, ""),
         traceparent=annotations.get(names.TRACEPARENT, ""),
-        tenant=own_labels.get(names.TENANT, ""),
+        tenant=labels.get(names.TENANT, ""),
         node=node,
-        nvlink="" if fabric.startswith(levels.NO_CLUSTER) else fabric,
-        rack=_rack(labels),
-        numa=numas.pop() if len(numas) == 1 and all(_node(worker) == node for worker in workers) else -1,
         claims=tuple(own),
         devices=tuple("/".join(device) for device in used),
         gpus=tuple(dict.fromkeys(device.gpu for device in known if device.gpu)),
@@ -342,10 +314,3 @@ def _plugin_milli(pod: JsonObject) -> int:
             elif name.startswith(plugin_resources.MIG) and slices.isdigit() and str(count).isdigit():
                 milli += devices.WHOLE_GPU_MILLI * int(count) * int(slices) // device_views.MOST_SLICES
     return milli
-
-
-def _rack(labels: JsonObject) -> str:
-    """Return the domains of a node from the coarsest to the rack, "" where only zones are known."""
-    custom = sorted(key for key in labels if key.endswith("/rack") and key not in PLACE_LABELS)
-    fine = [labels[key] for key in (*PLACE_LABELS, *custom) if labels.get(key)]
-    return "/".join([*(labels[key] for key in levels.COARSE if labels.get(key)), *fine]) if fine else ""

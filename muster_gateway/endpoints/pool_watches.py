@@ -32,7 +32,7 @@ API versions by then.
 """
 
 DEVICES_S = 600.0
-"""Devices and distances hold for so long after their last news, unless the policy says otherwise."""
+"""Devices hold for so long after their last news, unless the policy says otherwise."""
 
 DAY_S = 86_400.0
 """Ended pods are remembered for this long; their tokens are at most as old."""
@@ -64,7 +64,6 @@ KINDS = (
     Kind(
         "taint_rules", "devicetaintrules", tuple(f"{RESOURCE}/{version}" for version in ("v1", "v1beta2", "v1alpha3"))
     ),
-    Kind("nodes", "nodes", ("v1",)),
 )
 OBJECT_KINDS = {
     "InferencePool": "pools",
@@ -72,7 +71,6 @@ OBJECT_KINDS = {
     "ResourceClaim": "claims",
     "ResourceSlice": "slices",
     "DeviceTaintRule": "taint_rules",
-    "Node": "nodes",
 }
 
 
@@ -119,7 +117,7 @@ class PoolWatches:
     ended : mapping of str to float
         UIDs of pods that had ended when the last process stopped, and when.
     devices_s : callable
-        For how many seconds devices and distances hold as they were last known; afterwards readiness alone counts.
+        For how many seconds devices hold as they were last known; afterwards readiness alone counts.
     """
 
     def __init__(
@@ -266,6 +264,8 @@ def read_file(path: Path) -> pool_views.ClusterObjects:
         place = ("items", row)
         if not isinstance(item, dict) or not isinstance(item.get("metadata"), dict) or not item["metadata"].get("name"):
             raise source.fault(place, "not an object with a name")
+        if item.get("kind") == "Node":  # saved files have them
+            continue
         if item.get("kind") not in OBJECT_KINDS:
             remedy = f"use {', '.join(OBJECT_KINDS)}"
             raise source.fault((*place, "kind"), "this kind is not used", item.get("kind"), remedy)
@@ -291,7 +291,7 @@ def _uid(item: JsonDict) -> str:
 
 
 def _kept(item: JsonDict, kind: Kind, version: str) -> JsonDict:
-    """Return what is read of an object: most of a pod or node is not, and there are many of them."""
+    """Return what is read of an object: most of a pod is not, and there are many of them."""
     item["apiVersion"] = version  # lists leave it out
     item["metadata"].pop("managedFields", None)
     if kind.field == "pods":
@@ -301,8 +301,6 @@ def _kept(item: JsonDict, kind: Kind, version: str) -> JsonDict:
         statuses = ["phase", "podIP", "conditions", "resourceClaimStatuses", "extendedResourceClaimStatus"]
         statuses += ["containerStatuses"] * pool_pods.has_finished(item)  # they say when
         item["status"] = _only(item.get("status") or {}, statuses)
-    elif kind.field == "nodes":
-        item = {"metadata": _only(item["metadata"], ("name", "uid", "labels"))}
     return item
 
 

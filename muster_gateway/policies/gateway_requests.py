@@ -24,8 +24,6 @@ class GatewayRequest:
         ``infer``, ``call-tool``, or what an AuthZEN client names.
     arguments : str
         Of a tool call, as canonical JSON. People see them before they agree to it; only their answer's record has them.
-    near : str
-        Endpoint of the partner that was chosen already, "" where there is none.
     ambiguous : str
         Why the path or the pool is in doubt, or "". Such a request is denied before any rule is evaluated.
     unread : str
@@ -46,7 +44,6 @@ class GatewayRequest:
     tool: str = ""
     action: str = ""
     arguments: str = field(default="", repr=False)
-    near: str = ""
     ambiguous: str = ""
     unread: str = ""
     traceparent: str = ""

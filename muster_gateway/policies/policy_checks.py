@@ -1,6 +1,6 @@
 """Finds likely mistakes in a valid policy, for ``policy check``.
 
-``policy check`` refuses all of it. ``run`` loads such a policy and logs the same messages: it decides as it always did, and
+``policy check`` refuses all faults. ``run`` loads such a policy and logs the same messages: it decides as it always did, and
 a gateway that refused to start after an upgrade would refuse every request.
 """
 
@@ -30,6 +30,22 @@ def faults(file: str, policy: CompiledPolicy) -> list[bad_input.BadInput]:
     source = document.parse(file, policy.text, policy_documents.PolicyError)
     found = [*_misread(source, policy.text), *_of_rules(source, policy), *_of_tenants(source, policy)]
     return sorted({str(fault): fault for fault in found}.values(), key=lambda fault: fault.line)
+
+
+def notes(file: str, policy: CompiledPolicy) -> list[bad_input.BadInput]:
+    """Return the settings that do less than a reader may expect. They are no faults, so ``policy check`` passes."""
+    source, spec = document.parse(file, policy.text, policy_documents.PolicyError), policy.document.spec
+    found: list[bad_input.BadInput] = []
+    for row, tenant in enumerate(spec.tenants):
+        if tenant.budget and "over" not in tenant.budget.model_fields_set:
+            problem = f"the budget of tenant {tenant.name} is only reported, and no request is refused beyond it"
+            remedy = "add `over: refuse` to enforce it, or `over: warn` to confirm this"
+            found.append(source.fault(("spec", "tenants", row, "budget"), problem, remedy=remedy))
+    for row, pool in enumerate(spec.pools):
+        if pool.partner is not None:
+            remedy = "remove it, and use llm-d's scorers to keep prefill and decode pods close"
+            found.append(source.fault(("spec", "pools", row, "partner"), "this field has no effect", remedy=remedy))
+    return found
 
 
 def _scalars(node: yaml.Node, place: document.Place) -> Iterator[tuple[document.Place, yaml.ScalarNode]]:

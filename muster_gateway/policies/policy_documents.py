@@ -123,13 +123,6 @@ class Rule(_Frozen):
     )
 
 
-class Partner(_Frozen):
-    """A pool whose pods should be near, as decode is to prefill."""
-
-    pool: PoolName
-    level: Literal["numa", "node", "nvlink", "rack"] = "nvlink"
-
-
 class Pool(_Frozen):
     """An InferencePool, by namespace and name.
 
@@ -146,12 +139,14 @@ class Pool(_Frozen):
         Of its pods.
     gpu_hour_cost : float
         In any currency; 0 where nothing is charged.
+    partner : any
+        Ignored. Stored policies have it, also those in audit logs.
     """
 
     name: PoolName
     tenant: str = ""
     priority_class: str = ""
-    partner: Partner | None = None
+    partner: pydantic.JsonValue = None
     gpu_hour_cost: Annotated[float, pydantic.Field(ge=0)] = 0.0
     models: list[Annotated[str, pydantic.Field(min_length=1)]] = []
     callers: list[str] | None = None
@@ -202,7 +197,7 @@ class Degradation(_Frozen):
     identity_provider_s : float
         Keys as they were last known.
     scheduler_s : float
-        Devices and distances as they were last known; afterwards hints go by readiness alone.
+        The health of devices as it was last known; afterwards hints go by readiness alone.
     log : str
         ``refuse`` whatever can't be logged, or ``allow`` it; ``read-only`` allows GET and HEAD.
     """

@@ -31,7 +31,7 @@ INCIDENTAL = re.compile(
 """Headers about the transport, which differ between two attempts at the same action."""
 
 SECRET = re.compile("authorization|cookie|token|secret|password|api-?key")
-ROUTE_CONTEXT = ("pool", "hint", "near", "muster")
+ROUTE_CONTEXT = ("pool", "hint", "muster")
 INCIDENTAL_META = re.compile(
     r"progressToken|traceparent|tracestate|baggage|sentry-trace|_dd_trace_context"
     r"|io\.modelcontextprotocol/(protocolVersion|clientInfo|clientCapabilities|logLevel)"

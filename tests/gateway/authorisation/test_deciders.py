@@ -97,7 +97,7 @@ async def test_a_log_that_is_full(tmp_path, rule, post, get) -> None:
 
 async def test_knowledge_that_is_too_old(tmp_path) -> None:
     decider = setups.decider(tmp_path, setups.POLICY + "  degradation: {apiServerS: 50}\n")
-    decider.knowledge.hint = lambda pool, tenant, near: hints.Choice(("a:1",), "abc")
+    decider.knowledge.hint = lambda pool, tenant: hints.Choice(("a:1",), "abc")
     decider.knowledge.confirmed = {"endpoints": NOW}
     pool = request(pool="serving/llama")
     assert (await decider.decide(pool, NOW + 50)).endpoints == "abc"
@@ -117,7 +117,7 @@ async def test_keys_that_are_away_are_an_outage(tmp_path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("owner", "tenants", "extended", "earlier"),
+    ("owner", "tenants", "extended", "other"),
     [
         ("", [], "no hint", 503),
         ("research", [], "no hint", "no hint"),
@@ -129,37 +129,34 @@ async def test_keys_that_are_away_are_an_outage(tmp_path) -> None:
         ("", ["sales"], 503, 503),
     ],
 )
-async def test_a_hint_only_removes_endpoints(tmp_path, owner, tenants, extended, earlier) -> None:
+async def test_a_hint_only_removes_endpoints(tmp_path, owner, tenants, extended, other) -> None:
     decider = setups.decider(tmp_path)
     pools = {"ml/chat": {"endpoints": [{"address": f"a:{i}", "tenant": each} for i, each in enumerate(tenants)]}}
     policy = policy_documents.Pool(name="ml/chat", tenant=owner)
     decider.knowledge.hint = hints.Hints.load({"pools": pools}, [policy]).choice
-    for context, expected in ((envoy_configs.route_context("ml/chat", "header"), extended), ({}, earlier)):
+    for context, expected in ((envoy_configs.route_context("ml/chat", "header"), extended), ({}, other)):
         decision = await decider.decide(request(pool="ml/chat", context=context), NOW)
         assert ("hint" if decision.endpoints else "no hint" if decision.known else decision.status) == expected
 
 
 @pytest.mark.parametrize(
-    ("pods", "context", "status", "has_header"),
+    ("pods", "context", "has_header"),
     [
-        (2, {"pool": "ml/chat", "hint": "header"}, 200, True),
-        (2, {}, 200, True),
-        (1000, {"pool": "ml/chat", "hint": "header"}, 503, False),
-        (1000, {"pool": "ml/chat"}, 200, False),
+        (2, {}, True),
+        (1000, {"pool": "ml/chat"}, False),
     ],
 )
-async def test_a_configuration_of_0_4_0_always_gets_the_header(tmp_path, pods, context, status, has_header) -> None:
-    """Without the header, its Envoy tells the picker that no endpoint may serve."""
+async def test_another_gateway_gets_the_header_if_it_fits(tmp_path, pods, context, has_header) -> None:
     decider, endpoints = setups.decider(tmp_path), [{"address": f"10.0.0.1:{port}"} for port in range(pods)]
     decider.knowledge.hint = hints.Hints.load({"pools": {"ml/chat": {"endpoints": endpoints}}}).choice
     decision = await decider.decide(request(pool="ml/chat", context=context), NOW)
-    assert (decision.status, bool(decision.endpoints)) == (status, has_header)
-    assert bool(decision.known) == (status == 200), "a gateway that asks for the hint by ext_proc gets none"
+    assert (decision.status, bool(decision.endpoints)) == (200, has_header)
+    assert decision.known, "a gateway that asks for the hint by ext_proc gets none"
 
 
 async def test_a_pool_without_an_endpoint_for_the_tenant(tmp_path) -> None:
     decider = setups.decider(tmp_path)
-    decider.knowledge.hint = lambda pool, tenant, near: hints.Choice((), "")
+    decider.knowledge.hint = lambda pool, tenant: hints.Choice((), "")
     refused = await decider.decide(request(pool="serving/llama"), NOW)
     reason = "pool serving/llama has no healthy endpoint for tenant research: there is no such InferencePool"
     assert (refused.status, refused.reason) == (503, reason)

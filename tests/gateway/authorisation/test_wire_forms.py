@@ -210,7 +210,7 @@ async def test_authzen(tmp_path) -> None:
 async def test_authzen_names_a_pool_and_a_model_in_one_question(tmp_path) -> None:
     rule = 'request.pool == "ml/chat" && request.model == "llama"'
     decider = setups.decider(tmp_path, READERS.replace('request.tool == "read"', rule))
-    decider.knowledge.hint = lambda pool, tenant, near: hints.Choice(("a:1",), "abc")
+    decider.knowledge.hint = lambda pool, tenant: hints.Choice(("a:1",), "abc")
     async with client(decider) as web:
         web.headers.update({"authorization": "Bearer gateway"})
         for properties, decision in (({"model": "llama"}, True), ({"model": "x"}, False), ({"pool": "ml/x"}, None)):

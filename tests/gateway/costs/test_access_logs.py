@@ -80,14 +80,14 @@ async def test_a_server_outside_the_hint_is_an_incident(hint, host, is_outside):
 @pytest.mark.parametrize(
     ("metadata", "tokens"),
     [
-        ({"muster.usage": {"prompt": 10, "completion": 5, "total": 15, "chunks": 7}}, (10, 5, "usage")),
+        ({"muster.usage": {"input": 10, "output": 5, "chunks": 7}}, (10, 5, "usage")),
         ({"muster.usage": {"input": 10, "output": 5}}, (10, 5, "usage")),
-        ({"muster.usage": {"total": 15}}, (15, 0, "usage")),
+        ({"muster.usage": {"input": 15}}, (15, 0, "usage")),
         ({"muster.usage": {"chunks": 7}}, (100, 7, "estimate")),
         ({"muster.usage": {"input": 500, "output": 1, "chunks": 7, "later": 7}}, (500, 8, "estimate")),
         ({"muster.usage": {"input": 1, "chunks": 7, "later": 7}}, (1, 7, "estimate")),
-        ({"muster.usage": {"prompt": 10, "completion": 5, "chunks": 1, "later": 1}}, (10, 5, "usage")),
-        ({"muster.usage": {"chunks": 0, "prompt": float("inf")}}, (100, 0, "estimate")),
+        ({"muster.usage": {"input": 10, "output": 5, "chunks": 1, "later": 1}}, (10, 5, "usage")),
+        ({"muster.usage": {"chunks": 0, "input": float("inf")}}, (100, 0, "estimate")),
         ({"muster.usage": {"output": 5}}, (100, 5, "estimate")),
         ({"io.envoy.ai_gateway": {"llm_input_token": 3, "llm_output_token": 4}}, (3, 4, "gateway")),
         ({}, None),
@@ -112,7 +112,7 @@ async def test_tokens_of_a_request_so_far(metadata, tokens):
 async def test_numbers_in_an_answer_are_charged_only_where_a_model_runs(path, tokens):
     logged = entry()
     logged.request.request_method, logged.request.path = access_logs.POST, path
-    logged.common_properties.metadata.filter_metadata["muster.usage"].update({"total": 9})
+    logged.common_properties.metadata.filter_metadata["muster.usage"].update({"input": 9})
     assert (await recorded(logged))[0].tokens == access_logs.Tokens(tokens)
 
 

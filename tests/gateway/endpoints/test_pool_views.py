@@ -22,8 +22,7 @@ def test_an_endpoint_is_joined_with_its_devices():
     known = endpoints(
         pods=[objects.pod("a", "10.0.0.1", node="n1", claim="a-gpu", tenant="research", annotations=placed)],
         claims=[objects.claim("a-gpu", "n1", "gpu-1")],
-        slices=[objects.resource_slice("n1", objects.gpu(0, "n1"), objects.gpu(1, "n1", 1, "f.1", [OWNED]))],
-        nodes=[{"metadata": {"name": "n1", "labels": {"topology.kubernetes.io/zone": "z", "muster.dev/rack": "r1"}}}],
+        slices=[objects.resource_slice("n1", objects.gpu(0, "n1"), objects.gpu(1, "n1", taints=[OWNED]))],
     )
     assert known == {
         "10.0.0.1:8000": {
@@ -33,9 +32,6 @@ def test_an_endpoint_is_joined_with_its_devices():
             "decision": "d1",
             "tenant": "research",
             "node": "n1",
-            "nvlink": "f.1",
-            "rack": "z/r1",
-            "numa": 1,
             "claims": ["ml/a-gpu"],
             "devices": ["gpu.muster.dev/n1/gpu-1"],
             "gpus": ["GPU-n1-1"],
@@ -163,7 +159,7 @@ def test_a_server_of_several_pods_has_the_devices_of_all():
     )
     [endpoint] = known.values()
     assert (endpoint["gpus"], endpoint["gpu_milli"]) == ([f"GPU-n{i}-0" for i in range(3)], 3000)
-    assert endpoint["fault"] == "NoExecute" and "numa" not in endpoint
+    assert endpoint["fault"] == "NoExecute"
 
 
 def test_gpus_of_a_device_plugin_are_charged_too():

@@ -67,12 +67,13 @@ async def test_endpoints_follow_the_cluster_and_ended_pods_are_known():
 
 async def test_kinds_that_can_not_be_read_are_left_out_and_logged_once():
     with capture_logs() as logs:
-        collections = {POOLS: [objects.pool()], "/api/v1/pods": [objects.pod("a", "10.0.0.1")], "/api/v1/nodes": 403}
+        collections = {POOLS: [objects.pool()], "/api/v1/pods": [objects.pod("a", "10.0.0.1")]}
+        collections["/apis/resource.k8s.io/v1/resourceslices"] = 403
         async with following(collections) as (_, published):
             await published.until(lambda values: addresses(values) == ["10.0.0.1:8000"])
     left_out = {entry["kind"]: entry["cause"] for entry in logs if entry["event"] == "a kind is left out"}
-    assert left_out.keys() == {"inferencepools", "resourceclaims", "resourceslices", "devicetaintrules", "nodes"}
-    assert "403" in left_out["nodes"] and "404" in left_out["resourceclaims"]
+    assert left_out.keys() == {"inferencepools", "resourceclaims", "resourceslices", "devicetaintrules"}
+    assert "403" in left_out["resourceslices"] and "404" in left_out["resourceclaims"]
 
 
 async def test_pools_that_are_installed_later_are_followed_within_seconds(monkeypatch):
@@ -101,9 +102,8 @@ async def test_what_is_not_known_of_devices_keeps_no_request_back(monkeypatch):
     monkeypatch.setattr(pool_watches, "CONFIRM_S", 0.2)
     slices = "/apis/resource.k8s.io/v1/resourceslices"
     collections = {POOLS: [objects.pool()], "/api/v1/pods": [objects.pod("a", "10.0.0.1")], slices: 500}
-    async with following(collections) as (server, published):
+    async with following(collections) as (_, published):
         published.failures.append(OSError("no space left on device"))
-        server.collections["/api/v1/nodes"] = []
         await published.until(lambda values: addresses(values) == ["10.0.0.1:8000"])
 
 

@@ -220,3 +220,20 @@ def test_a_rule_that_decides_some_request_is_never_called_unreachable() -> None:
 def test_a_budget_that_applies_to_nobody_is_refused(members, problem) -> None:
     found = policy_checks.faults("p", policy_with("true", tenant={"budget": {"tokens": 5000}, **members}))
     assert [problem in str(fault) for fault in found] == ([True] if problem else [])
+
+
+@pytest.mark.parametrize(
+    ("budget", "pool", "note"),
+    [
+        ("{tokens: 9}", "", "line 6, field spec.tenants[0].budget: the budget of tenant sales is only reported"),
+        ("{tokens: 9, over: warn}", "", ""),
+        ("{tokens: 9, over: refuse}", "", ""),
+        ("{tokens: 9, over: refuse}", ", partner: {pool: ml/b}", "spec.pools[0].partner: this field has no effect"),
+    ],
+)
+def test_a_setting_that_does_less_than_it_seems_is_noted_and_passes(tmp_path, capsys, budget, pool, note) -> None:
+    head = HEAD.replace("{name: sales,", f"{{name: sales, budget: {budget},")
+    (tmp_path / "policy.yaml").write_text(f'{head}    when: "true"\n  pools: [{{name: ml/a{pool}}}]\n')
+    assert cli.main(["policy", "check", str(tmp_path / "policy.yaml")]) == 0
+    notes = [line for line in capsys.readouterr().out.splitlines() if line.startswith("note: ")]
+    assert [note in line for line in notes] == [True] * bool(note)

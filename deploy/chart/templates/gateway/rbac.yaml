@@ -15,7 +15,7 @@ metadata:
   name: muster-gateway
 rules:
   - apiGroups: [""]
-    resources: [pods, nodes]
+    resources: [pods]
     verbs: [get, list, watch]
   - apiGroups: [inference.networking.k8s.io, inference.networking.x-k8s.io]
     resources: [inferencepools]

@@ -9,7 +9,7 @@ spec:
       - {name: on-call, sha256: "2222222222222222222222222222222222222222222222222222222222222222"}
   tenants:
     - {name: research, principals: ["api-key:planner"], budget: {gpuHours: 500, over: refuse}}
-    - {name: support, principals: ["api-key:on-call"], budget: {gpuHours: 100}}
+    - {name: support, principals: ["api-key:on-call"], budget: {gpuHours: 100, over: warn}}
   pools:
     - {name: ml/chat, models: [llama], callers: [research, support]}
   rules:
