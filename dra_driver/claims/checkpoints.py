@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import hashlib
 import os
-import secrets
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -26,8 +25,6 @@ from scheduler.common import files
 VERSION = 1
 MAX_BYTES = 16 * 1024 * 1024  # a node holds a few hundred claims of a few kilobytes
 ABANDONED_S = 60.0
-
-_INSTANCE = secrets.token_hex(4)  # two instances in two pods may have one process id
 
 Change = Callable[[prepared_claims.Checkpoint], prepared_claims.Checkpoint]
 _Signature = tuple[int, int, int]
@@ -85,22 +82,10 @@ def boot_id(root: Path) -> str:
 
 
 def replace_file(path: Path, data: bytes, point: str, *, durable: bool = True, mode: int = 0o600) -> None:
-    """Write a file so that a reader, or the next boot, finds the old contents or the new ones.
-
-    The temporary name begins with a dot and ends in ``.tmp``: readers of CDI folders pass it over.
-    """
-    temporary = path.with_name(f".{path.name}.{_INSTANCE}.tmp")
-    try:
-        files.write(temporary, data, mode=mode, durable=durable)
+    """Replace a file atomically, with a fault point just before the new contents take effect."""
+    with files.replacing(path, mode=mode, durable=durable) as temporary:
+        files.write(temporary, data)
         faultpoint.reach(f"{point}-temporary-written")
-        os.replace(temporary, path)
-    except OSError as error:
-        with contextlib.suppress(OSError):
-            temporary.unlink(missing_ok=True)
-        error.filename = error.filename or str(path)  # the error of a full disk has no name
-        raise
-    if durable:
-        files.sync_folder(path.parent)
 
 
 def remove_abandoned(folder: Path, pattern: str) -> None:

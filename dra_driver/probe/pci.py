@@ -12,6 +12,7 @@ import yaml
 
 from dra_driver.device_sharing import mig_instances
 from dra_driver.probe import discovery, offers, probes, roots, sysfs
+from scheduler.common import saved_files
 from scheduler.core.model import devices
 
 MAPPING = Path(__file__).with_name("pci.yaml")
@@ -45,7 +46,7 @@ def mapping(path: Path = MAPPING) -> Mapped:
         Names file, entry and field.
     """
     try:
-        document = yaml.safe_load(path.read_bytes()[: roots.MAX_BYTES]) or {}
+        document = yaml.safe_load(saved_files.decode(path.read_bytes()[: roots.MAX_BYTES], str(path))) or {}
         return _MAPPING.validate_python(document)
     except OSError as error:
         raise ValueError(f"{path}: {error.strerror}") from error

@@ -27,15 +27,15 @@ def compress(folder: Path, start: int = 0) -> int:
     log = logs.Log.read(logs.Folder(folder))
     start = max(start, log.first // trees.TILE)
     end = min(start + SCAN, log.checkpoint.size // trees.TILE)
-    replacement = files.Replacement()
+    compressed: dict[Path, bytes] = {}
     replaced: list[Path] = []
     while start < end and len(replaced) < BATCH:
         plain = folder / tiles.path("entries", start)
         if plain.exists():
-            replacement.write(folder / tiles.compressed_path(start), gzip.compress(plain.read_bytes(), 5, mtime=0))
+            compressed[folder / tiles.compressed_path(start)] = gzip.compress(plain.read_bytes(), 5, mtime=0)
             replaced.append(plain)
         start += 1
-    replacement.finish()
+    files.replace_all(compressed)
     for plain in replaced:
         plain.unlink()
     return start

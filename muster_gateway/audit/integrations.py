@@ -245,14 +245,14 @@ class Integrator:
     def _commit(self, state: _State, entries: list[bytes], positions: dict[str, int]) -> _State:
         """Write the tree that has these entries too, and make it the log."""
         tree, unfinished = state.tree.copy(), list(state.unfinished)
-        replacement = files.Replacement()
+        contents: dict[Path, bytes] = {}
 
         def write(path: str, data: bytes) -> None:
             place = self.folder / path
             if place.parent not in self._folders:
                 files.make_folder(place.parent)
                 self._folders.add(place.parent)
-            replacement.write(place, data)
+            contents[place] = data
 
         for record in entries:
             entry = record
@@ -275,7 +275,7 @@ class Integrator:
         if unfinished and entries:
             path = tiles.path("entries", tree.size // trees.TILE, len(unfinished))
             write(path, tiles.encode_entries(unfinished))
-        replacement.finish()
+        files.replace_all(contents)
         checkpoint = checkpoints.Checkpoint(checkpoints.read(state.note).origin, tree.size, tree.root())
         fresh = _State(checkpoints.sign(checkpoint, self._key), tree, positions, unfinished)
         self._write_state(fresh)

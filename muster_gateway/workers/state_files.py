@@ -31,9 +31,7 @@ def publish(folder: Path, topic: str, value: Any, now: float) -> None:
 
 def replace(path: Path, value: Any) -> None:
     """Write a file of the run folder so that readers see all of it or none; nothing there has to outlast a power cut."""
-    fresh = path.with_name(f".{path.name}.{os.getpid()}")  # several workers may write one ticket
-    files.write(fresh, orjson.dumps(value))
-    fresh.replace(path)
+    files.replace(path, orjson.dumps(value), durable=False)
 
 
 def read(folder: Path, topic: Topic) -> Any:

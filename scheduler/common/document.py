@@ -12,7 +12,7 @@ import pydantic
 import yaml
 from pydantic import alias_generators
 
-from scheduler.common import bad_input
+from scheduler.common import bad_input, saved_files
 
 MAX_BYTES = 64 << 20
 MAX_VALUES = 1_000_000
@@ -108,12 +108,7 @@ def read_text(path: Path, error: type[bad_input.BadInput]) -> str:
         data = path.read_bytes()
     except OSError as failure:
         raise error(f"cannot be read ({failure.strerror or failure})", file=file) from failure
-    try:
-        return data.decode("utf-8-sig")
-    except UnicodeDecodeError as failure:
-        line = data.count(b"\n", 0, failure.start) + 1
-        remedy = "save the file as UTF-8"
-        raise error("bytes that are not UTF-8", file=file, line=line, remedy=remedy) from failure
+    return saved_files.decode(data, file, error)
 
 
 def read_objects(path: Path, error: type[bad_input.BadInput]) -> list[Document]:

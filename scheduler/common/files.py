@@ -5,8 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
-from collections.abc import Iterator
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 
@@ -21,43 +20,55 @@ def make_folder(folder: Path) -> None:
     sync_folder(folder.parent)
 
 
-def replace(path: Path, data: bytes) -> None:
-    """Replace a file atomically and durably. Its directory must exist."""
-    replacement = Replacement()
-    replacement.write(path, data)
-    replacement.finish()
+@contextlib.contextmanager
+def replacing(path: Path, *, mode: int = 0o600, durable: bool = True) -> Iterator[Path]:
+    """Yield a new, empty file beside `path`. It replaces `path` atomically, unless the block raises.
+
+    Its name begins with a dot and ends in ``.tmp``, so readers of CDI folders ignore it. The umask applies to `mode`.
+    If `durable`, the new contents also survive a power cut.
+    """
+    temporary = path.with_name(f".{path.name}.{os.urandom(4).hex()}.tmp")
+    temporary.touch(mode, exist_ok=False)
+    try:
+        yield temporary
+        if durable:
+            _sync(temporary, os.O_RDONLY)
+        os.replace(temporary, path)
+    except BaseException as error:
+        with contextlib.suppress(OSError):
+            temporary.unlink()
+        if isinstance(error, OSError) and error.errno:
+            error.filename = error.filename or str(path)  # The error of a full disk has no name.
+        raise
+    if durable:
+        sync_folder(path.parent)
 
 
-@dataclass(slots=True)
-class Replacement:
-    """Durably replaces a batch of files, each atomically. They share a disk flush, so 100 cost little more than one."""
-
-    _written: dict[Path, Path] = field(default_factory=dict)  # final path to temporary path
-
-    def write(self, path: Path, data: bytes) -> None:
-        """Write `data` to a temporary file, which `finish` renames to `path`."""
-        fresh = self._written[path] = path.with_name(f".{path.name}.new")
-        write(fresh, data)
-
-    def finish(self) -> None:
-        """Fsync the temporary files, rename them into place, and fsync their directories."""
-        for fresh in self._written.values() if len(self._written) > 1 else ():
-            _begin_writeback(fresh)
-        for fresh in self._written.values():
-            _sync(fresh, os.O_RDONLY)
-        for path, fresh in self._written.items():
-            fresh.replace(path)
-        for folder in {path.parent for path in self._written}:
-            sync_folder(folder)
+def replace(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = True) -> None:
+    """Replace a file with `data`, as `replacing` does. Its directory must exist."""
+    with replacing(path, mode=mode, durable=durable) as temporary:
+        write(temporary, data)
 
 
-def write(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = False) -> None:
-    """Write a file non-atomically, with fsync if `durable`. Meant for temporary files that are renamed later."""
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
+def replace_all(contents: Mapping[Path, bytes]) -> None:
+    """Durably replace several files, each atomically. They share a disk flush, so 100 cost little more than one."""
+    with contextlib.ExitStack() as stack:
+        temporaries = [stack.enter_context(replacing(path, durable=False)) for path in contents]
+        for temporary, data in zip(temporaries, contents.values(), strict=True):
+            write(temporary, data)
+        for temporary in temporaries if len(temporaries) > 1 else ():
+            _begin_writeback(temporary)
+        for temporary in temporaries:
+            _sync(temporary, os.O_RDONLY)
+    for folder in {path.parent for path in contents}:
+        sync_folder(folder)
+
+
+def write(temporary: Path, data: bytes) -> None:
+    """Fill the file that `replacing` has yielded."""
+    descriptor = os.open(temporary, os.O_WRONLY | os.O_CLOEXEC)
     try:
         write_all(descriptor, data)
-        if durable:
-            os.fsync(descriptor)
     finally:
         os.close(descriptor)
 

@@ -9,7 +9,7 @@ from typing import Any, Literal, TypeVar, get_args, get_origin
 import click
 import pydantic
 
-from scheduler.common import duration_flags, lazy_imports
+from scheduler.common import bad_input, duration_flags, lazy_imports, saved_files
 
 with lazy_imports.deferred():
     import yaml
@@ -83,12 +83,13 @@ def _take_defaults(
     if path.stat().st_size > MAX_FILE:
         raise click.BadParameter(f"{path}: more than {MAX_FILE} bytes")
     try:
-        values = yaml.safe_load(path.read_text()) or {}
-    except (yaml.YAMLError, UnicodeDecodeError) as error:
+        values = yaml.safe_load(saved_files.decode(path.read_bytes(), "")) or {}
+    except (yaml.YAMLError, bad_input.BadInput) as error:
         raise click.BadParameter(f"{path}: {error}") from error
     if not isinstance(values, dict):
         raise click.BadParameter(f"{path}: must be a mapping of settings to values")
-    unknown = sorted(str(name) for name in values if name not in model.model_fields)
+    values = {str(name).replace("-", "_"): value for name, value in values.items()}  # as the flags are spelled
+    unknown = sorted(name for name in values if name not in model.model_fields)
     if unknown:
         raise click.BadParameter(f"{path}: unknown settings {', '.join(unknown)}")
     beside = {name: path.parent / str(values[name]) for name in files if values.get(name)}

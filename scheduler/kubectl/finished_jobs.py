@@ -5,7 +5,7 @@ import io
 import json
 from collections.abc import Mapping
 
-from scheduler.common import bad_input, scheduler_client, short_times
+from scheduler.common import bad_input, saved_files, scheduler_client, short_times
 from scheduler.common.apiserver import timestamps
 from scheduler.core.model import reasons
 from scheduler.kubectl import record_files, tables
@@ -32,7 +32,7 @@ def listed(
 
     Raises `BadInput` if the record is corrupt.
     """
-    text = files[record_files.TRACE].decode("utf-8-sig", errors="replace")
+    text = saved_files.decode(files[record_files.TRACE], record_files.TRACE)
     csv.field_size_limit(max(csv.field_size_limit(), len(text)))  # the pods of a large gang are one cell
     rows = csv.DictReader(io.StringIO(text, newline=None))
     remedy = "use the files as --save has written them"

@@ -1,10 +1,10 @@
 """Reads a fleet with a real cluster's nodes, labels and devices from ``kubectl get nodes,resourceslices``."""
 
-import json
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
+from scheduler.common import saved_files
 from scheduler.core.model import fabrics, levels, nodes, plugin_resources, quantities, reasons
 from scheduler.core.model.resource_slices import fields
 from simulator.fleet import device_sources, fleet_documents
@@ -134,10 +134,7 @@ def _is_closed(item: Item) -> bool:
 
 def _items(file: str, data: bytes) -> list[Item]:
     """Return the objects of lists, or objects that stand alone."""
-    try:
-        text = data.decode(json.detect_encoding(data))
-    except UnicodeDecodeError as error:
-        raise fleet_documents.FleetError("bytes that are not UTF-8", file=file, remedy="save it as UTF-8") from error
+    text = saved_files.decode(data, file, fleet_documents.FleetError)
     objects: list[Item] = []
     for top in content.documents(file, text, fleet_documents.FleetError):
         # `nodes` is the list of kube-scheduler-simulator

@@ -1,9 +1,8 @@
 """Loads the fleet that ``--fleet`` names: a preset, a Fleet document, a list of machines, or a dump of a cluster."""
 
-import json
 from pathlib import Path
 
-from scheduler.common import document
+from scheduler.common import document, saved_files
 from scheduler.core.model import fabrics
 from scheduler.programs.observer import records
 from simulator.fleet import build, dump, fleet_documents, inventories, openb, presets, recorded, slurm_nodes
@@ -43,7 +42,8 @@ def read(name: str, *, rack_nodes: int = 0, level_labels: tuple[str, ...] = dump
     except jobs.TraceError as error:
         remedy = error.remedy or (f"presets are {', '.join(presets.PRESETS)}" if not path.exists() else "")
         raise fleet_documents.FleetError(error.problem, file=name, remedy=remedy) from error
-    head = data[: content.HEAD_BYTES].decode(json.detect_encoding(data), "replace")
+    start = data[: content.HEAD_BYTES]
+    head = start.decode(saved_files.encoding_of(start), "replace")  # A workbook is not text.
     is_slurm = slurm_nodes.is_list(head)
     if not is_slurm and content.is_document(head):
         if content.is_dump(head):

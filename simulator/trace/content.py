@@ -3,7 +3,6 @@
 A document's format is the one whose parser accepts it. Its first character does not decide that.
 """
 
-import contextlib
 import gzip
 import hashlib
 import io
@@ -16,7 +15,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from scheduler.common import bad_input, document
+from scheduler.common import bad_input, document, saved_files
 from simulator.trace import jobs
 
 MAX_BYTES = 2 << 30
@@ -25,17 +24,7 @@ MAX_BYTES = 2 << 30
 HEAD_BYTES = 1 << 20
 """What decides whether a large file is worth reading."""
 
-GZIP_MAGIC = b"\x1f\x8b"
-
-MARKS = ((b"\xff\xfe\0\0", "utf-32"), (b"\0\0\xfe\xff", "utf-32"), (b"\xff\xfe", "utf-16"), (b"\xfe\xff", "utf-16"))
-"""Byte order marks, the longer first; that of UTF-8 is no part of it, since its text may have none."""
-
-WESTERN = "cp1252"
 WESTERN_NOTE = "the file is not UTF-8; it was read as Windows-1252, as Excel saves it in Western Europe"
-
-FOREIGN = re.compile(rb"[\x80-\xff]{3}|[^A-Za-z\x80-\xff][\x80-\xff]{2}|(?<![A-Za-z])[\x80-\xff](?![A-Za-z])")
-"""Bytes that are no accented letters among plain ones, and so belong to another encoding. Detectors of encodings take
-short tables for Chinese or Czech, and a wrong name of a tenant would pass unseen."""
 
 FENCE = "```"
 FENCES = re.compile(r"^```\w*[ \t]*$", re.M)
@@ -72,28 +61,30 @@ def read(path: Path, check: Callable[[bytes], object] | None = None, most: int =
         if size > most:
             remedy = "split it, or convert it to Parquet"
             raise jobs.TraceError(f"{size} bytes, at most {most} are read", file=file, remedy=remedy)
-        if check:
-            _check_head(path, check)
-        data = path.read_bytes()
+        with path.open("rb") as stream:
+            contents = saved_files.decompressed(stream)
+            if check and len(start := contents.peek()[:HEAD_BYTES]) == HEAD_BYTES:
+                check(_whole_lines(start))
+            whole = io.BytesIO()
+            while whole.tell() <= MAX_BYTES and (part := contents.read(HEAD_BYTES)):
+                whole.write(part)
+    except (gzip.BadGzipFile, EOFError, zlib.error) as error:
+        problem = f"truncated or damaged gzip ({error})"
+        raise jobs.TraceError(problem, file=file, remedy="copy the file again") from error
     except OSError as error:
         raise jobs.TraceError(f"cannot be read ({error.strerror or error})", file=file) from error
-    if data.startswith(GZIP_MAGIC):
-        data = _inflated(file, data)
+    if len(data := whole.getvalue()) > MAX_BYTES:  # A small compressed file can hold a very large one.
+        raise jobs.TraceError(f"more than {MAX_BYTES} bytes when inflated", file=file)
     if not data.strip():
         raise jobs.TraceError("the file is empty", file=file)
     return data
 
 
-def _check_head(path: Path, check: Callable[[bytes], object]) -> None:
-    """Let `check` see the beginning of a large file."""
-    with path.open("rb") as stream:
-        head = stream.read(HEAD_BYTES)
-    if head.startswith(GZIP_MAGIC):
-        with contextlib.suppress(zlib.error):  # the whole file will say what is wrong
-            head = zlib.decompressobj(wbits=31).decompress(head, HEAD_BYTES)
-    if len(head) == HEAD_BYTES:
-        lines = head[: head.rfind(b"\n") + 1]
-        check(lines if lines.strip() else head)
+def _whole_lines(start: bytes) -> bytes:
+    """Return the beginning of a file without its last line, which may be incomplete."""
+    newline = "\n".encode(encoding := saved_files.encoding_of(start)).removeprefix("".encode(encoding))
+    lines = start[: start.rfind(newline) + len(newline)]
+    return lines if lines.strip() else start
 
 
 def sha256(data: bytes) -> str:
@@ -103,7 +94,10 @@ def sha256(data: bytes) -> str:
 
 def text(file: str, data: bytes) -> str:
     """Decode a text; line ends become newlines, and accents one character with their letter."""
-    words = _decoded(file, data)
+    words = saved_files.decode(data, file, jobs.TraceError)
+    if "\0" in words:
+        line = words.count("\n", 0, words.index("\0")) + 1
+        raise jobs.TraceError("a NUL byte: this is no text", file=file, line=line, remedy="save the file as UTF-8")
     if "\r" in words:
         words = words.replace("\r\n", "\n").replace("\r", "\n")
     if words.lstrip().startswith(FENCE):
@@ -113,60 +107,7 @@ def text(file: str, data: bytes) -> str:
 
 def head(file: str, data: bytes) -> str:
     """Decode the whole lines at the beginning of a text."""
-    part = data[:HEAD_BYTES]
-    if len(data) > HEAD_BYTES and b"\0" not in part[:4] and not part.startswith((b"\xff\xfe", b"\xfe\xff")):
-        part = part[: part.rfind(b"\n") + 1] or part
-    return text(file, part)
-
-
-def is_western(data: bytes) -> bool:
-    """Return whether a text without mark is no UTF-8, but has accented letters where Windows-1252 has them."""
-    if data.isascii() or b"\0" in data[:HEAD_BYTES] or FOREIGN.search(data):
-        return False
-    try:
-        data.decode("utf-8")
-    except UnicodeDecodeError:
-        return True
-    return False
-
-
-def _decoded(file: str, data: bytes) -> str:
-    remedy = "save the file as UTF-8"
-    encoding = next((encoding for mark, encoding in MARKS if data.startswith(mark)), "")
-    if not encoding and b"\0" in data:
-        encoding = _unmarked_utf16(data[:HEAD_BYTES])
-        if not encoding:
-            line = data.count(b"\n", 0, data.index(b"\0")) + 1
-            raise jobs.TraceError("a NUL byte: this is no text", file=file, line=line, remedy=remedy)
-    try:
-        return data.decode(encoding or "utf-8-sig")
-    except UnicodeDecodeError as error:
-        if not encoding and is_western(data):
-            return data.decode(WESTERN, errors="replace")
-        line = data.count(b"\n", 0, error.start) + 1
-        problem = f"bytes that are not {(encoding or 'utf-8').upper()}"
-        raise jobs.TraceError(problem, file=file, line=line, remedy=remedy) from error
-
-
-def _unmarked_utf16(head: bytes) -> str:
-    """Return the byte order of text in which every other byte is 0, "" if it is no such text."""
-    for first, encoding in ((1, "utf-16-le"), (0, "utf-16-be")):
-        if head[first::2].count(0) > 0.4 * len(head) and not head[1 - first :: 2].count(0):
-            return encoding
-    return ""
-
-
-def _inflated(file: str, data: bytes) -> bytes:
-    """Return the content of a gzip file, of bounded size: a small file can hold a very large one."""
-    try:
-        inflated = gzip.GzipFile(fileobj=io.BytesIO(data)).read(MAX_BYTES + 1)
-    except (OSError, EOFError, zlib.error) as error:
-        raise jobs.TraceError(
-            f"truncated or damaged gzip ({error})", file=file, remedy="copy the file again"
-        ) from error
-    if len(inflated) > MAX_BYTES:
-        raise jobs.TraceError(f"more than {MAX_BYTES} bytes when inflated", file=file)
-    return inflated
+    return text(file, _whole_lines(data[:HEAD_BYTES]) if len(data) > HEAD_BYTES else data)
 
 
 def is_document(head: str) -> bool:

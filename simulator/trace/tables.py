@@ -18,6 +18,7 @@ import polars as pl
 import python_calamine
 from numpy.typing import ArrayLike, NDArray
 
+from scheduler.common import saved_files
 from simulator.trace import bad_rows, caveats, cell_values, content, jobs, layouts, spreadsheets
 
 MAX_ROWS = 20_000_000
@@ -340,7 +341,7 @@ def _csv(file: str, data: bytes, skipped: bad_rows.Skipped | None = None) -> Tab
     if "'" in body:
         frame = spreadsheets.unescaped(frame)
     may_have_commas = quoted or layout.separator != ","
-    notes = [content.WESTERN_NOTE] if content.is_western(data) else []
+    notes = [content.WESTERN_NOTE] if saved_files.encoding_of(data) == saved_files.WESTERN else []
     table = Table(file, content.sha256(data), _tidy(frame, file), layout.line + 1, lines, notes=notes)
     return _finished(table if skipped is None else replace(table, skipped=skipped), may_have_commas)
 

@@ -56,6 +56,11 @@ def test_an_option_wins_over_a_variable_and_a_variable_over_the_file(tmp_path):
     assert (settings.port, settings.host, settings.namespace) == (1, "option", "variable")
 
 
+def test_a_file_may_be_in_utf_16_and_spell_settings_as_the_flags_do(tmp_path):
+    result = echo(tmp_path, "dead-node-after: 30s\r\n".encode("utf-16"))
+    assert config.Config.model_validate_json(result.output).dead_node_after == "30s"
+
+
 @pytest.mark.parametrize(
     ("text", "message"),
     [
@@ -64,7 +69,7 @@ def test_an_option_wins_over_a_variable_and_a_variable_over_the_file(tmp_path):
         ("- port", "must be a mapping"),
         ("port", "must be a mapping"),
         ("port: [", "settings.yaml"),
-        (b"\xff\xfe", "settings.yaml"),
+        (b"\xff\x00\xfe", "settings.yaml"),
         ("#" * (options.MAX_FILE + 1), "more than 1048576 bytes"),
         ("port: 70000", "--port: Input should be less than or equal to 65535"),
         ("host: h", None),

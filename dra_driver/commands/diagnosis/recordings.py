@@ -21,6 +21,7 @@ from dra_driver.commands import device_matrices
 from dra_driver.commands.diagnosis import host_copies, nvml_tapes
 from dra_driver.health import model
 from dra_driver.probe import nvml, probes, roots
+from scheduler.common import saved_files
 
 NODE = "node"
 _NAME_WITH_ADDRESS = re.compile(rb"\b(enx|wlx|wwx|ibx|opx|rocex|iwx)[0-9a-f]{12,16}")
@@ -126,5 +127,5 @@ def write(recording: Recording, path: Path) -> None:
 
 def read(path: Path) -> Recording:
     """Read what `write` wrote; raises `OSError` or `msgspec.DecodeError`."""
-    text = path.read_bytes()
-    return msgspec.json.decode(gzip.decompress(text) if path.suffix == ".gz" else text, type=Recording)
+    with path.open("rb") as file:
+        return msgspec.json.decode(saved_files.decompressed(file).read(), type=Recording)

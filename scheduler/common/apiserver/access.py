@@ -24,6 +24,7 @@ from urllib.parse import quote
 import aiohttp
 import yaml
 
+from scheduler.common import bad_input, saved_files
 from scheduler.common.apiserver import credentials, proxies
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -380,9 +381,9 @@ def _text(path: Path, what: str) -> str:
     """Return the contents of a small file."""
     try:
         with path.open("rb") as file:
-            text = file.read(MAX_FILE + 1).decode()
-    except (OSError, UnicodeDecodeError) as error:
+            data = file.read(MAX_FILE + 1)
+        if len(data) > MAX_FILE:
+            raise KubeconfigError(f"{what}: {path} has more than {MAX_FILE} bytes")
+        return saved_files.decode(data, "")
+    except (OSError, bad_input.BadInput) as error:
         raise KubeconfigError(f"{what}: {path} cannot be read: {error}") from error
-    if len(text) > MAX_FILE:
-        raise KubeconfigError(f"{what}: {path} has more than {MAX_FILE} bytes")
-    return text

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from scheduler.common import document
+from scheduler.common import document, saved_files
 from scheduler.core.forecast import policy_trials
 from scheduler.core.gang import decision_machine
 from scheduler.endpoints.explain import answer_types, explain_gangs
@@ -19,7 +19,7 @@ LISTED = 200
 
 def read(body: bytes) -> list[document.Document]:
     """Parse a request body into YAML documents. Raises `PolicyError` if it is malformed."""
-    return document.parse_objects(FILE, body.decode("utf-8-sig", errors="replace"), policies.PolicyError)
+    return document.parse_objects(FILE, saved_files.decode(body, FILE, policies.PolicyError), policies.PolicyError)
 
 
 def proposal(sources: list[document.Document], machine: decision_machine.MachineView) -> proposals.Proposal:

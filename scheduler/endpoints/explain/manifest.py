@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import yaml
 
-from scheduler.common import bad_input, document
+from scheduler.common import bad_input, document, saved_files
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.controller.lifecycle.views import gang_views
@@ -315,7 +315,7 @@ def _whole(where: str, workload: observed_gangs.ObservedGang) -> observed_gangs.
 
 
 def _documents(body: bytes) -> Iterator[Any]:
-    loader, text = getattr(yaml, "CSafeLoader", yaml.SafeLoader), body.decode()
+    loader, text = getattr(yaml, "CSafeLoader", yaml.SafeLoader), saved_files.decode(body, "the manifest")
     if document.too_deep(text, loader, MAX_DEPTH):
         raise _bad(f"is nested more than {MAX_DEPTH} levels deep", remedy="reduce the nesting")
     for top in yaml.load_all(text, loader):

@@ -1,17 +1,15 @@
 """Reads a cluster from the output of ``kubectl get``: files, folders, or standard input."""
 
-import codecs
 import contextlib
-import gzip
 import io
 import sys
 import zlib
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any, BinaryIO, cast
+from typing import Any
 
-from scheduler.common import bad_input
+from scheduler.common import bad_input, saved_files
 from scheduler.core.model import reasons
 from scheduler.kubectl.assess import dump_parsers, inputs, permissions
 
@@ -21,8 +19,6 @@ SUFFIXES = (".json", ".jsonl", ".yaml", ".yml")
 COMMAND = "kubectl get nodes,pods,jobs -A -o json"
 COMPLETE = "make the dump with the command in docs/reference/assess.md, or with kubectl muster assess --write-dump FILE"
 """The remedy for a dump that lacks a kind."""
-
-GZIP = b"\x1f\x8b"
 
 
 def read(paths: Sequence[Path], into: inputs.Input) -> None:
@@ -104,22 +100,15 @@ def _called(path: Path) -> str:
 
 @contextlib.contextmanager
 def _opened(path: Path) -> Iterator[io.TextIOWrapper]:
-    """Open a file as text: compressed or not, in UTF-8, or in UTF-16 as PowerShell redirects it."""
+    """Open a file as text: its beginning decides the encoding, because a dump can take gigabytes."""
     try:
         with contextlib.ExitStack() as stack:
-            raw = cast(
-                io.BufferedReader, sys.stdin.buffer if str(path) == "-" else stack.enter_context(path.open("rb"))
-            )
-            if raw.peek(2).startswith(GZIP):
-                raw = cast(io.BufferedReader, stack.enter_context(gzip.open(raw)))
-            wide = raw.peek(2).startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-            marked = "utf-8-sig" if raw.peek(1).startswith(codecs.BOM_UTF8[:1]) else "utf-8"  # the former is slower
-            text = io.TextIOWrapper(cast(BinaryIO, raw), "utf-16" if wide else marked, newline="")
-            stack.callback(text.detach)
-            yield text
+            stream = sys.stdin.buffer if str(path) == "-" else stack.enter_context(path.open("rb"))
+            raw = saved_files.decompressed(stream)
+            yield io.TextIOWrapper(raw, saved_files.encoding_of(raw.peek()), newline="")
     except UnicodeError as error:
         raise bad_input.BadInput(
-            "is not text in UTF-8 or UTF-16", file=_called(path), remedy=f"save {COMMAND}"
+            "is not text in UTF-8, UTF-16 or Windows-1252", file=_called(path), remedy=f"save {COMMAND}"
         ) from error
     except (OSError, EOFError, zlib.error) as error:
         raise bad_input.BadInput(f"can't be read: {error}", file=_called(path)) from error

@@ -179,7 +179,7 @@ def test_other_kinds_and_empty_files_are_refused(tmp_path: Path) -> None:
         path.write_text(text)
         with pytest.raises(fleet_documents.FleetError, match=words):
             fleets.read(str(path))
-    path.write_bytes(b"kind: \xff\n")
+    path.write_bytes("kind: Флот\n".encode("cp1251"))
     with pytest.raises(fleet_documents.FleetError, match="UTF-8"):
         fleets.read(str(path))
     with pytest.raises(fleet_documents.FleetError, match=r"cannot be read.*presets are demo"):

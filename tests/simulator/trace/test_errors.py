@@ -99,8 +99,8 @@ def test_bad_rows_are_told_with_line_and_field(tmp_path: Path, content: str, lin
 @pytest.mark.parametrize(
     ("data", "line", "words"),
     [
-        (OURS.encode() + b"a,0,60,1\n\xff\xfe,0,60,1\n", 3, "bytes that are not UTF-8"),
-        ("name,submit_s\nа,б\n".encode("cp1251"), 2, "bytes that are not UTF-8"),
+        (OURS.encode() + b"a,0,60,1\n\x81\x8d,0,60,1\n", 3, "bytes that are not UTF-8"),
+        ((OURS + "наука,0,60,1\n").encode("cp1251"), 2, "bytes that are not UTF-8"),
         (OURS.encode() + b"a,0,6\x000,1\n", 2, "a NUL byte"),
     ],
 )

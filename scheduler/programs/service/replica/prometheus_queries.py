@@ -15,6 +15,8 @@ from urllib import parse
 import aiohttp
 import msgspec
 
+from scheduler.common import bad_input, saved_files
+
 TIMEOUT_S = 10.0
 
 KEYS = ("token", "username", "password", "headers", "ca.crt")
@@ -95,11 +97,11 @@ def _read_secret(folder: Path) -> dict[str, str]:
     found = {}
     for key in KEYS:
         try:
-            if text := (folder / key).read_text("utf-8-sig").strip():
+            if text := saved_files.decode((folder / key).read_bytes(), key).strip():
                 found[key] = text
         except FileNotFoundError:
             continue
-        except (OSError, UnicodeError):
+        except (OSError, bad_input.BadInput):
             raise QueryError(f"{key} of {SECRET} cannot be read as UTF-8 text; check {folder / key}") from None
     if not found:
         raise QueryError(f"{SECRET} in {folder} is missing or empty; give it one of the keys {', '.join(KEYS)}")

@@ -68,7 +68,7 @@ async def test_a_password_comes_from_the_url_or_the_secret(tmp_path):
         ("http://{}/?key=hunter2", 500, None, "status 500"),
         ("http://{}", 302, {"token": b"hunter2"}, "status 302"),
         ("http://{}", 200, {"token": b"hunter2\nx"}, "token of"),
-        ("http://{}", 200, {"token": b"hunter2\xff"}, "UTF-8"),
+        ("http://{}", 200, {"token": b"\xff\x00\xfe"}, "UTF-8"),
         ("http://{}", 200, {"headers": b"A: b\nhunter2"}, "line 2"),
         ("https://{}", 200, {"ca.crt": b"hunter2"}, "PEM"),
         ("http://{}", 200, {}, "missing or empty"),

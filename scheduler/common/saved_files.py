@@ -1,0 +1,54 @@
+"""Reads the files that people save: compressed with gzip or not, and in UTF-8, UTF-16, UTF-32 or Windows-1252."""
+
+import gzip
+import io
+import re
+from typing import BinaryIO, cast
+
+from scheduler.common import bad_input, lazy_imports
+
+with lazy_imports.deferred():
+    import chardet
+
+HEAD_BYTES = 1 << 20
+"""How much of a stream `peek` returns."""
+
+WESTERN = "cp1252"
+
+ENCODINGS = ("ascii", "utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", WESTERN)
+"""With more candidates, the detector takes short Western tables for Cyrillic or Chinese ones."""
+
+_OTHER_ALPHABET = re.compile(r"[À-ÖØ-öø-ÿ]{3}")
+"""No Western word has three accented letters in a row. Reading on would give a tenant a wrong name."""
+
+
+def decompressed(stream: BinaryIO) -> io.BufferedReader:
+    """Return the contents of a stream, which may be compressed with gzip.
+
+    Reading damaged data raises `OSError`, `EOFError` or `zlib.error`.
+    """
+    buffered = io.BufferedReader(cast(io.RawIOBase, stream), HEAD_BYTES)
+    if buffered.peek().startswith(b"\x1f\x8b"):
+        return io.BufferedReader(cast(io.RawIOBase, gzip.GzipFile(fileobj=buffered)), HEAD_BYTES)
+    return buffered
+
+
+def encoding_of(data: bytes) -> str:
+    """Return the name of the codec for a text, or for its beginning."""
+    found = chardet.detect(data, max_bytes=max(1, len(data)), include_encodings=ENCODINGS, compat_names=False)
+    return "utf-8" if found["encoding"] in (None, "ascii") else str(found["encoding"])
+
+
+def decode(data: bytes, file: str, error: type[bad_input.BadInput] = bad_input.BadInput) -> str:
+    """Return the text of a file's contents, or raise `error` with the first line that is not text."""
+    encoding = encoding_of(data)
+    try:
+        text = data.decode(encoding)
+    except UnicodeDecodeError as failure:
+        line = data.count(b"\n", 0, failure.start) + 1
+    else:
+        if not (found := encoding == WESTERN and _OTHER_ALPHABET.search(text)):
+            return text
+        line = text.count("\n", 0, found.start()) + 1
+    problem = "bytes that are not UTF-8, UTF-16 or Windows-1252"
+    raise error(problem, file=file, line=line, remedy="save the file as UTF-8")
