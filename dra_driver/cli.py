@@ -213,7 +213,8 @@ def doctor_command(as_json: bool, verify: bool, change_gpu: str, **values: Any) 
     default=Path("muster-recording.json.gz"),
     show_default=True,
     help="File for the recording, as JSON. It is compressed if the name ends in .gz. With -, the recording goes to "
-    "standard output and the report to standard error. If the default file can't be written, a temporary directory is used.",
+    "standard output and the report to standard error. If the default file can't be written, or holds something else, a "
+    "temporary directory is used.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the verdict and the findings as JSON.")
 @click.option(

@@ -5,10 +5,12 @@ from __future__ import annotations
 import json
 import sys
 import tempfile
+import zlib
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 import click
+import msgspec
 
 from dra_driver import config
 from dra_driver.commands import doctor
@@ -86,15 +88,28 @@ def _write(recording: recordings.Recording, output: Path, may_move: bool) -> Pat
     if output == STDOUT:
         click.echo(recordings.encode(recording), nl=False)
         return output
-    try:
-        recordings.write(recording, output)
-    except OSError:
-        if not may_move:
-            raise
-        # In a new folder, because another user could have put a link at a fixed name in /tmp.
-        output = Path(tempfile.mkdtemp(prefix="muster-")) / output.name
-        recordings.write(recording, output)
+    if not may_move or _is_free(output):
+        try:
+            recordings.write(recording, output)
+            return output
+        except OSError:
+            if not may_move:
+                raise
+    # In a new folder, because another user could have put a link at a fixed name in /tmp.
+    output = Path(tempfile.mkdtemp(prefix="muster-")) / output.name
+    recordings.write(recording, output)
     return output
+
+
+def _is_free(path: Path) -> bool:
+    """Return whether a name that the user did not choose is unused, or holds an earlier recording."""
+    if path.is_symlink():
+        return False
+    try:
+        recordings.read(path)
+    except (OSError, EOFError, zlib.error, msgspec.MsgspecError) as error:
+        return isinstance(error, FileNotFoundError)
+    return True
 
 
 def _problem(findings: Sequence[Finding]) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import glob
 import itertools
 import math
 import re
@@ -15,7 +16,7 @@ from typing import Any, BinaryIO
 
 import click
 
-from scheduler.common import bad_input, lazy_imports
+from scheduler.common import bad_input, lazy_imports, outputs
 
 with lazy_imports.deferred():
     import orjson
@@ -115,6 +116,10 @@ def verify(places: Sequence[str], key: Path | None, since: Path | None, quick: b
     Without --key, the key that is stored beside each log is used. That proves less, because anyone who can write the log
     could have replaced both. Keep the file from --save in a separate place.
     """
+    if save and save.exists():  # It may be the file of --since, which then moves on.
+        outputs.check_not_input(
+            save, [key, *(path for place in places for path in Path(place).rglob(glob.escape(save.name)))]
+        )
     opened = _open(places)
     signed = "signed, and has only grown" if since else "signed"
     good = signed if quick else "verified"

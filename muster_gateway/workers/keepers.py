@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import functools
 import os
-import shutil
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -72,7 +71,9 @@ class Keeper:
         self.run_folder = Path(self.config.run_folder)
         metrics = self.run_folder / "metrics"
         self.run_folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        shutil.rmtree(metrics, ignore_errors=True)  # counters of processes that are gone
+        for kind in ("counter", "gauge_*", "histogram", "summary"):
+            for path in metrics.glob(f"{kind}_[0-9]*.db"):  # prometheus_client's files of processes that are gone
+                path.unlink(missing_ok=True)
         for folder in (metrics, self.run_folder / tickets.FOLDER):
             folder.mkdir(mode=0o700, exist_ok=True)
         self.supervisor = supervisors.Supervisor(self.config, metrics)

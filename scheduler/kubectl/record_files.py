@@ -1,6 +1,7 @@
 """Fetches the record of jobs from the observer, saves it, and loads a saved one."""
 
 import io
+import os
 import zipfile
 from collections.abc import Mapping
 from dataclasses import replace
@@ -78,7 +79,7 @@ def load(folder: Path) -> Files:
 
 def check_unused(folder: Path) -> None:
     """Raise a usage error if `folder` already contains a recorded job history, which may be the only copy."""
-    if taken := [name for name in (*FILES, *SETUP_FILES) if (folder / name).exists()]:
+    if taken := [name for name in (*FILES, *SETUP_FILES) if os.path.lexists(folder / name)]:
         raise click.UsageError(f"--save {folder}: {taken[0]} exists there; name a new folder")
 
 

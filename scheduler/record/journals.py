@@ -5,7 +5,7 @@ import functools
 import json
 import re
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO
@@ -28,6 +28,7 @@ KEEP_BYTES = 4 << 30
 """The size limit of all logs and their topology files. Above it, the logs of the oldest terms are deleted."""
 
 _NAME = re.compile(r"decisions-(.+)-(\d{4})\.jsonl")
+_FLEET = re.compile(r"fleet-([0-9a-f]{32})\.json(\.zlib|\.new)?")
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -220,23 +221,35 @@ class Journal:
 
 
 def clean(folder: Path, keep: int, most_bytes: int, term: str) -> None:
-    """Delete the oldest decision logs until at most `keep` others remain and the folder fits `most_bytes`.
+    """Delete the oldest decision logs until at most `keep` others remain and all logs together fit `most_bytes`.
 
-    The log of the current leadership term, `term`, is never deleted.
+    The log of the current leadership term, `term`, is never deleted. The folder may also hold the user's files, which
+    are neither deleted nor counted: a log is Muster's only if it has its list of topologies.
     """
-    old = [other for other in terms(folder) if other != term]
-    _remove_unnamed_fleets(folder)
-    while old and (len(old) > keep or sum(path.stat().st_size for path in folder.iterdir()) > most_bytes):
+    old = [other for other in terms(folder) if other != term and names_path(folder, other).exists()]
+    while True:
+        kept = {*old, term}
+        _remove_unnamed_fleets(folder, kept)
+        logs = [path for path in folder.iterdir() if (match := _NAME.fullmatch(path.name)) and match[1] in kept]
+        own = (*logs, *(names_path(folder, each) for each in kept), *_fleets(folder))
+        size = sum(path.stat().st_size for path in own if path.exists())
+        if not old or (len(old) <= keep and size <= most_bytes):
+            return
         gone = old.pop(0)
         for path in (*parts(folder, gone), names_path(folder, gone)):
             path.unlink(missing_ok=True)
-        _remove_unnamed_fleets(folder)
 
 
-def _remove_unnamed_fleets(folder: Path) -> None:
-    named = {name for path in folder.glob("fleets-*.txt") for name in path.read_text().split()}
-    for path in folder.glob("fleet-*.json*"):
-        if path.name.removeprefix("fleet-").partition(".")[0] not in named:
+def _fleets(folder: Path) -> dict[Path, str]:
+    """Return the topology files in a folder, each with its digest."""
+    return {path: match[1] for path in folder.iterdir() if (match := _FLEET.fullmatch(path.name))}
+
+
+def _remove_unnamed_fleets(folder: Path, kept_terms: Iterable[str]) -> None:
+    lists = (names_path(folder, term) for term in kept_terms)
+    named = {name for path in lists if path.exists() for name in path.read_text().split()}
+    for path, name in _fleets(folder).items():
+        if name not in named:
             path.unlink()
 
 

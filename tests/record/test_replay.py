@@ -155,12 +155,25 @@ def test_fleets_go_with_the_logs_that_name_them(tmp_path: Path) -> None:
     for number in range(3):
         run(tmp_path, 4, 3, f"t{number}")
     before = {path.name for path in tmp_path.glob("fleet-*")}
-    (tmp_path / "fleet-nobody.json").write_text("{}")
+    journals.fleet_path(tmp_path, "0" * 32).write_text("{}")
     journals.clean(tmp_path, 2, journals.KEEP_BYTES, "t2")
     assert {path.name for path in tmp_path.glob("fleet-*")} == before and len(before) == 1
     journals.clean(tmp_path, 2, 0, "t2")
     assert journals.terms(tmp_path) == ["t2"]
     assert replays.replay(tmp_path).difference is None
+
+
+def test_the_files_of_a_user_are_neither_deleted_nor_counted(tmp_path: Path) -> None:
+    mine = ["fleet-prod.json", "fleet-2026.json.gz", "fleets-owned.txt", "decisions-board-2026.jsonl", "model.pt"]
+    for name in mine:
+        (tmp_path / name).write_bytes(b"\xff" * 1_000_000)
+    for number in range(3):
+        run(tmp_path, 4, 3, f"t{number}")
+    journals.clean(tmp_path, 100, 900_000, "t2")
+    assert journals.terms(tmp_path) == ["board", "t0", "t1", "t2"]
+    journals.clean(tmp_path, 0, 0, "t2")
+    assert journals.terms(tmp_path) == ["board", "t2"]
+    assert all((tmp_path / name).stat().st_size == 1_000_000 for name in mine)
 
 
 def test_a_leader_that_is_restarted_again_and_again_keeps_the_log_of_the_work_before(tmp_path: Path) -> None:
@@ -174,9 +187,9 @@ def test_fleets_count_for_the_capacity_that_logs_may_take(tmp_path: Path) -> Non
     """Nodes that come and go make a fleet each time; a volume with a limit would be full, and its pod evicted."""
     for number in range(8):
         run(tmp_path, 4, 3, f"t{number}")
-        (tmp_path / f"fleet-{number}.json").write_bytes(bytes(100_000))
+        journals.fleet_path(tmp_path, f"{number:032}").write_bytes(bytes(100_000))
         named = journals.names_path(tmp_path, f"t{number}")
-        named.write_text(named.read_text() + f"{number}\n")
+        named.write_text(named.read_text() + f"{number:032}\n")
     journals.clean(tmp_path, 100, 350_000, "t7")
     assert sum(path.stat().st_size for path in tmp_path.iterdir()) <= 350_000
     assert journals.terms(tmp_path) == ["t5", "t6", "t7"]

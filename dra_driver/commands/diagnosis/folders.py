@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -41,10 +42,8 @@ def _unwritable(path: Path) -> str:
     """Try to make a file in a folder, or in the nearest one that exists."""
     while not path.exists():
         path = path.parent
-    trial = path / ".muster-trial"
     try:
-        trial.write_bytes(b"")
-        trial.unlink()
+        tempfile.TemporaryFile(dir=path).close()
     except OSError as error:
         return f"{path} cannot be written: {error.strerror}"
     return ""

@@ -36,8 +36,11 @@ class RecordFolder:
         self._written_setup = dict(self.setup)
 
     def _create(self) -> None:
-        if self._trace.exists() and records.widened(self._trace.read_bytes()) != records.HEADER:
-            problem = f"there is a {records.TRACE}, but no {records.STATE}"
+        # A crash in this method leaves an empty trace, and perhaps the fleet. Any other file with these names is the user's.
+        began = self._trace.exists() and records.widened(self._trace.read_bytes()) == records.HEADER
+        names = records.SETUP_FILES if began else (records.TRACE, records.FLEET, *records.SETUP_FILES)
+        if taken := [name for name in names if os.path.lexists(self._folder / name)]:
+            problem = f"there is a {taken[0]}, but no {records.STATE}"
             raise records.RecordError(problem, file=str(self._folder), remedy="name an empty folder")
         files.replace(self._trace, records.HEADER)
         files.replace(self._folder / records.FLEET, records.dump(()))

@@ -71,6 +71,17 @@ def test_verify_proves_a_log_and_what_was_there_before(folder, tmp_path):
     assert "entry 3, decision r9, was changed" in text
 
 
+def test_verify_saves_over_its_earlier_checkpoints_but_not_over_the_log_or_the_key(folder, tmp_path):
+    saved, key = tmp_path / "saved", tmp_path / "key.pem"
+    run("verify", folder, "--save", saved)
+    assert run("verify", folder, "--since", saved, "--save", saved)[0] == 0
+    for taken in (key, folder / "tile/entries/000.p/7"):
+        before = taken.read_bytes()
+        with pytest.raises(ValueError, match="is also an input"):
+            run("verify", folder, "--key", key, "--save", taken)
+        assert taken.read_bytes() == before
+
+
 def test_verify_misses_a_log_that_was_removed(folder, tmp_path):
     saved = tmp_path / "saved"
     run("verify", folder, "--save", saved)

@@ -102,6 +102,14 @@ class Page(html.parser.HTMLParser):
         self.text += data
 
 
+def test_no_output_replaces_the_dump_that_is_read(tmp_path, capsys):
+    saved = dumps.example().save(tmp_path)
+    before = saved.read_bytes()
+    for source, option in ((saved, "--html"), (saved, "--write-dump"), (tmp_path, "--write-dump")):
+        assert cli.main(["assess", "-f", str(source), option, str(saved)]) == 1
+        assert "is also an input" in capsys.readouterr().err and saved.read_bytes() == before
+
+
 def test_the_page_fetches_nothing_and_keeps_text_as_text(tmp_path, capsys):
     dump, odd = dumps.example(), '<img src="x">[bold]'
     dump.pod(odd, 1, nodeSelector={"pool": f"{odd}\x1b[2J"})

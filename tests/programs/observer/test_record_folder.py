@@ -120,3 +120,11 @@ def test_a_damaged_record_is_not_overwritten(tmp_path, name, data, message):
 def test_users_text_is_no_formula_and_no_line():
     job = records.Job("ml/a#1", "ml/a", 1, records.Shape(tenant="=1+1", required_level="a\nb"), end_s=2)
     assert records.rows([job]).count(b"\n") == 1 and b",'=1+1," in records.rows([job])
+
+
+@pytest.mark.parametrize("name", [records.FLEET, *records.SETUP_FILES])
+def test_a_new_record_does_not_replace_a_file_of_the_user(tmp_path, name):
+    (tmp_path / name).write_text("mine")
+    with pytest.raises(records.RecordError, match=f"there is a {name}"):
+        record_folder.RecordFolder(tmp_path, 1 << 20)
+    assert [path.read_text() for path in tmp_path.iterdir()] == ["mine"]

@@ -149,6 +149,18 @@ def test_a_read_only_working_directory_sends_the_recording_to_the_temporary_one(
     assert Path(report["recording"]).is_relative_to(rented.folder) and recordings.read(Path(report["recording"])).mock
 
 
+def test_the_default_file_is_replaced_only_if_it_is_a_recording(rented, monkeypatch):
+    monkeypatch.chdir(rented.folder)
+    monkeypatch.setattr(tempfile, "tempdir", str(rented.folder))
+    default = Path("muster-recording.json.gz")
+    for _ in range(2):
+        assert json.loads(rented.run("verify", "--json").stdout)["recording"].endswith(default.name)
+    assert not any(rented.folder.glob("muster-*/"))
+    default.write_text("mine")
+    assert recordings.read(Path(json.loads(rented.run("verify", "--json").stdout)["recording"])).mock
+    assert default.read_text() == "mine"
+
+
 def move_gpu_driver(root: Path, libraries: str, programs: str) -> None:
     """Move the GPU driver to where a hosted notebook has it, with the mock as its NVML."""
     cuda, nvml, smi = (root / name for name in (*sysfs.LIBRARIES, sysfs.PROGRAM))
