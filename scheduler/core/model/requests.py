@@ -17,8 +17,8 @@ class RequestKind(Enum):
     MIG = "mig"
 
 
-DEVICE_ATTRIBUTES = ("gpu", "model", "numa", "pcie_root")
-"""Attributes by which a constraint compares devices: physical GPU (of partitions), GPU model, NUMA node, PCIe root."""
+DEVICE_ATTRIBUTES = ("gpu", "model", "numa", "nvlink_island", "nvlink_pair", "pcie_root", "pcie_switch", "rail")
+"""The attributes by which a constraint can compare devices. ``gpu`` is the physical GPU of a MIG partition."""
 
 
 @dataclass(frozen=True, slots=True, order=True)

@@ -1,12 +1,13 @@
 """Groups a node's devices by attribute value, for DRA's `matchAttribute` and `distinctAttribute` constraints."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.core.model import devices, nodes, requests
+from scheduler.core.model.resource_slices import device_attributes
 from scheduler.core.snapshot import fleet_caches, topologies
 
 Masks = NDArray[np.uint32]
@@ -60,16 +61,27 @@ def _grouped(machine: nodes.NodeTopology, attributes: Sequence[str]) -> list[tup
     """Return ``(GPU mask, NIC mask)`` for each group of devices with equal `attributes`, in order of first device."""
     masks: dict[tuple[object, ...], list[int]] = {}
     every: tuple[devices.Gpu | devices.Nic, ...] = (*machine.gpus, *machine.nics)
+    # Muster's driver derives the rails from its own NICs. It does not know those of a network driver.
+    own = replace(machine, nics=tuple(nic for nic in machine.nics if not nic.driver))
+    known = device_attributes.facts(own, lists=False, shares=False)
     for device in every:
-        values = tuple(_value(device, attribute) for attribute in attributes)
+        values = tuple(_value(known, device, attribute) for attribute in attributes)
         if None not in values:
             masks.setdefault(values, [0, 0])[isinstance(device, devices.Nic)] |= 1 << device.index
     return [(gpus, nics) for gpus, nics in masks.values()]
 
 
-def _value(device: devices.Gpu | devices.Nic, attribute: str) -> object:
+def _value(known: device_attributes.Facts, device: devices.Gpu | devices.Nic, attribute: str) -> object:
     """Return an attribute of a device, None if it has none."""
     match attribute:
+        case "nvlink_island" if isinstance(device, devices.Gpu):
+            return known.island.get(device.index)
+        case "nvlink_pair" if isinstance(device, devices.Gpu):
+            return known.pair.get(device.index)
+        case "rail":
+            return known.machine.nearest_nic(device.index) if isinstance(device, devices.Gpu) else device.index
+        case "pcie_switch":
+            return device.pcie_switch or None
         case "pcie_root":
             return device.pcie_root or None
         case "numa":

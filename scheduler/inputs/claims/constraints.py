@@ -1,7 +1,8 @@
 """Translates the `matchAttribute` and `distinctAttribute` constraints of claims into constraints for the engine.
 
 A constraint that every possible choice of devices satisfies is dropped. The engine enforces the others, for the
-attributes that it supports. `gpu_layouts` handles constraints on only some of a pod's GPUs.
+attributes that it supports. `gpu_layouts` handles constraints on only some of a pod's GPUs, and `outer_constraints` those
+that enclose a constraint of another scope.
 """
 
 import itertools
@@ -11,13 +12,26 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from scheduler.core.model import reasons, requests
+from scheduler.core.model.claims import DRIVER
 from scheduler.core.model.devices import WHOLE_GPU_MILLI
 from scheduler.inputs.claims import device_catalog, needs
 from scheduler.inputs.claims.selectors import cel_device
 from scheduler.inputs.objects import claims, device_classes, node_devices, resource_slices
 
-PLANNED = {"pcieRoot": "pcie_root", "numaNode": "numa", "productName": "model", "parentUUID": "gpu"}
-"""Maps each supported ResourceSlice attribute to its name in `requests.DEVICE_ATTRIBUTES`."""
+PLANNED = {
+    "numaNode": "numa",
+    "parentUUID": "gpu",
+    "pcieRoot": "pcie_root",
+    "productName": "model",
+    f"{DRIVER}/nvlinkIsland": "nvlink_island",
+    f"{DRIVER}/nvlinkPair": "nvlink_pair",
+    f"{DRIVER}/pcieSwitch": "pcie_switch",
+    f"{DRIVER}/rail": "rail",
+}
+"""Maps each supported ResourceSlice attribute to its name in `requests.DEVICE_ATTRIBUTES`.
+
+A name without a domain means the same for all drivers.
+"""
 
 Devices = tuple[str, bool, int, int]
 """A constraint's attribute, whether it is a distinct constraint, and the numbers of GPUs and NICs that it covers."""
@@ -41,6 +55,11 @@ class Narrowing:
         """Return whether this is a `distinctAttribute` constraint."""
         return bool(self.constraint.get("distinctAttribute"))
 
+    @property
+    def scope(self) -> tuple[int, int]:
+        """Return the numbers of GPUs and of NICs that the constraint covers."""
+        return _counts(self.concerned)
+
 
 def of(
     specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
@@ -53,12 +72,9 @@ def of(
         A constraint uses an unsupported attribute, or covers only some of the pod's NICs or partitions.
     """
     every = _narrowing(specs, wanted, catalog)
-    apart = _apart(every, wanted)
-    sets = Counter(
-        _devices(each.claim, each.constraint, each.concerned, catalog) for each in every if each not in apart
-    )
-    gpus = sum(need.count for need in wanted if need.kind in ("gpu", "mig"))
-    nics = sum(need.count for need in wanted if need.kind == "nic")
+    elsewhere = *_apart(every, wanted), *_outer(every, wanted)
+    sets = Counter(_devices(each) for each in every if each not in elsewhere)
+    gpus, nics = _counts(wanted)
     for (attribute, distinct, some_gpus, some_nics), count in sets.items():
         if (some_gpus and some_gpus * count != gpus) or (some_nics and some_nics * count != nics):
             raise needs.RequestError(
@@ -88,6 +104,42 @@ def for_layouts(
     `gpu_layouts` resolves them by listing the valid assignments of requests to GPUs.
     """
     return _apart(_narrowing(specs, wanted, catalog), wanted)
+
+
+def outer(
+    specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
+) -> list[Narrowing]:
+    """Return the match constraints that `outer_constraints` resolves, because the engine enforces only one scope."""
+    return _outer(_narrowing(specs, wanted, catalog), wanted)
+
+
+def _outer(every: Sequence[Narrowing], wanted: Sequence[needs.Need]) -> list[Narrowing]:
+    """Return the match constraints on all GPUs or all NICs whose scope is not the one that the engine gets.
+
+    The engine gets the distinct constraints and those on sets of devices, or else the constraints with the widest scope.
+    """
+    apart, (gpus, nics) = _apart(every, wanted), _counts(wanted)
+    rest = [each for each in every if each not in apart]
+    whole = [
+        each
+        for each in rest
+        if _planned(each.attribute) and not each.distinct and each.scope in ((gpus, 0), (0, nics), (gpus, nics))
+        if all(need.kind != "accelerator" for need in each.concerned)
+    ]
+    if len(whole) < len(rest):
+        return whole
+    return [each for each in whole if each.scope != max(other.scope for other in whole)]
+
+
+def _counts(wanted: Sequence[needs.Need]) -> tuple[int, int]:
+    """Return how many GPUs or partitions, and how many NICs, the requests are for."""
+    gpus = sum(need.count for need in wanted if need.kind in ("gpu", "mig"))
+    return gpus, sum(need.count for need in wanted if need.kind == "nic")
+
+
+def _planned(attribute: str) -> str:
+    """Return the engine's name for a published attribute, or "" if the engine does not know it."""
+    return PLANNED.get(attribute) or PLANNED.get(attribute.rpartition("/")[2], "")
 
 
 def on_suitable_nodes(
@@ -158,11 +210,7 @@ def _apart(every: Sequence[Narrowing], wanted: Sequence[needs.Need]) -> list[Nar
     gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
     if any(need.kind == "mig" or not need.claim for need in gpus):
         return []
-    own = [
-        each
-        for each in every
-        if each.attribute.rpartition("/")[2] in PLANNED and all(need.kind == "gpu" for need in each.concerned)
-    ]
+    own = [each for each in every if _planned(each.attribute) and all(need.kind == "gpu" for need in each.concerned)]
     some = [each for each in own if len(each.concerned) < len(gpus)]
     if not some or (len(some) == len(every) and _are_equal_sets(some, gpus)):
         return []
@@ -286,24 +334,18 @@ def value(shape: device_catalog.Shape, own: node_devices.NodeDevices, device: st
     return None if published is cel_device.BROKEN else published
 
 
-def _devices(
-    name: str, constraint: Mapping[str, Any], concerned: Sequence[needs.Need], catalog: device_catalog.Catalog
-) -> Devices:
+def _devices(rule: Narrowing) -> Devices:
     """Convert a claim constraint to ``(engine attribute, distinct, GPUs, NICs)``, or raise if it is unsupported."""
-    attribute = _attribute(constraint)
-    planned = PLANNED.get(attribute.rpartition("/")[2])
-    kinds = Counter(dict.fromkeys(("gpu", "mig", "nic"), 0))
-    for need in concerned:
-        kinds[need.kind] += need.count
-    if planned is None or kinds["accelerator"]:
-        known = ", ".join(sorted(PLANNED))
+    planned = _planned(rule.attribute)
+    if not planned or any(need.kind == "accelerator" for need in rule.concerned):
+        known = ", ".join(sorted(name.rpartition("/")[2] for name in PLANNED))
         problem = f"it can't be planned by Muster, which chooses GPUs and NICs by {known}"
-        if products := ", ".join(sorted({product for need in concerned for product, _ in need.cards})):
+        if products := ", ".join(sorted({product for need in rule.concerned for product, _ in need.cards})):
             problem = f"Muster only counts the {products} cards beside a node's GPUs, and cannot choose among them"
         raise needs.RequestError(
-            f"claim {name}: constraint on {attribute or 'no attribute'}", f"{problem}; remove the constraint"
+            f"claim {rule.claim}: constraint on {rule.attribute or 'no attribute'}", f"{problem}; remove the constraint"
         )
-    return planned, bool(constraint.get("distinctAttribute")), kinds["gpu"] + kinds["mig"], kinds["nic"]
+    return planned, rule.distinct, *rule.scope
 
 
 def _always(constraint: Mapping[str, Any], concerned: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:

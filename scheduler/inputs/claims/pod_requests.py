@@ -18,6 +18,7 @@ from scheduler.inputs.claims import (
     gpu_layouts,
     named_nics,
     needs,
+    outer_constraints,
     passthrough_requests,
     plugin_requests,
     request_configs,
@@ -188,6 +189,7 @@ def _device_requests(
             able = request_configs.requirements([*wanted, *by_class], catalog)
             ways = [_laid_out(where, together, rules, layout) for layout in layouts]
             ways = ways or [_merged(where, [*together, *by_class], rules)]
+            ways = outer_constraints.resolved(ways, planned, wanted, catalog)
             merged += [replace(way, nodes=replace(way.nodes, selector=able)) for way in ways]
         except RequestError:
             if not merged:

@@ -1,0 +1,59 @@
+"""kube-scheduler's allocator as the oracle for constraints on links.
+
+Each case gets a node of its own. If Muster serves the claim, that node publishes only the devices that Muster chose, and
+the pod must be bound. Otherwise it publishes all free devices, and kube-scheduler must refuse the pod too.
+"""
+
+import asyncio
+
+from scheduler.common.apiserver import paths
+from tests.inputs.claims import link_claims
+from tests.inputs.claims.pod_requests import GPU, NIC
+from tests.support import live
+from tests.testbed import bodies
+from tests.testbed.assumptions import world
+from tests.testbed.fleet import nodes, vendor_slices
+
+LABEL = "example.com/oracle"
+KINDS = "hgx-h100", "dgx-1v", "dgx-a100", "a100-pcie-pairs-crossed", "l40s-8", "ports"
+
+
+async def offer(here, name, case, entries):
+    whole = [{"name": entry["name"], "attributes": entry["attributes"]} for entry in entries]
+    for path, item in ((nodes.NODES, world.node(name)), (nodes.SLICES, vendor_slices.resource_slice(GPU, name, whole))):
+        item["metadata"].setdefault("labels", {})[LABEL] = ""
+        await here.api.create(path, item)
+    await here.create(bodies.claim(name, GPU, 1) | {"spec": {"devices": link_claims.CLAIMS[case.claim]}})
+
+
+async def verdicts(here, names):
+    """Return whether each pod is bound, once kube-scheduler has run its allocator for all of them."""
+    pods = {pod["metadata"]["name"]: pod for pod in (await here.api.list(here.path("pods")))[0]}
+    bound = {name: "nodeName" in pods[name]["spec"] for name in names}
+    refused = {name for name in names if "cannot allocate all claims" in str(pods[name]["status"])}
+    await asyncio.sleep(1)
+    return all(bound[name] or name in refused for name in names) and bound
+
+
+async def test_muster_serves_the_claims_that_kube_scheduler_serves(here):
+    every = (case for claim in link_claims.CLAIMS for case in link_claims.cases(claim, draws=1) if case.node in KINDS)
+    cases = {f"oracle-{number}": case for number, case in enumerate(every)}
+    chosen = {name: {device for _, device in case.allocated()} for name, case in cases.items()}
+    for name, kind in ((GPU, "gpu"), (NIC, "nic")):
+        await here.api.create(vendor_slices.CLASSES, live.device_class(name, kind))
+    try:
+        for name, case in cases.items():
+            entries = [entry for entry in case.free() if entry["name"] in chosen[name] or not chosen[name]]
+            await offer(here, name, case, entries)
+        for name in cases:
+            pod = bodies.pod(name, claims=[name])
+            pod["spec"] |= {"affinity": bodies.pinned(name), "tolerations": [{"operator": "Exists"}]}
+            await here.create(pod)
+        bound = await here.until(lambda: verdicts(here, cases), 300)
+    finally:
+        for path in (nodes.SLICES, paths.of("v1", "nodes")):
+            await here.api.request("DELETE", path, params={"labelSelector": LABEL})
+        for name in (GPU, NIC):
+            await here.api.delete(f"{vendor_slices.CLASSES}/{name}")
+    assert [case for name, case in cases.items() if bound[name] != bool(chosen[name])] == []
+    assert 0 < sum(bound.values()) < len(cases)
