@@ -73,8 +73,10 @@ def refusal(
         return kernel.PROBLEM
     if queue.mode not in MODES:
         return f"it does not know the queue {queue.mode}"
-    if queue.quotas or queue.tenants or queue.preempt or queue.defragment or queue.reservation_s:
-        return "it knows no quotas, preemption, moves and reservations"
+    if queue.quotas or queue.tenants or queue.defragment or queue.reservation_s:
+        return "it knows no quotas, moves and reservations"
+    if queue.preempt and trace.has_outranked_jobs():
+        return "it knows no preemption, and the jobs have different priorities; see --no-preempt"
     if queue.evicts_resumable and any(shape.gang.resumable for shape in trace.shapes):
         return "it does not move or evict resumable jobs"
     if queue.limits.soft_limit_s or queue.limits.limit_s:
@@ -188,7 +190,7 @@ class Compiled:
             self.slowed = self.slowed._replace(speed_rank=rank.astype(np.int64))
         self.strict = queue.mode == "fifo"
         self.refused = _refused(trace, scored, tiers)
-        submitted = peers.submitted(trace, scored)
+        submitted = peers.submitted(trace, scored, queue.preempt)
         self.classes, self.pods, self.ganged, kind, examples = _classes(submitted, scored, self.refused)
         self._examples, self._measure = examples, scored.tables.whole
         self._updates: list[tuple[int, targets.TargetWorkload]] = []  # the next one last

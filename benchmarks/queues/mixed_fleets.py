@@ -53,14 +53,17 @@ def drawn(name: str, seed: int) -> tuple[fabrics.Fabric, jobs.Trace]:
 
 
 def scenario_of(draw: Draw) -> scenario.Scenario:
-    """Return a draw with the settings that ``muster-sim`` has by default. No peer reads the pod mix."""
+    """Return a draw with the settings of ``muster-sim --no-preempt``. No peer reads the pod mix.
+
+    The jobs have priorities. If only Muster preempted for them, the comparison would no longer be one of placement.
+    """
     (fleet, trace), policy = drawn(draw.fleet, draw.seed), policies.load(draw.policy)
     return scenario.Scenario(
         trace,
         fleet,
         policy,
         targets.TargetWorkload(()),
-        defaults.queue(policy),
+        defaults.queue(policy, preempt=False),
         runtime=runtimes.by_name(demo.RUNTIME),
         seed=draw.seed,
         learns=draw.policy not in PEERS,

@@ -192,7 +192,9 @@ def scenario_of(cell: Cell, folder: Path | None = None) -> scenario.Scenario:
         fleet,
         policy,
         targets.TargetWorkload(()),
-        defaults.queue(policy, scheduler.queue),
+        defaults.queue(
+            policy, scheduler.queue, preempt=None if setting.cluster in CLUSTERS else False
+        ),  # see `mixed_fleets`
         runtime=BY_LINKS.get(setting.cluster, runtimes.RecordedRuntimes()),
         seed=seed,
         speeds=TRUE_SPEEDS if setting == TWO_SPEEDS else speeds.EQUAL,

@@ -14,6 +14,8 @@ ROOT = Path(__file__).parents[2]
 GUIDE = ROOT / "deploy/scheduler/small-cluster/teams.yaml"
 GUIDE_GPUS = 128
 RECOMMENDED = "deploy/chart/values-recommended.yaml"
+DEAD_NODE_AFTER = "30s"
+"""Nodes die during a week, and by default Muster leaves their pods to Kubernetes."""
 
 TEAMS, SERVING, NOTEBOOKS = ("vision", "speech"), "serving", "notebooks"
 
@@ -85,11 +87,14 @@ def guide_objects(kind: str) -> list[dict[str, Any]]:
     return [copy.deepcopy(item) for item in _documents(GUIDE) if item["kind"] == kind]
 
 
-def recommended_settings() -> dict[str, Any]:
-    """Return the settings that the commit of the loaded scheduler recommends, by their names in `Config`."""
+def scheduler_settings() -> dict[str, Any]:
+    """Return the settings that differ from the defaults of the loaded scheduler, by their names in `Config`.
+
+    The scheduler may be that of an earlier commit, whose recommended values set what is the default today.
+    """
     sources = Path(importlib.util.find_spec("scheduler").origin).parents[1]
-    flags = _documents(sources / RECOMMENDED)[0]["scheduler"]["settings"]
-    return {flag.replace("-", "_"): value for flag, value in flags.items()}
+    flags = _documents(sources / RECOMMENDED)[0].get("scheduler", {}).get("settings", {})
+    return {flag.replace("-", "_"): value for flag, value in flags.items()} | {"dead_node_after": DEAD_NODE_AFTER}
 
 
 @functools.cache

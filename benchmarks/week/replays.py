@@ -35,7 +35,7 @@ LEAST_STAY_S = 1
 
 def under_muster(week: demand.Week) -> list[measures.Fate]:
     cluster, trace = week.cluster, _trace(week)
-    installed = queue_settings.of(config.Config(**clusters.recommended_settings()))
+    installed = queue_settings.of(config.Config(**clusters.scheduler_settings()))
     truth = scoring_policies.RunTime(crossingPercent={LEVEL: cluster.split_percent})
     made = scenario.Scenario(
         trace,

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.core.model import default_settings
 from scheduler.kubectl.assess import lost_priorities, report_types
 from scheduler.programs.installation.findings import Finding
 
@@ -32,7 +33,7 @@ def _of_pod(containers: Sequence[JsonObject]) -> bool | None:
     elif "--config" in words or "MUSTER_CONFIG" in variables or any(each.get("envFrom") for each in containers):
         return None
     else:
-        return False
+        value = default_settings.PREEMPT
     return {"execute": True, "offer": False, "never": False}.get(value)
 
 

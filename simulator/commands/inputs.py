@@ -53,7 +53,7 @@ class Arguments:
     trace: str
     fleet: str
     queue: queue_config.Mode | None
-    preempt: bool
+    preempt: bool | None
     quota: Path | None
     faults: Path | None
     runtime: str
@@ -79,7 +79,25 @@ class Arguments:
     reservation_idle_percent: float = time_limits.IDLE_PERCENT
     fair_share_after_s: float = time_limits.FAIR_SHARE_AFTER_S
     resumable: int = 0
-    charge: str = "requested"
+    charge: str | None = None
+
+    def queue_of(self, chosen: scoring_policies.ScoringPolicy) -> queue_config.QueueConfig:
+        """Return the queue of a policy with these options, but without quotas."""
+        own = defaults.queue(
+            chosen,
+            self.queue,
+            self.least_bandwidth,
+            self.patience,
+            preempt=self.preempt,
+            charge=self.charge,
+        )
+        return replace(
+            own,
+            limits=time_limits.TimeLimits(self.min_runtime, self.soft_time_limit, self.time_limit),
+            max_notice_s=self.max_notice_s,
+            reservation_idle_percent=self.reservation_idle_percent,
+            fair_share_after_s=self.fair_share_after_s,
+        )
 
 
 def options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -144,9 +162,14 @@ FAIR_SHARE_AFTER = click.option(
 CHARGE = click.option(
     "--charge",
     type=click.Choice(["requested", "blocked"]),
-    default=LIVE["charge"].default,
-    show_default=True,
+    show_default=f"{LIVE['charge'].default}, but requested for models of other schedulers",
     help=LIVE["charge"].description,
+)
+PREEMPT = click.option(
+    "--preempt/--no-preempt",
+    default=None,
+    help="Whether higher priorities preempt lower ones, and tenants reclaim borrowed quota. By default, Muster "
+    "preempts, as the live scheduler does, and the models of other schedulers do not.",
 )
 RECORDED_ON = click.option(
     "--recorded-on",
@@ -206,11 +229,7 @@ OPTIONS = [
     RESERVATION_IDLE,
     FAIR_SHARE_AFTER,
     CHARGE,
-    click.option(
-        "--preempt",
-        is_flag=True,
-        help="Enable preemption: higher priorities preempt lower ones, and tenants reclaim borrowed quota.",
-    ),
+    PREEMPT,
     click.option(
         "--quotas",
         "--quota",
@@ -308,13 +327,15 @@ class Inputs:
 
     def queue_of(self, chosen: scoring_policies.ScoringPolicy) -> queue_config.QueueConfig:
         """Return the queue under which a policy is replayed."""
-        own = defaults.queue(chosen, self.given.queue, self.given.least_bandwidth, self.given.patience)
+        own = self.given.queue_of(chosen)
         return replace(
             self.queue,
             mode=own.mode,
             least_bandwidth=own.least_bandwidth,
             patience_s=own.patience_s,
             evicts_resumable=own.evicts_resumable,
+            preempt=own.preempt,
+            charge_blocked_gpus=own.charge_blocked_gpus,
         )
 
     def scenario(self, chosen: scoring_policies.ScoringPolicy, seed: int) -> scenario.Scenario:
@@ -355,7 +376,6 @@ class Inputs:
         options = {
             "jobs": len(trace),
             **defaults.recorded({each.metadata.name: self.queue_of(each) for each in chosen}),
-            "preempt": given.preempt,
             "runtime": given.runtime,
             "recorded_on": given.recorded_on,
             "target": given.target,
@@ -413,17 +433,7 @@ def read(given: Arguments) -> Inputs:
     return Inputs(
         given=given,
         fleet=fleet,
-        queue=replace(
-            defaults.queue(policies.load(policies.DEFAULT), given.queue, given.least_bandwidth, given.patience),
-            quotas=quotas,
-            preempt=given.preempt,
-            tenants=tenants,
-            limits=time_limits.TimeLimits(given.min_runtime, given.soft_time_limit, given.time_limit),
-            max_notice_s=given.max_notice_s,
-            fair_share_after_s=given.fair_share_after_s,
-            charge_blocked_gpus=given.charge == "blocked",
-            reservation_idle_percent=given.reservation_idle_percent,
-        ),
+        queue=replace(given.queue_of(policies.load(policies.DEFAULT)), quotas=quotas, tenants=tenants),
         broken=broken,
         runtime=runtimes.by_name(given.runtime, given.recorded_on),
         drawn=drawn,

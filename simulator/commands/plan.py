@@ -78,7 +78,7 @@ HELP_GROUPS = {
     "Speed, cost and power": ("--speed", "--price", "--power", "--energy-price", "--max-power"),
     "Scheduling rules": (
         *("--queue", "--least-bandwidth", "--patience", "--reservation-idle-percent", "--policy", "--target"),
-        *("--quota", "--propose-quotas", "--preempt", "--fair-share-after-s"),
+        *("--quota", "--propose-quotas", "--preempt", "--charge", "--fair-share-after-s"),
     ),
     "Reading the input": (
         *("--runtime", "--recorded-on", "--rack-nodes", "--gpus-per-pod", "--columns", "--processors-per-gpu"),
@@ -235,7 +235,7 @@ class _GroupedHelp(click.Command):
     help="Number of times the trace is resampled to estimate the uncertainty.",
 )
 @runtime_options("none")
-@click.option("--preempt", is_flag=True, help="Enable preemption, so that tenants reclaim borrowed quota.")
+@inputs.PREEMPT
 @inputs.FAIR_SHARE_AFTER
 @inputs.CHARGE
 @console.workers_option
@@ -352,10 +352,14 @@ class Reading:
             defaults.PEER_MODE if mode == FITTED else mode,
             chosen("least_bandwidth"),
             chosen("patience_s"),
-            chosen("reservation_idle_percent"),
+            preempt=chosen("preempt", False if mode == FITTED else None),  # As in the calibration.
+            charge=chosen("charge", "requested" if mode == FITTED else None),
         )
-        queue = replace(queue, fair_share_after_s=chosen("fair_share_after_s", queue.fair_share_after_s))
-        queue = replace(queue, charge_blocked_gpus=chosen("charge") == "blocked")
+        queue = replace(
+            queue,
+            fair_share_after_s=chosen("fair_share_after_s", queue.fair_share_after_s),
+            reservation_idle_percent=chosen("reservation_idle_percent", queue.reservation_idle_percent),
+        )
         target = chosen("target", inputs.LEARNED)
         mix_of = inputs.read_target(target)
         ignored += [f"--target: {note}" for note in (mix_of.notes if mix_of else ())]
@@ -364,7 +368,7 @@ class Reading:
             trace=trace,
             fleet=fleet,
             policy=policy,
-            queue=replace(queue, quotas=quotas, preempt=bool(chosen("preempt", False)), tenants=tenants),
+            queue=replace(queue, quotas=quotas, tenants=tenants),
             knows_mix=target not in (inputs.LEARNED, "none"),
             learns=target == inputs.LEARNED,
             mix_of=mix_of,
@@ -471,7 +475,7 @@ class _Planner:
         searched = [self._machines(shop, goal, running)] if goal and spec.kinds and not found else []
         searched += self._held_fixed(shop, goal, found, others, running) if goal and spec.kinds else []
         searched += [self._month(goal, running)] if goal and spec.growth_percent else []
-        lost = any(case.broken.any or case.queue.preempt for case in self.made)
+        lost = any(case.broken.any or (case.queue.preempt and case.may_have_victims) for case in self.made)
         extras = tables.Extras(goal, lost, bool(today.terms.power_kw))
         rows = tables.rows(today.trace, today.terms.usual_price, extras)
         values = _values(Measuring(self.made, today.terms.usual_price, {}, extras), self.draws, running)
@@ -539,6 +543,9 @@ class _Planner:
         if spec.queue is None:  # of rules that fit equally well, Muster's is the least likely to have made the record
             plain = replace(today.queue, mode=defaults.PEER_MODE, least_bandwidth=0, patience_s=0.0)
             today = replace(today, queue=plain)
+        # Another scheduler has probably made the trace. Muster's own record states both settings.
+        recorded = replace(today.queue, preempt=bool(spec.preempt), charge_blocked_gpus=spec.charge == "blocked")
+        today = replace(today, queue=recorded)
         with replay.progress("calibration", "rules") as step:
             calibrate = calibrations.calibrate if self.fits_queue else calibrations.calibrate_quickly
             self.calibration = calibrate(replace(today, compiles=self.made[0].compiles), running[1], step)

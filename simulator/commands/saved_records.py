@@ -26,6 +26,9 @@ POLICY = "muster.recorded-policy"
 IN_FILES = ("quotas", "policy")
 """Settings that may name a file of the scheduler's pod, which a record does not have."""
 
+UNSTATED = {"preempt": "offer", "charge": "requested"}
+"""What a record means if it lacks these settings, as those of 0.7.0 and earlier may. They are not today's defaults."""
+
 
 def _take(ctx: click.Context, _: click.Parameter, trace: str) -> str:
     """Return the file of jobs. If TRACE is a folder, first give the other options their defaults."""
@@ -52,8 +55,9 @@ def _flags(folder: Path) -> dict[str, str]:
     settings = recorded.read_state(folder).settings
     if settings is None:
         return {"--fleet": str(folder)}
-    flags = {f"--{name}": value for name, value in settings.items() if name not in ("preempt", *IN_FILES)}
-    flags |= {"--fleet": str(folder)} | ({"--preempt": "true"} if settings.get("preempt") == "execute" else {})
+    settings = UNSTATED | settings
+    flags = {f"--{name}": value for name, value in settings.items() if name not in IN_FILES}
+    flags |= {"--fleet": str(folder), "--preempt": str(settings["preempt"] == "execute")}
     if _objects(folder / records.TENANTS):
         flags["--quotas"] = str(folder / records.TENANTS)
     scoped = [scoring_documents.checked(each) for each in _objects(folder / records.POLICIES)]

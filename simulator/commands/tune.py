@@ -16,7 +16,7 @@ with lazy_imports.deferred():
 
     from scheduler.inputs.policies import proposals, scoring_documents
     from scheduler.programs.service import config
-    from simulator import scenario, whole_files, workers
+    from simulator import defaults, scenario, whole_files, workers
     from simulator.commands import replay, slow_paths
     from simulator.planning import cases, goals, plan_answers, plan_documents, tunings
     from simulator.report import sheet, units
@@ -65,11 +65,7 @@ with lazy_imports.deferred():
 @inputs.RESERVATION_IDLE
 @inputs.FAIR_SHARE_AFTER
 @inputs.CHARGE
-@click.option(
-    "--preempt",
-    is_flag=True,
-    help="Enable preemption: higher priorities preempt lower ones, and tenants reclaim borrowed quota.",
-)
+@inputs.PREEMPT
 @click.option(
     "--target",
     type=click.Choice([inputs.LEARNED, "none"]),
@@ -98,9 +94,13 @@ def command(
     kubectl apply -f tuned/policy.yaml  # or only the policy, without a restart
     """
     measure = goals.measure(words)
-    shared = ("quota", "queue", "policy", "preempt", "target", "reservation_idle_percent", "fair_share_after_s")
-    spec = plan_documents.PlanSpec(
-        trace=trace, fleet=fleet, charge=given["charge"], **{name: given[name] for name in shared}
+    shared = ("quota", "queue", "policy", "target", "reservation_idle_percent", "fair_share_after_s")
+    spec = plan_documents.PlanSpec(  # Whatever the policy and the queue are, it is Muster that runs them.
+        trace=trace,
+        fleet=fleet,
+        preempt=defaults.INSTALLED.preempt if given["preempt"] is None else given["preempt"],
+        charge=given["charge"] or inputs.LIVE["charge"].default,
+        **{name: given[name] for name in shared},
     )
     case = plan.Reading(spec, given).case("today", spec)
     case = replace(case, terms=case.terms.with_run_time(case.policy.spec.run_time, case.fleet))

@@ -23,7 +23,7 @@ BEHIND_KUEUE = (
 
 ALWAYS = (
     "The replay knows only the run times that jobs declare and those of jobs that have ended.",
-    "The replay has the recommended settings, so priorities preempt. It does not know quotas, pod affinity, volumes, the "
+    "The replay has the default settings, so priorities preempt. It does not know quotas, pod affinity, volumes, the "
     "domains that Kueue assigns, or pods without GPUs. A quota that held a job while the GPUs were full too is not detected.",
 )
 

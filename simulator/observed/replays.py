@@ -1,4 +1,4 @@
-"""Replays a record's arrivals under the recommended installation, on the nodes that were in service at each time.
+"""Replays a record's arrivals under Muster's default settings, on the nodes that were in service at each time.
 
 It runs the decision machine itself, not the compiled replay: nothing is compiled first, and nodes can come and go.
 It must never use more GPUs than the cluster had, though it puts jobs on other nodes than the cluster did.
@@ -34,8 +34,8 @@ RESUMING = replace(
 )
 """A job was only on its nodes by the replay's choice, so it keeps all work. A resumable one pays when it restarts."""
 
-QUEUE = replace(defaults.INSTALLED, preempt=True, shrink=False, charge_blocked_gpus=True)
-"""The recommended queue. Gangs are preempted whole, because a record does not show how fast they run with fewer pods."""
+QUEUE = replace(defaults.INSTALLED, shrink=False)
+"""The default queue. Gangs are preempted whole, because a record does not show how fast they run with fewer pods."""
 
 Progress = Callable[[int, int], None]
 """Takes the jobs that are done, and all jobs."""

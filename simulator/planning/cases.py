@@ -69,6 +69,11 @@ class Case:
     compiles: bool = True
     replayed: dict[int, "Result"] = field(default_factory=dict, init=False, repr=False)
 
+    @property
+    def may_have_victims(self) -> bool:
+        """Whether preemption could evict a job for a quota or a priority."""
+        return bool(self.queue.quotas or self.queue.tenants) or self.trace.has_outranked_jobs()
+
     def demand(self, seed: int) -> jobs.Trace:
         """Return the jobs of a seed: as recorded for seed 0, else with resampled weeks."""
         return demands.varied(self.trace, seed, self.load)

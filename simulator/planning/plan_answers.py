@@ -226,8 +226,8 @@ def assumptions(made: Sequence[cases.Case], spec: plan_documents.PlanSpec) -> li
     said = [f"Today's queue rule is {today.queue.mode}, with the scoring policy {today.policy.metadata.name}."]
     if today.trace.recorded_wait_s is None:
         said.append("The trace has no recorded starts, so nothing shows that the replay behaves like the cluster.")
-    if any(map(_could_preempt, made)) and not any(case.queue.preempt for case in made):
-        said.append("Nothing is preempted for a quota or a priority. For the recommended installation, add --preempt.")
+    if any(case.may_have_victims for case in made) and not any(case.queue.preempt for case in made):
+        said.append("Nothing is preempted for a quota or a priority. For Muster's default behaviour, add --preempt.")
     said += of_replays(today)
     for case in made[1:]:
         said += [f"{case.name}: {words}" for words in (*_pod_sizes(case), *_pod_mix(case)) if words not in said]
@@ -247,10 +247,6 @@ def assumptions(made: Sequence[cases.Case], spec: plan_documents.PlanSpec) -> li
     if spec.max_power_kw:
         said.append(f"A purchase may draw at most {tables.amount(spec.max_power_kw)} kW.")
     return said
-
-
-def _could_preempt(case: cases.Case) -> bool:
-    return bool(case.queue.quotas or case.queue.tenants) or len(set(case.trace.priority.tolist())) > 1
 
 
 def _run_times(case: cases.Case) -> str:

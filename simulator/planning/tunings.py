@@ -214,7 +214,7 @@ def queues(base: Setting) -> Iterator[Setting]:
 
 def bandwidths(base: Setting) -> Iterator[Setting]:
     """Yield how much of its bandwidth a gang has to have, for queues that ask."""
-    if base.queue.mode in ("skip", "quick") and not base.queue.preempt:
+    if base.queue.mode in ("skip", "quick"):
         for percent in LEAST_BANDWIDTHS:
             yield replace(base, queue=replace(base.queue, least_bandwidth=percent))
 

@@ -183,6 +183,10 @@ class Trace:
         """Return which jobs never started on the real cluster."""
         return np.zeros(len(self), dtype=np.bool_) if self.waited_s is None else ~np.isnan(self.waited_s)
 
+    def has_outranked_jobs(self) -> bool:
+        """Return whether any job has a lower priority than another."""
+        return bool((self.priority != self.priority[:1]).any())
+
     def shape_counts(self) -> NDArray[np.int64]:
         """Return how many jobs have each shape."""
         return np.bincount(self.shape, minlength=len(self.shapes)).astype(np.int64)

@@ -18,12 +18,12 @@ async def healthy(*_):
 @pytest.mark.parametrize(
     ("containers", "cause"),
     [
-        ([{}], "preemption is off, so"),
+        ([{}], ""),
         ([ON, ON], ""),
         ([{"args": ["run", "--preempt", "execute"]}], ""),
         ([ON | {"args": ["--preempt=offer"]}], "preemption is off, so"),
         ([{"args": ["--config=settings.yaml"]}], "unless preemption is on,"),
-        ([ON, {}], "unless preemption is on,"),
+        ([{"args": ["--preempt=never"]}, {}], "unless preemption is on,"),
     ],
 )
 async def test_doctor_reads_the_setting_from_the_pods(tmp_path, monkeypatch, containers, cause):

@@ -1,4 +1,4 @@
-"""The settings of the decision machine in the recommended installation, which are the default of the tests' fixtures.
+"""The settings of the decision machine in a default installation, with which the tests' fixtures start.
 
 A test names only the settings in which it needs to differ.
 """
@@ -6,25 +6,15 @@ A test names only the settings in which it needs to differ.
 import dataclasses
 import math
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
-
-import yaml
 
 from scheduler.core.gang import decision_machine, effects, events, queue_config
 from scheduler.core.gang.queries import resumable_gangs
 from scheduler.programs.service import config, queue_settings
 
-CHART = Path(__file__).parents[2] / "deploy/chart"
 MOST_REPORTS = 200
 
-
-def _settings(file: str) -> dict[str, Any]:
-    values = yaml.load((CHART / file).read_text(), yaml.CSafeLoader)
-    return {flag.replace("-", "_"): value for flag, value in values["scheduler"]["settings"].items()}
-
-
-QUEUE = queue_settings.of(config.Config(**_settings("values.yaml") | _settings("values-recommended.yaml")))
+QUEUE = queue_settings.of(config.Config())
 
 
 def queue(**changes: Any) -> queue_config.QueueConfig:

@@ -1,4 +1,4 @@
-"""Starts Muster with the settings of the recommended installation, as a process beside the control plane."""
+"""Starts Muster with the chart's default settings, as a process beside the control plane."""
 
 import re
 import sys
@@ -39,20 +39,16 @@ def start(home: clusters.Cluster) -> sites.Site:
 
 
 def flags(volume: Path) -> list[str]:
-    """Return the flags that the chart gives the scheduler with the recommended values. `volume` replaces the pod's."""
+    """Return the flags that the chart gives the scheduler by default. `volume` replaces the pod's."""
     [deployment] = sites.manifest("deployment.yaml")
     [container] = deployment["spec"]["template"]["spec"]["containers"]
     kept = [each.replace(VOLUME, str(volume)) for each in container["args"] if not each.startswith(OF_THE_POD)]
-    settings = {"protect": _values("values.yaml")["protect"], **_recommended()}
+    settings = {"protect": _values("values.yaml")["protect"]}
     return [*kept, "--identity=playground", *(f"--{name}={value}" for name, value in settings.items())]
 
 
 def _values(name: str) -> dict[str, Any]:
     return dict(yaml.safe_load((CHART / name).read_text()))
-
-
-def _recommended() -> dict[str, Any]:
-    return dict(_values("values-recommended.yaml")["scheduler"]["settings"])
 
 
 def start_observer(home: clusters.Cluster) -> str:
@@ -61,7 +57,6 @@ def start_observer(home: clusters.Cluster) -> str:
     argv = [sys.executable, "-m", "scheduler.programs.service.cli", "observe", "--host=127.0.0.1", "--beside-scheduler"]
     argv += [f"--kubeconfig={home.kubeconfig}", f"--folder={home.folder / 'record'}"]
     argv += [f"--record-port={record}", f"--health-port={health}"]
-    argv += [f"--scheduler-settings=preempt={_recommended()['preempt']}"]
     home.parts.start("observer", argv, cwd=sites.ROOT)
     return f"http://127.0.0.1:{record}"
 

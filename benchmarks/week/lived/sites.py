@@ -47,7 +47,7 @@ class Site:
     """The nodes, Tenants and kubelets of a week. `admission` is a peer that schedules in Muster's place."""
 
     def __init__(self, home: live.Cluster, week: demand.Week) -> None:
-        self.week, self.cluster = week, mock_clusters.MockCluster(home, clusters.recommended_settings())
+        self.week, self.cluster = week, mock_clusters.MockCluster(home, clusters.scheduler_settings())
         self.observer = observers.Observer(week.duration_s, time.time())
         self.workloads: dict[str, Workload] = {}
         self.admission: Controller | None = None

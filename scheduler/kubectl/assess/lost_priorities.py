@@ -10,7 +10,7 @@ from scheduler.programs.service.offline import clusters, jobs
 
 NAMED = 6
 
-REMEDY = "set the chart value scheduler.settings.preempt=execute, as values-recommended.yaml does"
+REMEDY = "set the chart value scheduler.settings.preempt=execute, which is the default"
 
 
 def find(cluster: clusters.Cluster) -> list[report_types.Priority]:

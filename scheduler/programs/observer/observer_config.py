@@ -4,7 +4,7 @@ from typing import Annotated, Literal
 
 import pydantic
 
-from scheduler.core.model import plugin_resources
+from scheduler.core.model import default_settings, plugin_resources
 from scheduler.programs.installation import observer_findings
 
 Port = Annotated[int, pydantic.Field(ge=0, le=65535)]
@@ -32,8 +32,8 @@ class Config(pydantic.BaseModel):
     scheduler_settings: Annotated[str, pydantic.Field(pattern=r"^([a-z-]+=[^,=]*(,|$))*$")] = pydantic.Field(
         "",
         description=(
-            "With --beside-scheduler: the scheduler's options for its queue, such as preempt=execute,queue=quick. "
-            "The simulator replays the record with them."
+            "With --beside-scheduler: the scheduler's options for its queue, such as preempt=offer,queue=skip. "
+            "The record states them, and the simulator replays it with them."
         ),
     )
     kubeconfig: str = pydantic.Field(
@@ -78,6 +78,10 @@ class Config(pydantic.BaseModel):
 
     @property
     def settings(self) -> dict[str, str] | None:
-        """The scheduler's options by name, or None if Muster only observes."""
+        """The scheduler's options by name, or None if Muster only observes.
+
+        `preempt` and `charge` are always stated, because a record without them means `offer` and `requested`.
+        """
+        defaults = {"preempt": default_settings.PREEMPT, "charge": default_settings.CHARGE}
         pairs = (each.partition("=") for each in self.scheduler_settings.split(",") if each)
-        return {name: value for name, _, value in pairs} if self.beside_scheduler else None
+        return defaults | {name: value for name, _, value in pairs} if self.beside_scheduler else None

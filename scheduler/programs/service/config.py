@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 import pydantic
 
 from scheduler.common import lazy_imports
-from scheduler.core.model import health_signals, plugin_resources, time_limits
+from scheduler.core.model import default_settings, health_signals, plugin_resources, time_limits
 
 with lazy_imports.deferred():
     from scheduler.core.gang import queue_config
@@ -109,11 +109,12 @@ class Config(pydantic.BaseModel):
         ),
     )
     preempt: Way = pydantic.Field(
-        "offer",
+        default_settings.PREEMPT,
         description=(
-            "Preemption of lower-priority gangs: disabled (never), only reported in Events (offer), or carried out "
-            "(execute). Unless this is never, gangs that can resume from a checkpoint may be moved, and may run on "
-            "reserved nodes until those are needed. With execute, they are also preempted for much shorter jobs."
+            "Preemption of lower-priority gangs and of gangs that borrow quota: disabled (never), only reported in "
+            "Events (offer), or carried out (execute). Unless this is never, gangs that can resume from a checkpoint "
+            "may be moved, and may run on reserved nodes until those are needed. With execute, they are also "
+            "preempted for much shorter jobs."
         ),
     )
     defragment: Way = pydantic.Field(
@@ -213,7 +214,7 @@ class Config(pydantic.BaseModel):
         ),
     )
     charge: Literal["requested", "blocked"] = pydantic.Field(
-        "requested",
+        default_settings.CHARGE,
         description=(
             "Which GPUs of a pod count against its tenant's quota: those that it has requested, or also those that it "
             "has blocked with its CPU and memory requests. With blocked, a pod that requests one GPU and a quarter of "

@@ -28,7 +28,7 @@ def record(week, folder, monkeypatch):
     kept, others = record_folder.RecordFolder(folder, 1 << 27), people.beside_jobs
 
     async def observe(site):
-        own = recorder.Recorder(site.cluster.home.api, kept, fleet.Options(), clusters.recommended_settings())
+        own = recorder.Recorder(site.cluster.home.api, kept, fleet.Options(), clusters.scheduler_settings())
         async with asyncio.TaskGroup() as group:
             group.create_task(own.cache.store.run())
             await own.cache.store.wait_synced(60)

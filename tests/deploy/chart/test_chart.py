@@ -254,13 +254,7 @@ def test_the_chart_adds_the_policy_to_the_webhook_only_where_its_api_is_served(h
 
 @pytest.mark.proof
 @pytest.mark.testbed
-def test_only_the_recommended_installation_preempts_and_it_has_no_driver(helm):
-    def settings(made):
-        [container] = made["Deployment", "muster-scheduler"]["spec"]["template"]["spec"]["containers"]
-        return {each["name"]: each.get("value") for each in container["env"]}
-
+def test_the_recommended_installation_has_no_driver(helm):
     made = objects(helm, **yaml.safe_load((manifests.CHART / "values-recommended.yaml").read_text()))
-    assert settings(made)["MUSTER_PREEMPT"] == "execute" and settings(made)["MUSTER_CHARGE"] == "blocked"
     assert not {kind for kind, _ in made} & {"DaemonSet", "DeviceClass", "DeviceTaintRule"}
     assert '"privileged": true' not in json.dumps(list(made.values()))
-    assert not {"MUSTER_PREEMPT", "MUSTER_CHARGE"} & settings(objects(helm)).keys()

@@ -7,7 +7,6 @@ from collections import Counter
 from collections.abc import Iterator
 
 import pytest
-import yaml
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.documents.kinds import tenants
@@ -16,7 +15,6 @@ from tests.deploy.installation_on_nodes import manuals
 from tests.live import audit, sites, teams, work
 from tests.testbed import clusters
 from tests.testbed.fleet import presets
-from tools import manifests
 
 assert tenants.KIND.resource is not None
 PATH = tenants.KIND.resource.path
@@ -25,9 +23,8 @@ FLEET = presets.Fleet("gpu", ((presets.Rack("hgx-h100", 4),),), presets.DEVICE_P
 
 @pytest.fixture(scope="module")
 def site(set_up_cluster: clusters.Cluster) -> Iterator[sites.Site]:
-    settings = yaml.safe_load((manifests.CHART / "values-recommended.yaml").read_text())["scheduler"]["settings"]
     with sites.temporary(set_up_cluster, FLEET) as made:
-        made.start((), *(f"--{name}={value}" for name, value in settings.items()))
+        made.start(())
         made.home.kubectl("delete", "deviceclasses", "--all")
         yield made
         print(audit.replayed(made.audit))

@@ -28,8 +28,7 @@ RECOVERY_S = 120.0
 TRAINER = "trainer.kubeflow.org/v1alpha1"
 LEASES = paths.of("coordination.k8s.io/v1", "leases", "kube-node-lease")
 IGNORING = {"rules": [{"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]}]}
-RECOMMENDED = yaml.safe_load((sites.ROOT / "deploy/chart/values-recommended.yaml").read_text())["scheduler"]["settings"]
-OPTIONS = tuple(f"--{key}={value}" for key, value in RECOMMENDED.items())
+OPTIONS = ("--dead-node-after=30s",)
 
 
 def indexed(pod: JsonDict, **more: object) -> JsonDict:

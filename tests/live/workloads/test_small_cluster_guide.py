@@ -1,11 +1,10 @@
-"""The guide for 16 nodes, command by command, with the scheduler's settings of the recommended installation."""
+"""The guide for 16 nodes, command by command, with the scheduler's default settings."""
 
 import re
 import sys
 from collections.abc import Iterator
 
 import pytest
-import yaml
 
 from tests.deploy.installation_on_nodes import manuals
 from tests.live import audit, sites
@@ -14,7 +13,6 @@ from tests.support import transcripts
 from tests.testbed import clusters
 from tests.testbed.fleet import presets
 from tests.testbed.machine import process
-from tools import manifests
 
 PAGE = manuals.ROOT / "docs/guides/small-cluster.md"
 FLEET = presets.Fleet("gpu", ((presets.Rack("hgx-h100", 16),),), presets.DEVICE_PLUGIN)
@@ -24,9 +22,8 @@ ESTIMATES = re.compile(r"\b[\d.]+ (s|min|h|GPU-\w+)\b( \d+ min)?")
 
 @pytest.fixture(scope="module")
 def site(set_up_cluster: clusters.Cluster) -> Iterator[sites.Site]:
-    settings = yaml.safe_load((manifests.CHART / "values-recommended.yaml").read_text())["scheduler"]["settings"]
     with sites.temporary(set_up_cluster, FLEET) as made:
-        made.start((), *(f"--{name}={value}" for name, value in settings.items()))
+        made.start(())
         made.home.kubectl("delete", "deviceclasses", "--all")
         yield made
         print(audit.replayed(made.audit))

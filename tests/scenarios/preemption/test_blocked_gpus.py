@@ -9,8 +9,6 @@ from scheduler.endpoints.explain import explain_gangs
 from tests.scenarios.differential import node_pools, sites
 from tests.support import live, scenarios
 
-RECOMMENDED = {"preempt": "execute", "charge": "blocked"}
-
 
 def create(site, name, tenant, gpus, **requests):
     pod = live.on_plugin(live.pod(name, name, 1), gpus)
@@ -64,7 +62,7 @@ def test_an_owner_gets_its_whole_quota_whatever_another_team_requests(requests, 
         await submit_owners(site)
         assert (running(site, "train"), running(site, "align")) == (2, kept)
 
-    sites.run(play, "aaaa", **RECOMMENDED)
+    sites.run(play, "aaaa")
 
 
 @pytest.mark.regression
@@ -80,7 +78,7 @@ def test_without_the_setting_the_owner_is_told_what_keeps_it_out(requests, resou
         )
         assert "--charge=blocked" in message and usage(site) == (16, 0) and not explained(site, "align-0").charge
 
-    sites.run(play, "aaaa", preempt="execute")
+    sites.run(play, "aaaa", charge="requested")
 
 
 def test_users_see_the_charge_which_follows_the_nodes_and_survives_a_change_of_leader():
@@ -105,4 +103,4 @@ def test_users_see_the_charge_which_follows_the_nodes_and_survives_a_change_of_l
         assert running(site, "") == 16 and usage(site) == (16, 0) and not explained(site, "align-0").charge
         scenarios.machine(site.cluster).check_invariants()
 
-    sites.run(play, "aaaa", **RECOMMENDED)
+    sites.run(play, "aaaa")

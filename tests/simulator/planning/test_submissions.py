@@ -124,7 +124,7 @@ def test_a_slow_sweep_is_one_submission_and_steady_demand_is_not(count, gap_s, s
 @pytest.mark.slow
 @pytest.mark.parametrize("preempts", [False, True])
 def test_a_plan_with_quotas_says_if_it_preempts_nothing(preempts):
-    got = plan(LIGHT[:2], "--quotas", quotas(), *["--preempt"] * preempts)
+    got = plan(LIGHT[:2], "--quotas", quotas(), *["--no-preempt"] * (not preempts))
     assert ("add --preempt" in " ".join(got["assumptions"])) != preempts
 
 

@@ -24,7 +24,7 @@ no volume would hold up the installation of the scheduler.
 {{/* The scheduler's settings that the simulator has too, as NAME=VALUE,... A document stands for itself by a file name. */}}
 {{- define "muster.replayedSettings" -}}
 {{- $pairs := list -}}
-{{- $names := list "preempt" "queue" "policy" "quotas" "least-bandwidth" "patience-s" "reservation-idle-percent" "fair-share-after-s" "min-runtime" "soft-time-limit" "time-limit" "max-notice-s" -}}
+{{- $names := list "preempt" "charge" "queue" "policy" "quotas" "least-bandwidth" "patience-s" "reservation-idle-percent" "fair-share-after-s" "min-runtime" "soft-time-limit" "time-limit" "max-notice-s" -}}
 {{- range $name := $names -}}
 {{- if hasKey ($.Values.scheduler.documents | default dict) $name -}}
 {{- $pairs = append $pairs (printf "%s=%s.yaml" $name $name) -}}
