@@ -146,6 +146,16 @@ class Config(pydantic.BaseModel):
         pattern=r"^$|^[^:]*:\d{1,5}$|^\[[0-9a-fA-F:.]+\]:\d{1,5}$",
         description="Address for metrics and probes, as HOST:PORT or :PORT. If empty, no HTTP server is started.",
     )
+    metrics_tls_port: Annotated[int, pydantic.Field(ge=0, le=65535)] = pydantic.Field(
+        0,
+        description=(
+            "A second port at the host of --http that serves the metrics over TLS with a self-signed certificate, for "
+            "scrapers that send a token. 0 means none."
+        ),
+    )
+    protect_metrics: bool = pydantic.Field(
+        True, description="Label GPU metrics with pods, claims and tenants only for scrapers that send a token."
+    )
     pod_resources: Absolute = pydantic.Field(
         KUBELET / "pod-resources" / "kubelet.sock",
         description="The kubelet's pod-resources socket, which is used to label device metrics with their pods.",

@@ -34,6 +34,17 @@ class Config(pydantic.BaseModel):
     )
     http_port: Port = pydantic.Field(9451, description="HTTP port for authorisation, AuthZEN and the pod webhook.")
     operations_port: Port = pydantic.Field(9452, description="Port for probes and metrics.")
+    metrics_tls_port: Port = pydantic.Field(
+        0,
+        description="A second port that serves the metrics over TLS, for scrapers that send a token. 0 means none.",
+    )
+    protect_metrics: bool = pydantic.Field(
+        True,
+        description=(
+            "Serve the metrics that name tenants, pools or rules only to scrapers that send a token. With "
+            "--cluster-file, no token can be checked."
+        ),
+    )
     workers: Annotated[int, pydantic.Field(ge=1, le=64)] = pydantic.Field(2, description="Number of worker processes.")
     replicas: Annotated[int, pydantic.Field(ge=1, le=1000)] = pydantic.Field(
         1, description="Number of gateway replicas. Request rate limits are divided among them."
@@ -114,6 +125,8 @@ class Config(pydantic.BaseModel):
     def _has_ports(self) -> Config:
         if "," in self.worker_ports and self.worker_ports.count(",") + 1 != self.workers:
             raise ValueError(f"--worker-ports must list {self.workers} ports, one for each worker")
+        if self.metrics_tls_port and not (self.tls_certificate or self.tls_secret):
+            raise ValueError("--metrics-tls-port needs --tls-certificate or --tls-secret")
         if self.cluster_file and self.kubeconfig:
             raise ValueError("--cluster-file stands for an API server: give it or --kubeconfig, not both")
         return self

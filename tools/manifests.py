@@ -41,10 +41,8 @@ GATE_POLICY_API = "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy"
 KEPT = re.compile(r"(?m)^    helm[.]sh/resource-policy: keep\n")
 SOURCE = re.compile(r"(?m)^---\n# Source: .*\n")
 
-WITH_FILES = {"protect": "nothing", "certificates": {"source": "cert-manager"}, "ownership": "true", "kueue": "true"}
-"""Certificates come from the Secret muster-scheduler-tls, however it was made. Programs that read /explain go on doing so
-after an upgrade by `kubectl apply -k`.
-"""
+WITH_FILES = {"certificates": {"source": "cert-manager"}, "ownership": "true", "kueue": "true"}
+"""Certificates come from the Secret muster-scheduler-tls, however it was made."""
 LABELLED = {"driver": {"nodeSelector": {"muster.dev/gpu": "true"}}}
 """An upgrade by `kubectl apply -k` must not reach GPUs that have had another owner so far."""
 
@@ -72,6 +70,8 @@ MANIFESTS: dict[str, tuple[str, dict[str, Any]]] = {
     # Each folder can be applied alone.
     "driver/quota.yaml": ("quota.yaml", {}),
     "scheduler/quota.yaml": ("quota.yaml", {}),
+    "driver/metrics-role.yaml": ("monitoring/metrics-role.yaml", {}),
+    "scheduler/metrics-role.yaml": ("monitoring/metrics-role.yaml", {}),
     "gateway/approvals.yaml": (
         "gateway/approvals.yaml",
         {"gateway": {"enabled": True, "policy": {"kind": "GatewayPolicy"}}},
@@ -243,7 +243,14 @@ def _arguments(part: str) -> set[str]:
     text = (CHART / "templates" / template).read_text()
     variables = re.findall(r"name: MUSTER_([A-Z_]+)", text) if part == "driver" else ()
     arguments = re.findall(r"(?m)^ +- --([a-z][a-z-]*)=", text)
-    return {"quotas", "fabric", "protect", *arguments, *(name.lower().replace("_", "-") for name in variables)}
+    return {
+        "quotas",
+        "fabric",
+        "protect",
+        "protect-metrics",
+        *arguments,
+        *(name.lower().replace("_", "-") for name in variables),
+    }
 
 
 OPEN = {

@@ -51,7 +51,7 @@ class Product:
         """Apply what users apply, but for the webhooks and the rule that owns the devices."""
         site = sites.of(made, NOBODY)
         classes = [live.device_class(), live.device_class("mig.muster.dev", "mig")]
-        files = ("namespace.yaml", "crd.yaml", "rbac.yaml", "extended-resources.yaml")
+        files = ("namespace.yaml", "crd.yaml", "rbac.yaml", "readers.yaml", "extended-resources.yaml")
         objects = [obj for name in files for obj in sites.manifest(name)]
         await manifests.apply(api, [*objects, *classes])
         return cls(site, api)

@@ -261,10 +261,10 @@ kubeScheduler:
   resources:
     requests: {cpu: 100m, memory: 128Mi}
 
-# Which of the scheduler's endpoints require a token, on the port that does not require a client certificate. `explain`:
-# /explain, which shows the names of gangs, nodes and tenants. `all`: /metrics too. `nothing`: none. The token must be
-# that of the ServiceAccount muster-reader, or of a subject that you bind to the ClusterRole of that name; `kubectl
-# muster` obtains a token automatically. The webhook and the probes never require a token.
+# What requires a token, so that teams cannot read each other's names (docs/reference/monitoring.md). `explain`: the
+# scheduler's /explain and console, and the metrics of all programs that name tenants, workloads or pools. `all`: also the
+# scheduler's other metrics. `nothing`: anyone who can connect reads everything. `kubectl muster` and the chart's
+# PodMonitors obtain their tokens automatically. The webhooks and the probes never require a token.
 protect: explain
 
 # The NetworkPolicies of Muster's pods.

@@ -35,6 +35,7 @@ spec:
           args:
             - --pod-uid=$(POD_UID)
             - --http=:9400
+            - --metrics-tls-port=9401
           # Node and folders are variables, so that commands run by kubectl exec (doctor, health, checkpoint) have them too.
           env:
             # For arguments that users add; an upgrade from the manifests of 0.1.0 would keep it anyway.
@@ -50,6 +51,7 @@ spec:
             - {name: MUSTER_CDI, value: /var/run/cdi}
           ports:
             - {name: metrics, containerPort: 9400}
+            - {name: metrics-tls, containerPort: 9401}
           livenessProbe:
             httpGet: {path: /healthz, port: metrics}
             periodSeconds: 20

@@ -4,6 +4,7 @@ resources:
   - namespace.yaml
   - quota.yaml
   - rbac.yaml
+  - metrics-role.yaml
   - policy.yaml
   - classes.yaml
   - network.yaml

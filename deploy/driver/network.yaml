@@ -11,3 +11,4 @@ spec:
   ingress:
     - ports:
         - {protocol: TCP, port: metrics}
+        - {protocol: TCP, port: metrics-tls}

@@ -25,6 +25,13 @@ rules:
   - apiGroups: [scheduling.k8s.io]
     resources: [priorityclasses]
     verbs: [list]
+  # Checks the tokens of scrapers.
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
+  - apiGroups: [authorization.k8s.io]
+    resources: [subjectaccessreviews]
+    verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -49,6 +56,18 @@ rules:
     resources: [serviceaccounts/token]
     resourceNames: [muster-reader]
     verbs: [create]
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [muster-scaler-tls]
+    verbs: [get, update]
+---
+# The scaler fills this Secret with its certificates, and renews them.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: muster-scaler-tls
+  namespace: muster-system
+type: Opaque
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -98,6 +117,7 @@ spec:
           command: [muster-gateway, scaler]
           args:
             - --scheduler=$(NAMESPACE)/https:muster-scheduler:webhook
+            - --namespace=$(NAMESPACE)
             - --port=9455
             - --metrics-port=9456
           env:
@@ -107,11 +127,11 @@ spec:
             - {name: keda, containerPort: 9455}
             - {name: metrics, containerPort: 9456}
           readinessProbe:
-            httpGet: {path: /healthz, port: metrics}
+            httpGet: {path: /healthz, port: metrics, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 3
           livenessProbe:
-            httpGet: {path: /healthz, port: metrics}
+            httpGet: {path: /healthz, port: metrics, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
@@ -125,3 +145,9 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        # Holds the server's key, which must not reach a disk.
+        - name: tmp
+          emptyDir: {medium: Memory, sizeLimit: 1Mi}

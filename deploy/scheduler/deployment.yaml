@@ -74,6 +74,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: MUSTER_PROTECT, value: explain}
           ports:
             - {name: extender, containerPort: 9443}
             - {name: webhook, containerPort: 9444}

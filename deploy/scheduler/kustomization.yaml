@@ -8,6 +8,7 @@ resources:
   - crd.yaml
   - document-crds.yaml
   - rbac.yaml
+  - metrics-role.yaml
   - suspension.yaml
   - extended-resources.yaml
   - readers.yaml

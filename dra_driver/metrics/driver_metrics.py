@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from typing import Any
 
@@ -14,6 +14,8 @@ from dra_driver.kubelet import registration
 from dra_driver.metrics import own, scrape, server, tenants, users, work
 from dra_driver.publish import publisher
 from scheduler.common.apiserver import client
+from scheduler.common.certificates import temporary_certificates
+from scheduler.common.telemetry import metric_access
 
 
 class Service:
@@ -35,7 +37,7 @@ class Service:
         self._watching = watching
         self._registration = registration.Status()
         self._started = False
-        self.services: Sequence[Callable[[], Coroutine[Any, Any, None]]] = ()
+        self.services: tuple[Callable[[], Coroutine[Any, Any, None]], ...] = ()
         if not given.http:
             return
         tenants_of = tenants.Tenants(api)
@@ -55,10 +57,14 @@ class Service:
             "slices": self._slices,
             "hardware": self._hardware,
         }
-        self.server = server.Server(
-            *given.http_address, scraped, {"plugin": self._plugin, "session": self._session}, ready
-        )
+        healthy = {"plugin": self._plugin, "session": self._session}
+        scrapers = metric_access.MetricAccess.for_setting(api, given.protect_metrics)
+        self.server = server.Server(given.http_address, scraped, healthy, ready, scrapers)
         self.services = (tenants_of.run, self.server.run)
+        if given.metrics_tls_port:
+            address = given.http_address[0], given.metrics_tls_port
+            tls = temporary_certificates.server_context("muster-dra-driver")
+            self.services += (server.Server(address, scraped, healthy, ready, scrapers, tls).run,)
 
     def registration(self, status: registration.Status) -> None:
         """Take what the kubelet said about the registration."""

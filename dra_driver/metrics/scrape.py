@@ -15,6 +15,7 @@ from dra_driver.claims import checkpoints, prepared_claims
 from dra_driver.health import watcher
 from dra_driver.metrics import dcgm, otel, own, rows, tenants, users
 from dra_driver.probe import probes
+from scheduler.common.telemetry import metric_access
 
 log = structlog.get_logger()
 
@@ -73,19 +74,19 @@ class Scraper:
         self._state = state
         self._registry = registry_
         self._lock = asyncio.Lock()
-        self._said: dict[str, tuple[float, bytes, str]] = {}
+        self._said: dict[tuple[metric_access.View, str], tuple[float, bytes]] = {}
         registry_.register(devices)
 
-    async def text(self, accept: str) -> tuple[bytes, str]:
+    async def text(self, accept: str, view: metric_access.View) -> tuple[bytes, str]:
         """Return body and content type in the format that a caller accepts."""
-        encode, kind = exposition.choose_encoder(accept)
+        encoder, kind = exposition.choose_encoder(accept)
         async with self._lock:
-            at, body, _ = self._said.get(kind, (float("-inf"), b"", ""))
-            if time.monotonic() - at > FRESH_S:
-                await self._gather()
-                body = encode(self._registry)
-                self._said = {kind: (time.monotonic(), body, kind)}
-        return body, kind
+            self._said = {key: said for key, said in self._said.items() if time.monotonic() - said[0] <= FRESH_S}
+            if (view, kind) not in self._said:
+                await self._gather(view)
+                body = view.encode(self._registry.collect(), encoder)
+                self._said[view, kind] = time.monotonic(), body
+            return self._said[view, kind][1], kind
 
     def _held(self) -> prepared_claims.Checkpoint:
         """Return what is prepared; the state of the GPUs is exported without it too."""
@@ -95,9 +96,10 @@ class Scraper:
             log.error("metrics lack claims", error=str(error))
             return prepared_claims.Checkpoint()
 
-    async def _gather(self) -> None:
-        held = self._held()
-        used = users.users(held, await self._sources.kubelet.containers())
+    async def _gather(self, view: metric_access.View) -> None:
+        """Take the readings. The public view has each device once, as if nobody used it."""
+        held, has_names = self._held(), view is metric_access.View.ALL
+        used = users.users(held, await self._sources.kubelet.containers()) if has_names else {}
         pods = {(u.container.namespace, u.container.pod) for known in used.values() for u in known if u.container.pod}
         watching = self._watching
         seen = rows.NodeReadings(
@@ -107,7 +109,7 @@ class Scraper:
             watching.instances,
             watching.xids,
             used,
-            self._sources.tenants.of(pods),
+            self._sources.tenants.of(pods) if has_names else {},
             watching.gone,
             {uuid: time.monotonic() - at for uuid, at in watching.read_at.items()},
             watching.before,

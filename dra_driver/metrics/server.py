@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -11,6 +12,8 @@ import structlog
 from aiohttp import web
 
 from dra_driver.metrics import connection_limits, scrape
+from scheduler.common.apiserver import token_reviews
+from scheduler.common.telemetry import metric_access
 
 RETRY_S = 5.0
 PROBE_S = 2.0
@@ -25,13 +28,20 @@ class Server:
     """The HTTP server for metrics and probes; `run` works until it is cancelled."""
 
     def __init__(
-        self, host: str, port: int, scraped: scrape.Scraper, healthy: Mapping[str, Check], ready: Mapping[str, Check]
+        self,
+        address: tuple[str, int],
+        scraped: scrape.Scraper,
+        healthy: Mapping[str, Check],
+        ready: Mapping[str, Check],
+        scrapers: metric_access.MetricAccess,
+        tls: ssl.SSLContext | None = None,
     ) -> None:
-        self._host = host
-        self._port = port
+        self._host, self._port = address
         self._scraped = scraped
         self._healthy = healthy
         self._ready = ready
+        self._scrapers = scrapers
+        self._tls = tls
         self.port = 0
 
     async def run(self) -> None:
@@ -53,7 +63,9 @@ class Server:
 
         while True:
             try:
-                server = await asyncio.get_running_loop().create_server(connection, self._host, self._port, backlog=128)
+                server = await asyncio.get_running_loop().create_server(
+                    connection, self._host, self._port, backlog=128, ssl=self._tls
+                )
             except OSError as error:
                 log.error("no metrics and probes yet", host=self._host, port=self._port, error=str(error))
                 await asyncio.sleep(RETRY_S)
@@ -70,7 +82,10 @@ class Server:
         return app
 
     async def _metrics(self, request: web.Request) -> web.Response:
-        body, kind = await self._scraped.text(request.headers.get("Accept", ""))
+        view = await self._scrapers.view(request.headers)
+        if isinstance(view, token_reviews.AccessProblem):
+            return web.Response(body=view.body, status=view.status, headers=view.headers)
+        body, kind = await self._scraped.text(request.headers.get("Accept", ""), view)
         return web.Response(body=body, headers={"Content-Type": kind})
 
     async def _is_healthy(self, request: web.Request) -> web.Response:

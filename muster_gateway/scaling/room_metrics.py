@@ -14,6 +14,8 @@ from starlette.routing import Route
 
 from muster_gateway.scaling import external_scalers, replica_limits, scaled_workloads
 from scheduler.common import bad_input
+from scheduler.common.apiserver import token_reviews
+from scheduler.common.telemetry import metric_access
 
 GAUGES = {
     "muster_replicas_to_ask_for": "Replicas that the load calls for, limited to those that fit.",
@@ -29,6 +31,7 @@ class RoomMetrics:
     """The HTTP handler that Prometheus scrapes for a workload's replica counts."""
 
     limits: replica_limits.ReplicaLimits
+    scrapers: metric_access.MetricAccess
 
     def app(self) -> Starlette:
         """Return the routes."""
@@ -38,6 +41,9 @@ class RoomMetrics:
         return Response(b"ok\n", media_type="text/plain")
 
     async def _replicas(self, request: Request) -> Response:
+        view = await self.scrapers.view(request.headers)
+        if isinstance(view, token_reviews.AccessProblem):
+            return Response(view.body, view.status, view.headers)
         try:
             namespace = request.query_params.get("namespace", "default")
             asked = scaled_workloads.Reference.read(namespace, request.query_params)
@@ -51,5 +57,5 @@ class RoomMetrics:
         labels = {"namespace": asked.namespace, "kind": asked.kind, "name": asked.name}
         for (name, text), value in zip(GAUGES.items(), values, strict=True):
             prometheus_client.Gauge(name, text, labels, registry=registry).labels(**labels).set(value)
-        body = prometheus_client.generate_latest(registry)
+        body = view.encode(registry.collect())
         return Response(body, headers={"content-type": exposition.CONTENT_TYPE_LATEST})

@@ -9,10 +9,11 @@ import grpc
 import structlog
 
 from muster_gateway.protocols.external_scaler import external_scaler_pb2_grpc
-from muster_gateway.scaling import external_scalers, replica_limits, room_metrics, scaler_settings
+from muster_gateway.scaling import external_scalers, replica_limits, room_metrics, scaler_certificates, scaler_settings
 from muster_gateway.workers import certificates
 from scheduler.common import scheduler_client
 from scheduler.common.http import listeners
+from scheduler.common.telemetry import metric_access
 
 GRACE_S = 5.0
 
@@ -22,19 +23,21 @@ log = structlog.get_logger()
 async def run(settings: scaler_settings.ScalerSettings) -> None:
     """Answer until cancelled."""
     where = settings.where()
-    async with scheduler_client.api_server(where) as api, scheduler_client.scheduler(where) as scheduler:
+    async with (
+        scheduler_client.api_server(where) as api,
+        scheduler_client.scheduler(where) as scheduler,
+        scaler_certificates.supplied(settings, api) as files,
+    ):
         limits = replica_limits.ReplicaLimits(api, scheduler, settings.steady_s)
         server = grpc.aio.server()
         external_scaler_pb2_grpc.add_ExternalScalerServicer_to_server(external_scalers.ExternalScaler(limits), server)
-        files = certificates.files(settings)
         certificates.listen(server, settings.host, settings.port, files)
-        if files is None:
-            log.warning(
-                "serving plain text to all who reach these ports", remedy="give --tls-certificate and --tls-key"
-            )
         # Probes and Prometheus have no certificate to show.
         seen = replace(files, client_ca=None) if files else None
-        web = listeners.new(room_metrics.RoomMetrics(limits).app(), settings.host, settings.metrics_port, seen)
+        scrapers = metric_access.MetricAccess(api, None if settings.protect else metric_access.View.ALL)
+        web = listeners.new(
+            room_metrics.RoomMetrics(limits, scrapers).app(), settings.host, settings.metrics_port, seen
+        )
         await server.start()
         serving = asyncio.create_task(web.serve(), name="metrics")
         log.info("answering autoscalers", port=settings.port, metrics_port=settings.metrics_port)

@@ -30,12 +30,29 @@ class ScalerSettings(pydantic.BaseModel):
     host: str = pydantic.Field("0.0.0.0", description="IP address on which both ports listen.")
     port: Port = pydantic.Field(9455, description="Port for KEDA (gRPC).")
     metrics_port: Port = pydantic.Field(9456, description="Port for Prometheus and probes.")
+    protect: bool = pydantic.Field(
+        True,
+        description=(
+            "Require a client certificate from KEDA and a token from Prometheus. If disabled, anyone can ask about any "
+            "workload, and the ports use TLS only with --tls-certificate."
+        ),
+    )
+    namespace: str = pydantic.Field(
+        "muster-system", description="Namespace of the scaler's Service and of --tls-secret."
+    )
+    tls_secret: str = pydantic.Field(
+        "muster-scaler-tls", description="Secret in which the scaler stores certificates that it generates and renews."
+    )
+    keda_secret: Annotated[str, pydantic.Field(pattern=r"^[a-z0-9-]+/[a-z0-9.-]+$")] = pydantic.Field(
+        "keda/muster-scaler-client",
+        description="Secret, as NAMESPACE/NAME, to which the scaler copies the client certificate that it generates for KEDA.",
+    )
     tls_certificate: str = pydantic.Field(
-        "", description="PEM file with the serving certificate. Without it, both ports are served without TLS."
+        "", description="PEM file with your own serving certificate, to use instead of --tls-secret."
     )
     tls_key: str = pydantic.Field("", description="PEM file with the private key of --tls-certificate.")
     client_ca: str = pydantic.Field(
-        "", description="PEM file with a CA. KEDA must present a client certificate that it signed."
+        "", description="With --tls-certificate, a PEM file with the CA that has signed KEDA's client certificate."
     )
     steady_s: Annotated[float, pydantic.Field(ge=0, le=86_400)] = pydantic.Field(
         room_counts.STEADY_S,
@@ -60,4 +77,6 @@ class ScalerSettings(pydantic.BaseModel):
             raise ValueError("tls_certificate and tls_key must be set together")
         if self.client_ca and not self.tls_certificate:
             raise ValueError("client_ca needs tls_certificate")
+        if self.protect and self.tls_certificate and not self.client_ca:
+            raise ValueError("--tls-certificate needs --client-ca to recognise KEDA; with --no-protect, anyone may ask")
         return self

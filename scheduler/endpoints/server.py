@@ -6,7 +6,6 @@ length, connections stay, and a refusal is a 400 with one sentence.
 
 import asyncio
 import time
-import types
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
@@ -19,7 +18,9 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 from starlette.routing import Route
 
+from scheduler.common.apiserver import token_reviews
 from scheduler.common.http import extender_messages, listeners, request_bodies, tls
+from scheduler.common.telemetry import metric_access
 from scheduler.endpoints.extender import extenders
 
 VERBS = ("filter", "prioritize", "preempt")
@@ -99,6 +100,7 @@ class Routes:
     middleware: tuple[Middleware, ...] = ()
     catch_up: Callable[[], Awaitable[None]] | None = None
     changes_role: Callable[[], bool] = lambda: False
+    scrapers: metric_access.MetricAccess = field(default_factory=metric_access.MetricAccess)
 
     def app(self) -> Starlette:
         """Return the ASGI application."""
@@ -125,10 +127,13 @@ class Routes:
         return Response(b"ok\n", media_type="text/plain")
 
     async def exposed(self, request: Request) -> Response:
-        """Serve the metrics in Prometheus's text format."""
+        """Serve the metrics that the client may read, in Prometheus's text format."""
+        view = await self.scrapers.view(request.headers)
+        if isinstance(view, token_reviews.AccessProblem):
+            return Response(view.body, view.status, view.headers)
         # Collectors read the loop's state. Encoding a series for each pod takes far longer, and need not block it.
         families = list(self.metrics.registry.collect())
-        body = await asyncio.to_thread(exposition.generate_latest, types.SimpleNamespace(collect=lambda: families))
+        body = await asyncio.to_thread(view.encode, families)
         return Response(body, headers={"Content-Type": exposition.CONTENT_TYPE_LATEST})
 
     def answer(self, verb: str, deciding: extenders.Decisions, body: bytes | bytearray) -> bytes:

@@ -186,7 +186,7 @@ def running(  # noqa: PLR0913
         if not any(setting.startswith("--kubeconfig") for setting in settings):
             options["cluster-file"] = folder / "cluster.yaml"
         words = [f"--{name}={value}" for name, value in options.items()]
-        argv = [Path(sys.executable).with_name("muster-gateway"), "run", *words, *settings]
+        argv = [Path(sys.executable).with_name("muster-gateway"), "run", *words, "--no-protect-metrics", *settings]
 
         def start() -> None:
             parts.start("gateway", argv, ready=lambda: is_ready(operations), deadline_s=patient(60))

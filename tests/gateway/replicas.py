@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import functools
 import json
+import ssl
 import sys
+import urllib.request
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -63,6 +65,7 @@ class Ports:
     worker: int
     http: int
     operations: int
+    metrics_tls: int
 
 
 def start(home: clusters.Cluster, parts: process.Group, folder: Path) -> int:
@@ -78,24 +81,46 @@ def started(home: clusters.Cluster, parts: process.Group, *folders: Path, host: 
     return every
 
 
+def metrics(home: clusters.Cluster, replica: Ports) -> str:
+    """Return all metrics of a replica, as a scraper with a token gets them."""
+    request = urllib.request.Request(
+        f"https://127.0.0.1:{replica.metrics_tls}/metrics", headers={"Authorization": f"Bearer {_scraper_token(home)}"}
+    )
+    unverified = urllib.request.HTTPSHandler(context=ssl._create_unverified_context())
+    with urllib.request.build_opener(urllib.request.ProxyHandler({}), unverified).open(
+        request, timeout=patient(10)
+    ) as page:
+        return str(page.read().decode())
+
+
+@functools.cache
+def _scraper_token(home: clusters.Cluster) -> str:
+    home.kubectl("-n", SPACE, "create", "serviceaccount", "scraper")
+    home.kubectl(
+        "create", "clusterrolebinding", "scraper", "--clusterrole=muster-metrics", f"--serviceaccount={SPACE}:scraper"
+    )
+    return home.kubectl("-n", SPACE, "create", "token", "scraper", "--duration=24h").strip()
+
+
 def _begun(home: clusters.Cluster, parts: process.Group, folder: Path, host: str) -> Ports:
     folder.mkdir()
 
     def read(kind: str, name: str) -> Any:
         return json.loads(home.kubectl("-n", SPACE, "get", kind, name, "-o", "json"))
 
-    shared, own, web, operations = ports.free(4)
+    shared, own, web, operations, metrics_tls = ports.free(5)
     (folder / "policy.yaml").write_text(read("configmap", f"{NAME}-policy")["data"]["policy.yaml"])
     [container] = read("statefulset", NAME)["spec"]["template"]["spec"]["containers"]
     options = dict(word.removeprefix("--").split("=", 1) for word in container["args"])
     options |= {"port": shared, "worker-ports": own, "http-port": web, "operations-port": operations}
+    options |= {"metrics-tls-port": metrics_tls}
     options |= {"host": host, "namespace": SPACE, "kubeconfig": _kubeconfig(home, folder)}
     options |= {"policy": folder / "policy.yaml", "audit": folder / "audit", "run-folder": folder / "run"}
     words = [f"--{name}={value}" for name, value in options.items()]
     argv = [Path(sys.executable).with_name(container["command"][0]), *container["command"][1:], *words]
     settings = {each["name"]: each["value"] for each in container["env"] if "value" in each}
     parts.start(folder.name, argv, settings)
-    return Ports(shared, own, web, operations)
+    return Ports(shared, own, web, operations, metrics_tls)
 
 
 def _kubeconfig(home: clusters.Cluster, folder: Path) -> Path:

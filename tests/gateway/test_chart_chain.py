@@ -10,7 +10,6 @@ import contextlib
 import json
 import subprocess
 import sys
-import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -81,8 +80,7 @@ class Site:
         """Return each replica's sum."""
         sums = []
         for replica in self.replicas:
-            with urllib.request.urlopen(f"http://127.0.0.1:{replica.operations}/metrics", timeout=patient(10)) as page:
-                families = parser.text_string_to_metric_families(page.read().decode())
+            families = parser.text_string_to_metric_families(replicas.metrics(self.cluster, replica))
             samples = [each for family in families for each in family.samples if each.name == f"muster_gateway_{name}"]
             sums.append(sum(each.value for each in samples if labels.items() <= each.labels.items()))
         return sums

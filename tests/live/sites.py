@@ -64,6 +64,7 @@ class Site:
     fleet: presets.Fleet
     port: int
     webhook_port: int
+    reader_token: str = ""
 
     @property
     def tainted(self) -> bool:
@@ -123,6 +124,7 @@ class Site:
 
     def _kubeconfig(self) -> Path:
         """Write the file by which Muster acts as its own account, with the rights of deploy/ and no others."""
+        self.reader_token = self.home.kubectl("-n", SPACE, "create", "token", "muster-reader", "--duration=24h").strip()
         token = self.home.kubectl("-n", SPACE, "create", "token", NAME, "--duration=24h").strip()
         path = self.home.folder / f"{NAME}.kubeconfig"
         return kubeconfig.write(path, self.home.server, self.home.authority.ca, token)
@@ -135,9 +137,11 @@ class Site:
         return bool(self.get("/readyz"))
 
     def get(self, path: str) -> str:
-        """Return what Muster's server answers."""
+        """Return what Muster's server answers to a reader of everything."""
         tls = ssl.create_default_context(cafile=str(self.home.authority.ca))
-        with urllib.request.urlopen(f"https://127.0.0.1:{self.webhook_port}{path}", timeout=5, context=tls) as answer:
+        headers = {"Authorization": f"Bearer {self.reader_token}"}
+        request = urllib.request.Request(f"https://127.0.0.1:{self.webhook_port}{path}", headers=headers)
+        with urllib.request.urlopen(request, timeout=5, context=tls) as answer:
             text: str = answer.read().decode()
         return text
 
@@ -173,7 +177,7 @@ class Site:
             classes = [live.device_class(), live.device_class("mig.muster.dev", "mig")]
             owned = manifest("ownership.yaml") if self.tainted else []
             files = ("namespace.yaml", "crd.yaml", "document-crds.yaml", "rbac.yaml", "extended-resources.yaml")
-            installed = [item for name in (*files, "suspension.yaml") for item in manifest(name)]
+            installed = [item for name in (*files, "suspension.yaml", "readers.yaml") for item in manifest(name)]
             await manifests.apply(api, [*installed, *classes, *owned])
 
     async def _register(self) -> None:

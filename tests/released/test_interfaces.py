@@ -123,11 +123,11 @@ async def test_the_routes_of_the_scheduler_answer(release: Path, tmp_path: Path)
 
 def test_the_driver_and_the_gateway_have_their_routes(release: Path) -> None:
     was = stored.load("routes.json", release)
-    probes = server.Server("", 0, None, {}, {})._app().router.routes()
+    probes = server.Server(("", 0), None, {}, {}, None)._app().router.routes()
     gateway = {
         "evaluations": evaluations.Evaluations(None).routes(),
         "operations": operations.app(None, None).routes,
-        "scaler": room_metrics.RoomMetrics(None).app().routes,
+        "scaler": room_metrics.RoomMetrics(None, None).app().routes,
         "webhooks": webhooks.Webhooks(None).routes(),
     }
     now = {name: [[row.path, method] for row in routes for method in row.methods] for name, routes in gateway.items()}

@@ -143,7 +143,7 @@ class Cluster:
 
     async def start(self, **settings: Any) -> None:
         """Start a scheduler; in tests every turn of its loop is followed by a check."""
-        self.settings = {"leader_elect": False, "port": 0, "host": "127.0.0.1", **settings}
+        self.settings = {"leader_elect": False, "port": 0, "host": "127.0.0.1", "protect": "nothing", **settings}
         self.scheduler = app.Scheduler(config.Config(**self.settings), self.api, "test")
         self.task = asyncio.create_task(self.scheduler.run())
         ready = asyncio.create_task(self.scheduler.ready.wait())

@@ -10,12 +10,15 @@ from prometheus_client import metrics_core
 
 from dra_driver.metrics import dcgm, otel
 from muster_gateway.scaling import room_metrics
+from scheduler.common.telemetry import public_metrics
 from tools.manual import markdown, registries, sources
 
 SOURCE = "the help texts of the metrics"
 INTRODUCTION = """
 This page lists the Prometheus metrics of Muster's programs. [Monitoring](monitoring.md) explains how to scrape them, and
-has example queries.
+has example queries. The column *Without a token* shows what a scraper gets that
+[sends no token](monitoring.md#who-can-read-metrics): the whole metric (*yes*), nothing (*no*), or its `sum`, `min` or
+`max` over the labels that can name a team.
 """
 OF_SCHEDULER = """
 The scheduler also exports the standard process metrics: `process_cpu_seconds_total`, `process_resident_memory_bytes`,
@@ -24,11 +27,11 @@ The scheduler also exports the standard process metrics: `process_cpu_seconds_to
 OF_DEVICES = """
 Each of these metrics has the labels {labels}. A label without a value is omitted: those of MIG appear only on MIG
 devices, and those of the pod and the claim only on devices in use. A device that several pods share has one series for
-each pod.
+each pod. Without a token, each device has one series, without the labels of pods, claims and tenants.
 """
 OF_SCALER = """
-`muster-gateway scaler` serves these gauges for one workload at a time, with the labels `namespace`, `kind` and `name`. See
-[autoscaling](autoscaling.md).
+`muster-gateway scaler` serves these gauges for one workload at a time, with the labels `namespace`, `kind` and `name`,
+and only with a token. See [autoscaling](autoscaling.md).
 """
 
 
@@ -41,8 +44,23 @@ def _table(families: Iterable[metrics_core.Metric], common: Iterable[str] = ()) 
         labels = sorted((registries.labels(family) or frozenset()).difference(common))
         text = markdown.inline(sources.required(family.documentation, name, "a help text"))
         text += " Also reported for MIG devices." * (family.name in of_parts)
-        rows.append((markdown.code(name), family.type.replace("unknown", "untyped"), markdown.code(*labels), text))
-    return markdown.table(("Metric", "Type", "Labels", "Description"), rows)
+        rows.append(
+            (
+                markdown.code(name),
+                family.type.replace("unknown", "untyped"),
+                markdown.code(*labels),
+                _access(family, common),
+                text,
+            )
+        )
+    return markdown.table(("Metric", "Type", "Labels", "Without a token", "Description"), rows)
+
+
+def _access(family: metrics_core.Metric, common: Iterable[str]) -> str:
+    """Return what a scraper without a token gets of a metric."""
+    if (registries.labels(family) or frozenset()).difference(common) <= public_metrics.LABELS:
+        return "yes"
+    return f"`{public_metrics.TOTALS[family.name].__name__}`" if family.name in public_metrics.TOTALS else "no"
 
 
 def _sampled(families: Iterable[metrics_core.Metric]) -> list[metrics_core.Metric]:

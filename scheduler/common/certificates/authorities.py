@@ -1,4 +1,4 @@
-"""Muster's self-signed CA, its serving certificate, and kube-scheduler's client certificate.
+"""Muster's self-signed CA, its serving certificate, and the certificate of the one client.
 
 All are stored in one Secret. This module computes the Secret's desired content at a given time and does no I/O, so that
 future renewals can be tested.
@@ -21,7 +21,7 @@ from cryptography.x509 import oid
 DAY = datetime.timedelta(days=1)
 AUTHORITY_LIFE, AUTHORITY_RENEWAL = 3650 * DAY, 730 * DAY
 LEAF_LIFE = 365 * DAY
-CLIENT_NAMES = ("kube-scheduler",)
+KUBE_SCHEDULER = "kube-scheduler"
 CLOCK_SKEW = datetime.timedelta(hours=1)
 """How far certificates are backdated, because other machines' clocks may lag."""
 
@@ -66,7 +66,9 @@ class Certificates:
         return b"".join(authority.certificate_pem for authority in self.authorities)
 
 
-def renewed(stored: Certificates, names: Sequence[str], now: datetime.datetime) -> Certificates:
+def renewed(
+    stored: Certificates, names: Sequence[str], now: datetime.datetime, client_name: str = KUBE_SCHEDULER
+) -> Certificates:
     """Issue any certificates that are missing or need renewal at `now`. Return `stored` itself if none do.
 
     `names` are the server's DNS names. The first is also its common name.
@@ -76,14 +78,19 @@ def renewed(stored: Certificates, names: Sequence[str], now: datetime.datetime) 
         authorities = (_authority(now), *authorities)
     signer = next((each for each in authorities if _age(each, now) >= DAY), authorities[-1])
     server = _current(stored.server, signer, names, now)
-    client = _current(stored.client, signer, CLIENT_NAMES, now)
+    client = _current(stored.client, signer, (client_name,), now)
     if authorities == stored.authorities and server and client:
         return stored
     return Certificates(
         authorities,
         server or _leaf(signer, names, oid.ExtendedKeyUsageOID.SERVER_AUTH, now),
-        client or _leaf(signer, CLIENT_NAMES, oid.ExtendedKeyUsageOID.CLIENT_AUTH, now),
+        client or _leaf(signer, (client_name,), oid.ExtendedKeyUsageOID.CLIENT_AUTH, now),
     )
+
+
+def self_signed(name: str, now: datetime.datetime) -> Signed:
+    """Issue a serving certificate that no client can verify, because its CA is discarded."""
+    return _leaf(_authority(now), (name,), oid.ExtendedKeyUsageOID.SERVER_AUTH, now)
 
 
 def _age(authority: Signed, now: datetime.datetime) -> datetime.timedelta:

@@ -84,6 +84,10 @@ class SecretCertificates:
         The directory for the server's certificate files.
     webhooks
         (plural resource, name) of each webhook configuration to update, instead of the one named `service`.
+    client_name
+        The name in the client certificate.
+    more_names
+        Further DNS names of the server.
     """
 
     api: client.Client
@@ -92,7 +96,9 @@ class SecretCertificates:
     service: str
     folder: Path
     now: Callable[[], datetime.datetime] = lambda: datetime.datetime.now(datetime.UTC)
-    webhooks: Sequence[tuple[str, str]] = ()
+    webhooks: Sequence[tuple[str, str]] | None = None
+    client_name: str = authorities.KUBE_SCHEDULER
+    more_names: Sequence[str] = ()
 
     @contextlib.asynccontextmanager
     async def renewing(self, retry_s: float) -> AsyncIterator[None]:
@@ -140,6 +146,7 @@ class SecretCertificates:
             f"{self.service}.{self.namespace}.svc",
             f"{self.service}.{self.namespace}.svc.cluster.local",
             "localhost",
+            *self.more_names,
         ]
         while True:
             try:
@@ -148,7 +155,7 @@ class SecretCertificates:
                 raise MissingSecret(f"no Secret {self._where}; create an empty one") from None
             data = secret.get("data") or {}
             stored = certificates_of(data)
-            wanted = authorities.renewed(stored, names, self.now())
+            wanted = authorities.renewed(stored, names, self.now(), self.client_name)
             if wanted is stored:
                 return data
             secret["data"] = data | data_of(wanted)
@@ -176,7 +183,7 @@ class SecretCertificates:
 
     async def _entrust(self, authority: str) -> None:
         """Set `caBundle` to `authority` in each of the webhook configurations that exists."""
-        for plural, name in self.webhooks or ((WEBHOOKS[1], self.service),):
+        for plural, name in ((WEBHOOKS[1], self.service),) if self.webhooks is None else self.webhooks:
             await self._entrust_one(paths.of(paths.ADMISSION, plural, name=name), name, authority)
 
     async def _entrust_one(self, path: str, name: str, authority: str) -> None:

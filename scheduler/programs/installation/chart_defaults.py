@@ -70,7 +70,7 @@ def cluster_objects(version: str, driver: bool, taint_rules: bool, kueue: bool) 
         "MutatingWebhookConfiguration": ["muster-scheduler"],
         "ValidatingAdmissionPolicy": validations,
         "ValidatingAdmissionPolicyBinding": validations,
-        "ClusterRole": sorted([*roles, "muster-placements-view", "muster-queue-admin"]),
+        "ClusterRole": sorted([*roles, "muster-metrics", "muster-placements-view", "muster-queue-admin"]),
         "ClusterRoleBinding": sorted([*roles, "muster-scheduler-readers"]),
         "AdmissionCheck": ["muster-placement"] if kueue else [],
     }

@@ -81,10 +81,10 @@ class Config(pydantic.BaseModel):
         "", description="PEM file with a CA. Clients of the extender must present a certificate that it signed."
     )
     protect: Literal["nothing", "explain", "all"] = pydantic.Field(
-        "nothing",
+        "explain",
         description=(
-            "Endpoints that require a Kubernetes bearer token on ports without client certificates: nothing, the API "
-            "about gangs and nodes (explain), or that API and the metrics (all)."
+            "What requires a Kubernetes bearer token on ports without client certificates: the API about gangs and "
+            "nodes, and the metrics that name tenants or workloads (explain); also all other metrics (all); or nothing."
         ),
     )
     extender_weight: Annotated[int, pydantic.Field(ge=1, le=1_000_000)] = pydantic.Field(

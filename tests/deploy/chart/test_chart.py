@@ -182,13 +182,30 @@ def test_the_chart_has_the_version_of_the_package():
 
 
 @pytest.mark.testbed
-@pytest.mark.parametrize(("protect", "variables"), [("explain", ["explain"]), ("all", ["all"]), ("nothing", [])])
-def test_names_of_gangs_and_nodes_are_for_readers(helm, protect, variables):
-    rendered = objects(helm, protect=protect, monitoring={"operator": True})
-    env = rendered["Deployment", "muster-scheduler"]["spec"]["template"]["spec"]["containers"][0]["env"]
-    assert [variable["value"] for variable in env if variable["name"] == "MUSTER_PROTECT"] == variables
-    [endpoint] = rendered["PodMonitor", "muster-scheduler"]["spec"]["podMetricsEndpoints"]
-    assert ("authorization" in endpoint) == (protect == "all") == (("Secret", "muster-reader-token") in rendered)
+@pytest.mark.parametrize("protect", ["explain", "all", "nothing"])
+def test_names_are_for_readers_and_monitors_send_their_token_over_tls(helm, protect):
+    gateway = {"enabled": True, "policy": {"kind": "GatewayPolicy"}}
+    rendered = objects(helm, protect=protect, monitoring={"operator": True}, gateway=gateway)
+    workloads = {
+        "scheduler": rendered["Deployment", "muster-scheduler"],
+        "driver": rendered["DaemonSet", "muster-dra-driver"],
+        "gateway": rendered["StatefulSet", "muster-gateway"],
+    }
+    for part, workload in workloads.items():
+        container = workload["spec"]["template"]["spec"]["containers"][0]
+        if part == "scheduler":
+            assert {"name": "MUSTER_PROTECT", "value": protect} in container["env"]
+        else:
+            assert ("--no-protect-metrics" in container["args"]) == (protect == "nothing")
+        [endpoint] = rendered["PodMonitor", f"muster-{part}"]["spec"]["podMetricsEndpoints"]
+        [port] = [port["containerPort"] for port in container["ports"] if port["name"] == endpoint["port"]]
+        assert {f"--webhook-port={port}", f"--metrics-tls-port={port}"} & set(container["args"])
+        [admitted] = rendered["NetworkPolicy", workload["metadata"]["name"]]["spec"]["ingress"]
+        assert endpoint["port"] in [each["port"] for each in admitted["ports"]] and endpoint["scheme"] == "https"
+        assert (
+            ("authorization" in endpoint) == (protect != "nothing") == (("Secret", "muster-metrics-token") in rendered)
+        )
+    assert rendered["ClusterRole", "muster-metrics"]["rules"] == [{"nonResourceURLs": ["/metrics"], "verbs": ["get"]}]
 
 
 @pytest.mark.testbed

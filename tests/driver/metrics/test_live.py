@@ -30,7 +30,7 @@ class Metered(live.Driver):
     port: int = 0
 
     def argv(self, pod_uid: str = "") -> list[str]:
-        return [*super().argv(pod_uid), f"--http=127.0.0.1:{self.port}"]
+        return [*super().argv(pod_uid), f"--http=127.0.0.1:{self.port}", "--no-protect-metrics"]
 
     def fetch(self, path: str = "/metrics") -> tuple[int, str]:
         try:

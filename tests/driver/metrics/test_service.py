@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
@@ -18,7 +19,7 @@ from dra_driver.claims import checkpoints
 from dra_driver.devices import inventories
 from dra_driver.health import kept, source, taints, watcher
 from dra_driver.kubelet import registration
-from dra_driver.metrics import driver_metrics, server, work
+from dra_driver.metrics import driver_metrics, server, users, work
 from dra_driver.probe import probes
 from tests.driver import conftest, host
 from tests.driver.metrics import samples
@@ -26,6 +27,7 @@ from tests.driver.metrics.samples import background
 from tests.driver.probe.machines import without
 from tests.driver.publish.slice_api import Api
 from tests.patience import patient, until
+from tests.testbed.machine import ports
 
 
 class Probe:
@@ -42,16 +44,27 @@ class Probe:
         return probes.Reading(gpu_uuid, lost=True) if lost else probes.Reading(gpu_uuid, utilization=5)
 
 
+class ReviewingApi(Api):
+    """Accepts every token, and lets the one of Prometheus read metrics."""
+
+    async def create(self, path: str, item: Any, **_: str) -> Any:
+        user = {"username": item["spec"].get("token")}
+        return {"status": {"authenticated": True, "user": user, "allowed": item["spec"].get("user") == "prometheus"}}
+
+
 def port(metrics: driver_metrics.Service) -> int:
     return metrics.server.port
 
 
 @contextlib.asynccontextmanager
-async def serving(folder: Path, http: str = "127.0.0.1:0") -> AsyncIterator[tuple[driver_metrics.Service, Any]]:
+async def serving(
+    folder: Path, http: str = "127.0.0.1:0", tls_port: int = 0
+) -> AsyncIterator[tuple[driver_metrics.Service, Any]]:
     """Serve a node; the publisher is real and has nothing to talk to."""
     given = config.Config(
         node_name="node-a",
         http=http,
+        metrics_tls_port=tls_port,
         registry=folder / "r",
         plugins=folder / "p",
         pod_resources=folder / "kubelet.sock",
@@ -66,7 +79,7 @@ async def serving(folder: Path, http: str = "127.0.0.1:0") -> AsyncIterator[tupl
     await watching.start()
     measured = work.WorkMetrics()
     publishing = work.Publisher(Api(), "node-a", host.DRIVER, measured)
-    metrics = driver_metrics.Service(given, Api(), inventory, watching, publishing, measured)
+    metrics = driver_metrics.Service(given, ReviewingApi(), inventory, watching, publishing, measured)
     async with background(*metrics.services):
         if metrics.services:
             await until(lambda: port(metrics))
@@ -103,6 +116,32 @@ async def test_metrics_and_probes_over_http(tmp_path: Path) -> None:
         status, said = await fetched(metrics, "/readyz")
         assert status == 503 and "refused the driver: no such version" in said and "slices: ApiError: 403" in said
         assert (await fetched(metrics, "/other"))[0] == 404
+
+
+async def test_users_of_gpus_are_named_only_for_a_token(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    sharing = [
+        users.User(
+            users.ClaimedDevice("amber", "amber-claim", "node-a", "gpu-0"),
+            users.Container("amber", f"amber-{n}", "main"),
+        )
+        for n in (0, 1)
+    ]
+    monkeypatch.setattr(users, "users", lambda *_: {users.whole(host.machine().gpus[0].uuid): sharing})
+    tls_port = ports.one()
+    async with serving(tmp_path, tls_port=tls_port) as (metrics, _), aiohttp.ClientSession() as session:
+        await until(lambda: ports.listens(tls_port))
+
+        async def over_tls(token: str) -> tuple[int, str]:
+            url, headers = f"https://127.0.0.1:{tls_port}/metrics", {"Authorization": f"Bearer {token}"}
+            async with session.get(url, headers=headers, ssl=False) as answer:
+                return answer.status, await answer.text()
+
+        named = (await over_tls("prometheus"))[1]
+        assert len(samples.samples(named, "DCGM_FI_DEV_GPU_UTIL", namespace="amber")) == 2
+        for anonymous in ((await fetched(metrics, "/metrics"))[1], (await over_tls(""))[1]):
+            assert "amber" not in anonymous and len(samples.samples(anonymous, "DCGM_FI_DEV_GPU_UTIL")) == 8
+            assert set(re.findall(r"(?m)^\w+", anonymous)) == set(re.findall(r"(?m)^\w+", named))
+        assert (await over_tls("anna"))[0] == 403
 
 
 async def test_a_gpu_that_discovery_finds_no_more_is_told_to_have_failed(tmp_path: Path) -> None:

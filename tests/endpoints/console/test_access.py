@@ -10,6 +10,7 @@ from starlette.requests import Request
 
 from scheduler.common import scheduler_client
 from scheduler.common.apiserver import access, client
+from scheduler.common.apiserver.token_reviews import Reviews
 from scheduler.endpoints import server
 from scheduler.kubectl import consoles
 from scheduler.programs.service.replica import readers
@@ -24,7 +25,7 @@ async def test_the_page_asks_for_a_token_and_shows_nothing_without(page: browser
         given.listening(server.Routes(given.decided, also=(api_server.route(),))) as home,
         client.Client(access.Access(home)) as api,
     ):
-        guard = middleware.Middleware(readers.Guard, readers=readers.Readers(api, "explain"))
+        guard = middleware.Middleware(readers.Guard, readers=readers.Readers(Reviews(api)))
         face = server.Routes(given.decided, also=large_fleets.routes(core), middleware=(guard,))
         async with given.listening(face) as url:
             await page.call("Page.navigate", url=f"{url}/console/")

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from scheduler.programs.service.replica import readers
+from scheduler.common.apiserver import token_reviews
 from tests.support import live
 
 
@@ -15,9 +15,9 @@ class Rights:
         self.reviewed: set[str] = set()
 
     async def answer(self, path: str, item: Mapping[str, Any], **params: str) -> Any:
-        if path == readers.REVIEWS:
+        if path == token_reviews.REVIEWS:
             return {"status": {"authenticated": True, "user": {"username": item["spec"]["token"]}}}
-        if path == readers.ACCESS:
+        if path == token_reviews.ACCESS:
             wanted = item["spec"].get("resourceAttributes") or {}
             self.reviewed.add(wanted.get("namespace", ""))
             return {"status": {"allowed": wanted.get("namespace") in item["spec"]["user"].split("+")}}

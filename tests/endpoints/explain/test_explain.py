@@ -527,7 +527,7 @@ async def test_every_route_is_in_the_document_and_the_document_is_valid(
 
 async def test_before_the_first_sync_it_reports_it(home: live.Cluster) -> None:
     asker = questions.Asker(questions.free_port())
-    scheduler = app.Scheduler(config.Config(port=asker.port, host="127.0.0.1"), home.api, "early")
+    scheduler = app.Scheduler(config.Config(port=asker.port, host="127.0.0.1", protect="nothing"), home.api, "early")
     [web] = scheduler.webs()
     serving = asyncio.create_task(web.serve())
     try:
@@ -548,7 +548,7 @@ async def test_a_standby_answers_and_reports_that_it_does_not_lead(
     await home.start(leader_elect=True)
     assert home.scheduler
     await home.until(lambda: true(lambda: home.scheduler.leading))
-    other = app.Scheduler(config.Config(port=asker.port, host="127.0.0.1"), home.api, "other")
+    other = app.Scheduler(config.Config(port=asker.port, host="127.0.0.1", protect="nothing"), home.api, "other")
     task = asyncio.create_task(other.run())
     try:
         await home.until(lambda: true(lambda: other.loop is not None))

@@ -45,7 +45,7 @@ def test_its_options_exist() -> None:
 
 
 def test_it_may_read_every_workload_that_can_be_scaled() -> None:
-    rules = objects()["ClusterRole"]["rules"]
+    rules = [rule for rule in objects()["ClusterRole"]["rules"] if rule["verbs"] != ["create"]]
     readable = {(group, plural) for rule in rules for group in rule["apiGroups"] for plural in rule["resources"]}
     kinds = [
         *scaled_workloads.KINDS.values(),

@@ -60,6 +60,7 @@ async def scaler(home: live.Cluster, preempt: str = "offer", **settings: Any) ->
         host="127.0.0.1",
         port=port,
         metrics_port=metrics_port,
+        protect=False,
         **settings,
     )
     running = asyncio.create_task(scaler_servers.run(made))

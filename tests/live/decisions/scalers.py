@@ -41,21 +41,24 @@ async def _create_machines(home: clusters.Cluster) -> None:
         await create.create(api, FLEET, home.kubernetes.minor)
 
 
-async def start(site: sites.Site, api: client.Client, tls: bool = True) -> tuple[str, str]:
-    """Run the program with the rights of its manifest; return its addresses for KEDA and for Prometheus."""
+async def start(site: sites.Site, api: client.Client) -> tuple[str, str]:
+    """Run the program with the rights of its manifests; return its addresses for KEDA and for Prometheus."""
     home, (port, metrics) = site.home, ports.free(2)
-    objects = list(yaml.safe_load_all((sites.ROOT / "deploy" / "scaler" / "scaler.yaml").read_text()))
-    await manifests.apply(api, manifests.outside_pods(objects))
+    files = (sites.ROOT / "deploy" / "scaler" / name for name in ("scaler.yaml", "keda.yaml"))
+    await manifests.apply(
+        api, manifests.outside_pods([item for file in files for item in yaml.safe_load_all(file.read_text())])
+    )
     argv = [sys.executable, "-m", "muster_gateway.cli", "scaler", "--host=127.0.0.1", f"--port={port}"]
     argv += [f"--metrics-port={metrics}", f"--steady-s={STEADY_S}", f"--kubeconfig={_kubeconfig(home)}"]
-    if tls:
-        pair = home.authority.issue(SCALER)
-        argv += [f"--tls-certificate={pair.cert}", f"--tls-key={pair.key}", f"--client-ca={home.authority.ca}"]
     argv += [f"--scheduler=https://127.0.0.1:{site.webhook_port}", f"--scheduler-ca={home.authority.ca}"]
 
+    def is_ready() -> bool:
+        certificate = home.kubectl("-n", "keda", "get", "secret", "muster-scaler-client", "-o", "jsonpath={.data}")
+        return bool(certificate) and ports.listens(port)
+
     # If KEDA gets no answer to its first call, it may leave the trigger out of its formula for good.
-    home.parts.start(SCALER, argv, ready=lambda: ports.listens(port), deadline_s=patient(30), cwd=sites.ROOT)
-    return f"127.0.0.1:{port}", f"{'https' if tls else 'http'}://127.0.0.1:{metrics}"
+    home.parts.start(SCALER, argv, ready=is_ready, deadline_s=patient(30), cwd=sites.ROOT)
+    return f"localhost:{port}", f"https://127.0.0.1:{metrics}"
 
 
 def _kubeconfig(home: clusters.Cluster) -> Path:

@@ -78,7 +78,7 @@ class Stage:
         """Return a counter of the pool `chat` by a label, summed over the replicas."""
         sums: collections.Counter[str] = collections.Counter()
         for replica in self.muster:
-            page = read(f"http://127.0.0.1:{replica.operations}/metrics")
+            page = replicas.metrics(self.home, replica)
             for sample in (each for family in parser.text_string_to_metric_families(page) for each in family.samples):
                 if sample.name == f"muster_gateway_{name}_total" and sample.labels["pool"] == "ml/chat":
                     sums[sample.labels[label]] += sample.value

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import base64
 import re
-import ssl
 from collections.abc import AsyncIterator, Iterator
 
 import aiohttp
@@ -46,27 +44,11 @@ async def team(scaled_site: sites.Site) -> AsyncIterator[teams.Team]:
         scaled_site.home.parts.stop(scalers.SCALER)
 
 
-def _trust(home: clusters.Cluster) -> list[JsonDict]:
-    """Return how KEDA knows the program, and how the program knows KEDA."""
-    pair = home.authority.issue("keda-client")
-    files = {"caCert": home.authority.ca, "tlsClientCert": pair.cert, "tlsClientKey": pair.key}
-    data = {name: base64.b64encode(path.read_bytes()).decode() for name, path in files.items()}
-    references = [{"parameter": name, "name": "muster", "key": name} for name in files]
-    return [
-        {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "muster"}, "data": data},
-        {
-            "apiVersion": "keda.sh/v1alpha1",
-            "kind": "TriggerAuthentication",
-            "metadata": {"name": "muster"},
-            "spec": {"secretTargetRef": references},
-        },
-    ]
-
-
 def _scaled_object(address: str) -> JsonDict:
     """Return that of the manual, with a ConfigMap in place of Prometheus, and with shorter times."""
     queue = {"resourceKind": "ConfigMap", "resourceName": "load", "key": "waiting", "targetValue": "10"}
     room = {"scalerAddress": address, "workload": "Deployment/llama"}
+    credentials = {"kind": "ClusterTriggerAuthentication", "name": scalers.SCALER}
     behavior = {"scaleDown": {"stabilizationWindowSeconds": 300}}
     return {
         "apiVersion": "keda.sh/v1alpha1",
@@ -83,7 +65,7 @@ def _scaled_object(address: str) -> JsonDict:
             },
             "triggers": [
                 {"type": "kubernetes-resource", "name": "queue", "metadata": queue},
-                {"type": "external", "name": "room", "metadata": room, "authenticationRef": {"name": "muster"}},
+                {"type": "external", "name": "room", "metadata": room, "authenticationRef": credentials},
             ],
         },
     }
@@ -108,15 +90,14 @@ async def test_replicas_are_asked_for_as_far_as_they_can_start_whole(team: teams
     await team.bound(2)
     address, metrics = await scalers.start(team.site, team.api)
     await load(team, 90)
-    await team.apply(work.deployment("llama", 0), *_trust(team.site.home), _scaled_object(address))
+    await team.apply(work.deployment("llama", 0), _scaled_object(address))
     await ready(team, 3)
     await team.delete("apps/v1", "deployments", "halves")
-    tls = ssl.create_default_context(cafile=str(team.site.home.authority.ca))
-    async with aiohttp.ClientSession() as session:
+    async with aiohttp.ClientSession(headers={"Authorization": f"Bearer {team.site.reader_token}"}) as session:
 
         async def startable() -> str:
             asked = {"namespace": team.name, "workload": "Deployment/llama"}
-            async with session.get(f"{metrics}/replicas", params=asked, ssl=tls) as answer:
+            async with session.get(f"{metrics}/replicas", params=asked, ssl=False) as answer:
                 text = await answer.text()
             return text if re.search(r"^muster_replicas_startable{.*} 2.0$", text, re.MULTILINE) else ""
 
@@ -140,7 +121,7 @@ async def test_a_service_grows_from_zero_to_four_and_back_in_a_busy_cluster(team
     await load(team, 0)
     service = work.deployment("llama", 0)
     service["spec"]["template"] = serving.template(team, "llama", 8, priorityClassName="high")
-    await team.apply(service, *_trust(team.site.home), _scaled_object(address))
+    await team.apply(service, _scaled_object(address))
 
     await load(team, 40)
     await serving.ready(team, "llama", 0, waiting=4)

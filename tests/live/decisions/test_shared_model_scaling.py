@@ -36,7 +36,7 @@ async def apply_scaled_object(stage: shared_models.Stage) -> None:
     job = prometheus.static("router", f"127.0.0.1:{stage.router.metrics_port}")
     load["serverAddress"] = prometheus.start(stage.home.parts, stage.folder / "prometheus", [job]).url
     async with await client.Client.connect(stage.home.kubeconfig) as api:
-        capacity["scalerAddress"], _ = await scalers.start(stage.site, api, tls=False)
+        capacity["scalerAddress"], _ = await scalers.start(stage.site, api)
     controllers.apply(stage.home, scaled)
 
 

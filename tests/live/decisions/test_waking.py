@@ -131,7 +131,7 @@ async def deploy(team: teams.Team, metrics: str, folder: Path) -> None:
     await manifests.apply(team.api, [objects.pool_definition()])
     scaled = documented("ScaledObject")
     load, capacity = (trigger["metadata"] for trigger in scaled["spec"]["triggers"])
-    capacity["scalerAddress"], _ = await scalers.start(team.site, team.api, tls=False)
+    capacity["scalerAddress"], _ = await scalers.start(team.site, team.api)
     load["serverAddress"] = prometheus.start(team.site.home.parts, folder, [prometheus.static("router", metrics)]).url
     pool = objects.pool()
     await team.apply(work.deployment("chat", 0), documented("Service"), pool, scaled)

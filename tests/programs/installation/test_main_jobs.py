@@ -114,6 +114,7 @@ async def test_each_program_does_its_job(programs: Path, tmp_path: Path, host: P
         config = f"--kubeconfig={home.kubeconfig}"
         driver = (programs / "muster-dra-driver", "run", f"--node-name={NODE}", config, *folders)
         scheduler = (programs / "muster-scheduler", "run", config, f"--port={port}", "--host=127.0.0.1")
+        scheduler += ("--protect=nothing",)  # this API server reviews no tokens
         hardware = {"LD_LIBRARY_PATH": str(library.folder()), "MUSTER_NVML_STATE": str(machine.render(built, host))}
         logs = tmp_path / "driver.log", tmp_path / "scheduler.log"
         async with running(*driver, log=logs[0], **hardware), running(*scheduler, log=logs[1]):

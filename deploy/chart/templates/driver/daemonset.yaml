@@ -67,6 +67,10 @@ spec:
           args:
             - --pod-uid=$(POD_UID)
             - --http=:9400
+            - --metrics-tls-port=9401
+            {{- if eq .Values.protect "nothing" }}
+            - --no-protect-metrics
+            {{- end }}
           # Node and folders are variables, so that commands run by kubectl exec (doctor, health, checkpoint) have them too.
           env:
             # For arguments that users add; an upgrade from the manifests of 0.1.0 would keep it anyway.
@@ -94,6 +98,7 @@ spec:
           {{- end }}
           ports:
             - {name: metrics, containerPort: 9400}
+            - {name: metrics-tls, containerPort: 9401}
           livenessProbe:
             httpGet: {path: /healthz, port: metrics}
             periodSeconds: 20

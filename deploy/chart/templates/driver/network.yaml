@@ -12,6 +12,7 @@ spec:
   ingress:
     - ports:
         - {protocol: TCP, port: metrics}
+        - {protocol: TCP, port: metrics-tls}
       {{- with .Values.networkPolicy.from }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}

@@ -15,6 +15,7 @@ spec:
         - {protocol: TCP, port: http}
         - {protocol: TCP, port: envoy}
         - {protocol: TCP, port: operations}
+        - {protocol: TCP, port: metrics-tls}
         {{- range $number := until (int .Values.gateway.workers) }}
         - {protocol: TCP, port: worker-{{ $number }}}
         {{- end }}

@@ -26,6 +26,13 @@ rules:
   - apiGroups: [muster.dev]
     resources: [gangplacements]
     verbs: [get, list, watch]
+  # Checks the tokens of scrapers.
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
+  - apiGroups: [authorization.k8s.io]
+    resources: [subjectaccessreviews]
+    verbs: [create]
   # Compares the objects of `policy manifests` with the policy, and updates those of its requirements.
   - apiGroups: [admissionregistration.k8s.io]
     resources:

@@ -55,6 +55,10 @@ spec:
             - --port=9450
             - --http-port=9451
             - --operations-port=9452
+            - --metrics-tls-port=9453
+            {{- if eq .Values.protect "nothing" }}
+            - --no-protect-metrics
+            {{- end }}
             - --worker-ports=9460
             - --workers={{ .Values.gateway.workers }}
             - --replicas={{ .Values.gateway.replicas }}
@@ -79,6 +83,7 @@ spec:
             - {name: envoy, containerPort: 9450}
             - {name: http, containerPort: 9451}
             - {name: operations, containerPort: 9452}
+            - {name: metrics-tls, containerPort: 9453}
             {{- range $number := until (int .Values.gateway.workers) }}
             - {name: worker-{{ $number }}, containerPort: {{ add 9460 $number }}}
             {{- end }}

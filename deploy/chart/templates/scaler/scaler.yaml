@@ -26,6 +26,13 @@ rules:
   - apiGroups: [scheduling.k8s.io]
     resources: [priorityclasses]
     verbs: [list]
+  # Checks the tokens of scrapers.
+  - apiGroups: [authentication.k8s.io]
+    resources: [tokenreviews]
+    verbs: [create]
+  - apiGroups: [authorization.k8s.io]
+    resources: [subjectaccessreviews]
+    verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -50,6 +57,18 @@ rules:
     resources: [serviceaccounts/token]
     resourceNames: [muster-reader]
     verbs: [create]
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [muster-scaler-tls]
+    verbs: [get, update]
+---
+# The scaler fills this Secret with its certificates, and renews them.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: muster-scaler-tls
+  namespace: {{ .Release.Namespace }}
+type: Opaque
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -109,11 +128,13 @@ spec:
           command: [muster-gateway, scaler]
           args:
             - --scheduler=$(NAMESPACE)/https:muster-scheduler:webhook
+            - --namespace=$(NAMESPACE)
             - --port=9455
             - --metrics-port=9456
             {{- if .Values.scaler.tlsSecret }}
             - --tls-certificate=/etc/muster-scaler/tls.crt
             - --tls-key=/etc/muster-scaler/tls.key
+            - --client-ca=/etc/muster-scaler/ca.crt
             {{- end }}
           env:
             - name: NAMESPACE
@@ -123,11 +144,11 @@ spec:
             - {name: keda, containerPort: 9455}
             - {name: metrics, containerPort: 9456}
           readinessProbe:
-            httpGet: {path: /healthz, port: metrics{{ if .Values.scaler.tlsSecret }}, scheme: HTTPS{{ end }}}
+            httpGet: {path: /healthz, port: metrics, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 3
           livenessProbe:
-            httpGet: {path: /healthz, port: metrics{{ if .Values.scaler.tlsSecret }}, scheme: HTTPS{{ end }}}
+            httpGet: {path: /healthz, port: metrics, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
@@ -137,13 +158,17 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          {{- if .Values.scaler.tlsSecret }}
           volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+            {{- if .Values.scaler.tlsSecret }}
             - {name: tls, mountPath: /etc/muster-scaler, readOnly: true}
-          {{- end }}
-      {{- with .Values.scaler.tlsSecret }}
+            {{- end }}
       volumes:
+        # Holds the server's key, which must not reach a disk.
+        - name: tmp
+          emptyDir: {medium: Memory, sizeLimit: 1Mi}
+        {{- with .Values.scaler.tlsSecret }}
         - name: tls
           secret: {secretName: {{ . }}, defaultMode: 0440}
-      {{- end }}
+        {{- end }}
 {{- end }}

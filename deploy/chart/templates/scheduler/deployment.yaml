@@ -120,9 +120,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            {{- if ne .Values.protect "nothing" }}
             - {name: MUSTER_PROTECT, value: {{ .Values.protect }}}
-            {{- end }}
             {{- with include "muster.settings" .Values.scheduler.settings }}{{ . | trim | nindent 12 }}{{ end }}
           ports:
             - {name: extender, containerPort: 9443}

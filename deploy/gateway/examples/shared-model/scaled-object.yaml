@@ -22,3 +22,4 @@ spec:
     - type: external
       name: capacity
       metadata: {scalerAddress: "muster-scaler.muster-system:9455", workload: Deployment/chat}
+      authenticationRef: {kind: ClusterTriggerAuthentication, name: muster-scaler}

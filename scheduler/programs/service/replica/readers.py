@@ -1,4 +1,4 @@
-"""Delegates authentication and authorization for the explain API and the metrics to the API server.
+"""Delegates authentication and authorization for the explain API to the API server.
 
 The port for the webhook and the probes requires no client certificate, so the whole cluster can reach it.
 """
@@ -6,68 +6,28 @@ The port for the webhook and the probes requires no client certificate, so the w
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import itertools
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from http import HTTPStatus
-from typing import Any, Literal
+from typing import Any
 
-import msgspec
 import structlog
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from scheduler.common.apiserver import client, errors, paths
+from scheduler.common.apiserver import errors, token_reviews
+from scheduler.common.apiserver.token_reviews import KEPT_S, MOST_ASKED, AccessProblem
 from scheduler.common.http import problems
 from scheduler.endpoints import explain_routes
 
-Protected = Literal["nothing", "explain", "all"]
-
-PATHS: Mapping[Protected, tuple[str, ...]] = {
-    "nothing": (),
-    "explain": ("/explain",),
-    "all": ("/explain", "/metrics"),
-}
-
-TOKEN = "X-Muster-Token"
-"""The header for the bearer token of requests through the API server's proxy, which strips `Authorization`."""
-
-KEPT_S = 30.0
-"""How long the result of a TokenReview or SubjectAccessReview is cached."""
-
-MOST_KEPT = 1024
-MOST_ASKED = 4
-"""The maximum number of concurrent reviews, so that clients with bad tokens can't overload the API server."""
+PREFIX = "/explain"
 
 MOST_NAMESPACES = 256
 """The maximum number of namespaces checked before concluding that a user may read none."""
 
-LONGEST = 16 * 1024
-"""The maximum length of a token in characters."""
-
-
-REVIEWS = paths.of("authentication.k8s.io/v1", "tokenreviews")
-ACCESS = paths.of("authorization.k8s.io/v1", "subjectaccessreviews")
-
 log = structlog.get_logger()
-
-
-@dataclass(frozen=True, slots=True)
-class AccessProblem:
-    """The reason why a request is refused, as an RFC 9457 problem."""
-
-    status: int
-    detail: str
-
-    def response(self) -> Response:
-        """Return the ``application/problem+json`` HTTP response."""
-        title = HTTPStatus(self.status).phrase
-        body = {"type": "about:blank", "title": title, "status": self.status, "detail": self.detail}
-        headers = {"WWW-Authenticate": "Bearer"} if self.status == 401 else {"Retry-After": "1"}
-        return Response(msgspec.json.encode(body), self.status, headers, "application/problem+json")
 
 
 @dataclass(slots=True, eq=False)
@@ -129,11 +89,9 @@ class Readers:
         Returns the cluster's namespaces, those with gangs first.
     """
 
-    api: client.Client
-    protected: Protected
+    reviews: token_reviews.Reviews
     namespaces: Callable[[], Iterable[str]] = tuple
-    _kept: dict[bytes, tuple[float, Answer]] = field(default_factory=dict)
-    _asking: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MOST_ASKED))
+    _cache: token_reviews.Cache[Answer] = field(default_factory=token_reviews.Cache)
 
     async def problem(self, request: Request) -> AccessProblem | None:
         """Return why a request is refused, or None.
@@ -141,18 +99,16 @@ class Readers:
         For a restricted user, store the namespace filter in the request's scope.
         """
         path: str = request.scope["path"]
-        if not path.startswith(PATHS[self.protected]):
+        if not path.startswith(PREFIX):
             return None
-        scheme, _, token = request.headers.get("Authorization", "").partition(" ")
-        token = request.headers.get(TOKEN) or (token if scheme.lower() == "bearer" else "")
-        if not token or len(token) > LONGEST:
+        if not (token := token_reviews.bearer_token(request.headers)):
             return AccessProblem(401, f"{path} requires a token: see Permissions in docs/reference/kubectl.md")
         try:
-            reader = await self._once(f"token {token}", lambda: self._known(token))
+            reader = await self._cache.get(f"token {token}", lambda: self._known(token))
             if not isinstance(reader, Reader):
                 return reader
             verb = request.method.lower()
-            answer = await self._once(f"{verb} {path} {token}", lambda: self._admitted(reader, verb, path))
+            answer = await self._cache.get(f"{verb} {path} {token}", lambda: self._admitted(reader, verb, path))
         except (*errors.FAILED, problems.NotSynced) as error:
             return AccessProblem(503, _unchecked(error))
         if isinstance(answer, Reader):
@@ -160,36 +116,17 @@ class Readers:
             return None
         return answer
 
-    async def _once(self, question: str, ask: Callable[[], Awaitable[Answer]]) -> Answer:
-        """Return the cached result for `question`, or call `ask` and cache its result for `KEPT_S`."""
-        key = hashlib.sha256(question.encode()).digest()
-        until, known = self._kept.get(key, (0.0, None))
-        if time.monotonic() < until:
-            return known
-        answer = await ask()
-        if len(self._kept) >= MOST_KEPT:
-            self._kept.clear()
-        self._kept[key] = time.monotonic() + KEPT_S, answer
-        return answer
-
     async def _known(self, token: str) -> AccessProblem | Reader:
         """Authenticate a token with a TokenReview, and return the user or a 401 problem."""
-        review = await self._reviewed(REVIEWS, "authentication.k8s.io/v1", "TokenReview", {"token": token})
-        if not review.get("authenticated"):
-            return AccessProblem(401, "the API server does not accept this token; it may have expired")
-        user = review["user"]
-        spec = {name: user[name] for name in ("groups", "uid", "extra") if name in user}
-        return Reader(spec | {"user": user["username"]}, self._is_allowed)
+        user = await self.reviews.user(token)
+        return token_reviews.UNKNOWN_TOKEN if user is None else Reader(user, self.reviews.is_allowed)
 
     async def _admitted(self, reader: Reader, verb: str, path: str) -> Answer:
         """Authorize a request: return None for full access, `reader` for access to some namespaces, or a 403 problem."""
-        if await self._is_allowed({**reader.user, "nonResourceAttributes": {"path": path, "verb": verb}}):
+        if await self.reviews.may_request(reader.user, verb, path) or await reader.lists(""):
             return None
-        if path.startswith(PATHS["explain"]):
-            if await reader.lists(""):
-                return None
-            if await self._reads_any(reader):
-                return reader
+        if await self._reads_any(reader):
+            return reader
         name = reader.user["user"]
         remedy = (
             "bind the ClusterRole muster-reader, or allow the user to list gangplacements.muster.dev in their "
@@ -207,16 +144,6 @@ class Readers:
                 return True
         return False
 
-    async def _is_allowed(self, spec: Mapping[str, Any]) -> bool:
-        answer = await self._reviewed(ACCESS, "authorization.k8s.io/v1", "SubjectAccessReview", spec)
-        return bool(answer.get("allowed"))
-
-    async def _reviewed(self, path: str, version: str, kind: str, spec: Mapping[str, Any]) -> dict[str, Any]:
-        async with self._asking:
-            review = await self.api.create(path, {"apiVersion": version, "kind": kind, "spec": spec})
-        status: dict[str, Any] = review.get("status") or {}
-        return status
-
 
 def _unchecked(error: Exception) -> str:
     """Log that a review request to the API server failed, and return the message for the client."""
@@ -233,6 +160,6 @@ class Guard:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "http" and (problem := await self.readers.problem(Request(scope))) is not None:
-            await problem.response()(scope, receive, send)
+            await Response(problem.body, problem.status, problem.headers)(scope, receive, send)
             return
         await self.app(scope, receive, send)

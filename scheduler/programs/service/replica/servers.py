@@ -10,8 +10,9 @@ import structlog
 import uvicorn
 from starlette import middleware
 
-from scheduler.common.apiserver import client
+from scheduler.common.apiserver import client, token_reviews
 from scheduler.common.http import problems, tls
+from scheduler.common.telemetry import metric_access
 from scheduler.endpoints import server
 from scheduler.endpoints.extender import extenders
 from scheduler.endpoints.webhook import document_review, webhook
@@ -102,9 +103,11 @@ def new(
         also=explained,
         catch_up=served.catch_up,
         changes_role=served.changes_role,
+        scrapers=metric_access.MetricAccess(anonymous=metric_access.View.ALL),
     )
-    guard = (middleware.Middleware(readers.Guard, readers=readers.Readers(api, config.protect, served.namespaces)),)
-    guarded = replace(face, middleware=guard) if config.protect != "nothing" else face
+    guard = middleware.Middleware(readers.Guard, readers=readers.Readers(token_reviews.Reviews(api), served.namespaces))
+    scrapers = metric_access.MetricAccess(api, None if config.protect == "all" else metric_access.View.PUBLIC)
+    guarded = face if config.protect == "nothing" else replace(face, middleware=(guard,), scrapers=scrapers)
     hooked = replace(guarded, also=(*hooks, *explained))
     if not config.tls_certificate:
         if config.host not in LOCAL:

@@ -2,25 +2,31 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import types
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import aiohttp
+import prometheus_client
 import pytest
 import yaml
-from starlette import middleware, routing
+from starlette import routing
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from scheduler.common import scheduler_client
-from scheduler.common.apiserver import access, client, readable_namespaces
+from scheduler.common.apiserver import access, client, readable_namespaces, token_reviews
 from scheduler.endpoints import explain_routes, server
-from scheduler.programs.service.replica import readers
+from scheduler.programs.service import config
+from scheduler.programs.service.replica import readers, servers
 from tests.endpoints import given
 from tests.kubectl import plugin
+from tests.patience import until
 from tests.support.token_reviews import ApiServer
+from tests.testbed.machine import ports
 
 
 @pytest.fixture
@@ -29,7 +35,7 @@ def api_server() -> ApiServer:
 
 
 @contextlib.asynccontextmanager
-async def guarded(api_server: ApiServer, protected: readers.Protected) -> AsyncIterator[tuple[str, str]]:
+async def guarded(api_server: ApiServer, protected: str) -> AsyncIterator[tuple[str, str]]:
     """Yield the URLs of a scheduler and of its API server."""
 
     async def gangs(request: Request) -> Response:
@@ -42,15 +48,29 @@ async def guarded(api_server: ApiServer, protected: readers.Protected) -> AsyncI
         given.listening(server.Routes(given.decided, also=(api_server.route(),))) as home,
         client.Client(access.Access(home)) as api,
     ):
-        guard = middleware.Middleware(readers.Guard, readers=readers.Readers(api, protected, lambda: ("dev", "ml")))
-        face = server.Routes(given.decided, also=(routing.Route("/explain/gangs", gangs),), middleware=(guard,))
-        async with given.listening(face) as url:
-            yield url, home
+        settings = config.Config() if protected == "default" else config.Config(protect=protected)
+        cache = types.SimpleNamespace(
+            gangs=types.SimpleNamespace(heeded=tuple), store={"namespaces": [("", "dev"), ("", "ml")]}
+        )
+        served = servers.Served(given.decided, lambda: cache, (routing.Route("/explain/gangs", gangs),))
+        registry = prometheus_client.CollectorRegistry()
+        prometheus_client.Gauge("held", "GPUs.", ["tenant"], registry=registry).labels("amber").set(8)
+        [web] = servers.new(
+            settings.model_copy(update={"host": "127.0.0.1", "port": ports.one()}), api, served, registry, None
+        )
+        serving = asyncio.create_task(web.serve())
+        try:
+            await until(lambda: web.started)
+            yield f"http://127.0.0.1:{web.config.port}", home
+        finally:
+            web.should_exit = True
+            await serving
 
 
 @pytest.mark.parametrize(
     ("protected", "path", "token", "status"),
     [
+        ("default", "/explain/gangs", "", 401),
         ("explain", "/explain/gangs", "", 401),
         ("explain", "/explain/gangs", "wrong", 401),
         ("explain", "/explain/gangs", "stranger", 403),
@@ -59,6 +79,8 @@ async def guarded(api_server: ApiServer, protected: readers.Protected) -> AsyncI
         ("explain", "/explain/gangs", "ml", 200),
         ("explain", "/%65xplain/gangs", "", 401),
         ("explain", "/metrics", "", 200),
+        ("explain", "/metrics", "ml", 403),
+        ("explain", "/metrics", "wrong", 401),
         ("explain", "/readyz", "", 200),
         ("all", "/metrics", "", 401),
         ("all", "/metrics", "reads", 200),
@@ -69,7 +91,7 @@ async def guarded(api_server: ApiServer, protected: readers.Protected) -> AsyncI
 )
 @pytest.mark.parametrize("header", ["Authorization", "X-Muster-Token"])
 async def test_who_may_read_what(
-    api_server: ApiServer, protected: readers.Protected, path: str, token: str, status: int, header: str
+    api_server: ApiServer, protected: str, path: str, token: str, status: int, header: str
 ) -> None:
     headers = {header: f"Bearer {token}" if header == "Authorization" else token} if token else {}
     async with (
@@ -91,9 +113,24 @@ async def test_whose_gangs_may_be_shown_follows_the_right_to_list_them(
     async with guarded(api_server, "explain") as (url, _), aiohttp.ClientSession() as session:
         for _ in range(2):
             asked = len(api_server.asked)
-            async with session.get(f"{url}/explain/gangs", headers={readers.TOKEN: token}) as answer:
+            async with session.get(f"{url}/explain/gangs", headers={token_reviews.TOKEN: token}) as answer:
                 assert (await answer.json())["spaces"] == spaces
         assert len(api_server.asked) == asked
+
+
+@pytest.mark.parametrize(
+    ("protected", "token", "has_names"), [("default", "", False), ("default", "reads", True), ("nothing", "", True)]
+)
+async def test_metrics_name_tenants_only_for_a_reader(
+    api_server: ApiServer, protected: str, token: str, has_names: bool
+) -> None:
+    async with (
+        guarded(api_server, protected) as (url, _),
+        aiohttp.ClientSession() as session,
+        session.get(f"{url}/metrics", headers={token_reviews.TOKEN: token}) as answer,
+    ):
+        text = await answer.text()
+    assert "muster_extender_answers_total{" in text and ("amber" in text) == has_names
 
 
 async def test_the_api_server_is_asked_once_for_many_scrapes(api_server: ApiServer) -> None:
@@ -107,8 +144,8 @@ async def test_the_api_server_is_asked_once_for_many_scrapes(api_server: ApiServ
 def kubeconfig(path: Path, home: str) -> Path:
     named = {"name": "x", "cluster": {"server": home}, "user": {"token": "mine"}}
     context = {"name": "x", "context": {"cluster": "x", "user": "x", "namespace": "ml"}}
-    config = {"clusters": [named], "users": [named], "contexts": [context], "current-context": "x"}
-    path.write_text(yaml.safe_dump(config))
+    content = {"clusters": [named], "users": [named], "contexts": [context], "current-context": "x"}
+    path.write_text(yaml.safe_dump(content))
     return path
 
 
@@ -123,11 +160,11 @@ async def test_a_program_that_asks_for_long_gets_itself_another_token(api_server
 
 async def test_the_plugin_gets_itself_a_token(api_server: ApiServer, tmp_path: Path) -> None:
     async with guarded(api_server, "explain") as (url, home):
-        config = kubeconfig(tmp_path / "config", home)
-        said = await plugin.call("gangs", "-o", "json", "--server", url, "--kubeconfig", config)
+        file = kubeconfig(tmp_path / "config", home)
+        said = await plugin.call("gangs", "-o", "json", "--server", url, "--kubeconfig", file)
         assert (said.code, said.err) == (0, "") and said.json["gangs"] == []
         api_server.gives = False
-        said = await plugin.call("top", "--server", url, "--kubeconfig", config, "--as", "anna", "--as-group", "ml")
+        said = await plugin.call("top", "--server", url, "--kubeconfig", file, "--as", "anna", "--as-group", "ml")
         assert api_server.acting == ["anna", "ml"]
         assert (
             said.code == 3 and "the RBAC permission to create tokens of the service account muster-reader" in said.err
