@@ -3,13 +3,13 @@
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from scheduler.common import files
+from scheduler.common import outputs
 
 
 def replacing(path: Path) -> AbstractContextManager[Path]:
     """Create the directory of `path`, and yield a temporary file that replaces `path` unless the block raises."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    return files.replacing(path, mode=0o666, durable=False)
+    return outputs.replacing(path)
 
 
 def write_text(path: Path, text: str) -> Path:

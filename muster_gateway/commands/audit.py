@@ -141,7 +141,8 @@ def verify(places: Sequence[str], key: Path | None, since: Path | None, quick: b
         click.echo(f"{missing.origin}: the log of {missing.size} entries is missing")
         faults += 1
     if save and not faults:
-        save.write_text("\n".join(log.note for log in opened))
+        with outputs.replacing(save) as fresh:
+            fresh.write_text("\n".join(log.note for log in opened))
     return 1 if faults else 0
 
 

@@ -44,6 +44,12 @@ def replacing(path: Path, *, mode: int = 0o600, durable: bool = True) -> Iterato
         sync_folder(path.parent)
 
 
+def remove_temporaries(folder: Path, pattern: str) -> None:
+    """Remove what `replacing` has left in a crash, for the files that match `pattern`. Only their sole writer may."""
+    for path in folder.glob(f".{pattern}.{'[0-9a-f]' * 8}.tmp"):
+        path.unlink()
+
+
 def replace(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = True) -> None:
     """Replace a file with `data`, as `replacing` does. Its directory must exist."""
     with replacing(path, mode=mode, durable=durable) as temporary:

@@ -1,9 +1,21 @@
-"""Keeps a command from writing over a file that it reads."""
+"""Writes the files that a user names on a command line, without harm to the command's inputs or to links."""
 
+import contextlib
+import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from scheduler.common import bad_input
+from scheduler.common import bad_input, files
+
+
+def replacing(path: Path) -> contextlib.AbstractContextManager[Path]:
+    """Yield a file to write, which replaces `path` unless the block raises.
+
+    As with a shell's ``>``, a symbolic link is followed, and a device or a pipe is written to and not replaced.
+    """
+    if path.exists() and not path.is_file():
+        return contextlib.nullcontext(path)
+    return files.replacing(Path(os.path.realpath(path)) if path.is_symlink() else path, mode=0o666, durable=False)
 
 
 def is_input(path: Path, inputs: Iterable[Path | str | None]) -> bool:

@@ -101,8 +101,7 @@ def command(
                 f"each policy uses the queue mode of the scheduler that it models ({listed}); use --queue to set one mode for all"
             ]
         )
-    if out:
-        results.check(out)
+    target = results.output_folder(out, results.names(modes), console.input_files()) if out else None
     seeds = list(range(count))
     with contextlib.ExitStack() as stack:
         logs = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="muster-sim-")))
@@ -110,8 +109,8 @@ def command(
         made = replays(read.scenario, chosen, seeds, logs, stopped, workers)
         partings = [PolicyDifference.of(made, other, logs) for other in made.policies[1:] if other in made.runs]
         record = read.record(chosen, seeds)
-        if out:
-            folder = stack.enter_context(results.exchanging(out))
+        if target:
+            folder = stack.enter_context(target.writing())
             write(folder, made, record, partings, logs)
     if as_json:
         console.put_json(results.of_comparison(made, record, [each.as_json() for each in partings]))

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from pathlib import Path
 from typing import Any, NoReturn
 
 import click
@@ -23,6 +24,9 @@ with lazy_imports.deferred():
 BAD_INPUT = (ValueError, OSError, pydantic.ValidationError, yaml.YAMLError)
 """Errors that input causes. Readers raise subclasses of ValueError with file, line and field in the message;
 a broken invariant of ours is an AssertionError and keeps its traceback."""
+
+RECORD_FILES = ("trace.csv", "fleet.json", "state.json", "tenants.json", "policies.json")
+"""The files that a command reads if an argument is the folder of a saved record."""
 
 
 class InputError(ValueError):
@@ -62,6 +66,24 @@ def call() -> calls.Call:
     context = click.get_current_context(silent=True)
     own = context.find_root().obj if context else None
     return own if isinstance(own, calls.Call) else calls.Call()
+
+
+def input_files(*further: object) -> list[Path | str]:
+    """Return every argument of the running command that may name a file that it reads, and the strings in `further`."""
+    given = click.get_current_context().params
+    return list(_strings([*further, *(value for name, value in given.items() if name not in ("out", "output"))]))
+
+
+def _strings(value: object) -> Iterator[Path | str]:
+    match value:
+        case str() | Path():
+            yield value
+            yield from (Path(value, name) for name in RECORD_FILES)
+        case dict():
+            yield from _strings(list(value.values()))
+        case list() | tuple():
+            for item in value:
+                yield from _strings(item)
 
 
 def terminal() -> rich.console.Console:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from scheduler.common import lazy_imports
+from scheduler.common import lazy_imports, outputs
 from simulator.commands import console
 
 with lazy_imports.deferred():
@@ -93,6 +93,7 @@ def export_(fleet: str, rack_nodes: int, form: str, output: Path | None) -> None
     \b
     muster-sim fleet export demo --format dot | dot -Tsvg > fleet.svg
     """
+    outputs.check_not_input(output, console.input_files())
     made = read(fleet, rack_nodes)
     match form:
         case "dot":

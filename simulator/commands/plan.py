@@ -261,19 +261,19 @@ def command(trace: str, workers: workers.Processes, as_json: bool, out: Path | N
     if (spec.kinds or spec.growth_percent) and goal is None:
         console.refuse('--grow and --growth need a --goal, such as "wait p90 by submission < 1h"')
     planner = _Planner(Reading(spec, given), goal)
-    if out:
-        results.check(out)
+    names = [*results.REPORT, *[results.QUOTAS] * spec.propose_quotas]
+    target = results.output_folder(out, names, console.input_files(spec.model_dump())) if out else None
     workers = planner.prepare(workers, with_report=out is not None)
     with scenario.interruptible() as stopped:
         running = (workers, stopped)
         answered = planner.answer(running)
-        if out:
+        if target:
             if cases.FAST_JOBS * cases.OFTEN < len(planner.made[0].trace) <= plan_pages.MAP_JOBS:
                 console.note(["the map of the report needs one replay in the engine, up to a minute"])
-            with results.exchanging(out) as folder:
+            with target.writing() as folder:
                 write(folder, planner.question, answered, running)
                 if spec.propose_quotas:
-                    whole_files.write_text(folder / "quotas.yaml", quota_proposals.document(planner.proposed))
+                    whole_files.write_text(folder / results.QUOTAS, quota_proposals.document(planner.proposed))
         if stopped():
             raise click.Abort
     sentences, table, result = answered

@@ -102,15 +102,14 @@ def command(given: inputs.Arguments, name: str, seed: int, out: Path | None, bac
     """
     read = inputs.read(given)
     chosen = inputs.policies_of([name])
-    if out:
-        results.check(out)
+    target = results.output_folder(out, results.names(), console.input_files()) if out else None
     record = read.record(chosen, [seed])
     made = read.scenario(chosen[0], seed)
     if fast := is_compiled(made, backend):
         with progress("compiling", "loops") as step:
             slow_paths.compile_once(step)
     with contextlib.ExitStack() as stack:
-        folder = stack.enter_context(results.exchanging(out)) if out else None
+        folder = stack.enter_context(target.writing()) if target else None
         with contextlib.ExitStack() as inner:
             stopped = inner.enter_context(scenario.interruptible())
             run = _run_compiled(made, name, backend, stopped) if fast else None

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from scheduler.common import lazy_imports
+from scheduler.common import lazy_imports, outputs
 from simulator.commands import console, inputs
 
 with lazy_imports.deferred():
@@ -66,6 +66,7 @@ def columns_(file: Path, columns: tuple[str, ...], output: Path | None) -> None:
     \b
     muster-sim trace columns jobs.csv --columns tenant=Team --output columns.yaml
     """
+    outputs.check_not_input(output, [file])  # The mapping in --columns may be updated in place.
     source, chosen = traces.columns_of(file, column_maps.parse(columns))
     if lacking := column_maps.missing(chosen):
         raise column_maps.refusal(source, lacking)
@@ -129,7 +130,7 @@ def convert(file: Path, output: Path, head: int | None, factor: float, **given: 
     \b
     muster-sim trace convert openb_pod_list_default.csv jobs.parquet --head 1000
     """
-    check_suffix(output)
+    check_output(output)
     trace = traces.read(file, inputs.trace_options(**given, size=pods.PodSize(splits=False)))
     console.note([*trace.notes, *[ASSUMED] * any(shape.assumed for shape in trace.shapes)])
     trace = trace.head(head) if head else trace
@@ -148,13 +149,14 @@ def generate(workload: str, output: Path, seed: int) -> None:
     \b
     muster-sim trace generate demo jobs.csv --seed 7
     """
-    check_suffix(output)
+    check_output(output)
     source = samples.demo() if workload == "demo" and not Path(workload).exists() else synthetic.read(Path(workload))
     write(synthetic.generate(source, np.random.default_rng(seed)), output)
 
 
-def check_suffix(output: Path) -> None:
-    """Refuse a name that stands for no format."""
+def check_output(output: Path) -> None:
+    """Refuse a name that stands for no format, or for an input."""
+    outputs.check_not_input(output, console.input_files())
     if output.suffix not in SUFFIXES:
         console.refuse(f"{output}: unknown suffix {output.suffix!r}; name the file *.csv or *.parquet")
 

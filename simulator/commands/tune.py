@@ -16,10 +16,12 @@ with lazy_imports.deferred():
 
     from scheduler.inputs.policies import proposals, scoring_documents
     from scheduler.programs.service import config
-    from simulator import defaults, scenario, whole_files, workers
+    from simulator import defaults, output_folders, scenario, whole_files, workers
     from simulator.commands import replay, slow_paths
     from simulator.planning import cases, goals, plan_answers, plan_documents, tunings
     from simulator.report import sheet, units
+
+FILES = ("values.yaml", "policy.yaml", "settings.yaml")
 
 
 @click.command()
@@ -94,6 +96,7 @@ def command(
     kubectl apply -f tuned/policy.yaml  # or only the policy, without a restart
     """
     measure = goals.measure(words)
+    target = output_folder(out, console.input_files()) if out else None
     shared = ("quota", "queue", "policy", "target", "reservation_idle_percent", "fair_share_after_s")
     spec = plan_documents.PlanSpec(  # Whatever the policy and the queue are, it is Muster that runs them.
         trace=trace,
@@ -114,8 +117,9 @@ def command(
     assumptions = plan_answers.of_replays(case)
     if verdict is None:
         raise click.Abort
-    if out and verdict.is_worth_it:
-        write(out, verdict.best)
+    if target and verdict.is_worth_it:
+        with target.writing() as folder:
+            write(folder, verdict.best)
     if as_json:
         console.put_json(_as_json(verdict, measure) | {"assumptions": assumptions})
         return
@@ -136,6 +140,27 @@ def _prepare(case: cases.Case, processes: workers.Processes) -> tuple[bool, work
     work.append((plain, len(list(tunings.weights(base, case.trace, case.learns)))))
     with replay.progress("compiling", "loops") as step:
         return slow_paths.prepare(work, processes, step)
+
+
+def output_folder(path: Path, input_files: list[Path | str]) -> output_folders.OutputFolder:
+    """Return the folder for the tuned files. They have their own list, so they can share a folder with a plan's results."""
+    return output_folders.OutputFolder(path, FILES, input_files, ".muster-tuned", _of_earlier_release)
+
+
+def _of_earlier_release(folder: Path) -> tuple[str, ...]:
+    """Return the tuned files if they hold nothing but what `write` writes. An installation's own have the same names."""
+    try:
+        documents = [yaml.safe_load((folder / name).read_bytes()) for name in FILES]
+    except (OSError, yaml.YAMLError):
+        return ()
+    match documents:
+        case [
+            {"scheduler": {"settings": dict(flags), "documents": {"policy": _}, **more}, **further},
+            {"spec": _},
+            {"policy": str(), "patience_s": _} as tuned,
+        ] if not (more or further) and {str(flag).replace("-", "_") for flag in flags} <= tuned.keys():
+            return FILES
+    return ()
 
 
 def write(folder: Path, best: tunings.Setting) -> None:

@@ -1,56 +1,52 @@
-"""Writes a folder of results atomically: under a temporary name, which then replaces the earlier folder."""
+"""The files in a folder of results: their names, and their content."""
 
-import contextlib
 import json
-import shutil
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
-from scheduler.common import bad_input
 from scheduler.controller.messages import refusal_messages
-from simulator import compare, scenario, whole_files
+from simulator import compare, output_folders, scenario, whole_files
 from simulator.report import figures, page, plots, provenance, series, usage
 
 MARK = "result.json"
-"""The file that marks a folder as results of ours, which new ones may replace."""
+REPORT = ("report.html", MARK)
+QUOTAS = "quotas.yaml"
+PLOTS = ("utilisation", "fragmentation", "queue", "waits", "bandwidth")
+TABLES = ("jobs", "series", "usage")
 
 
-class ResultError(bad_input.BadInput):
-    """The results cannot be written to the given folder."""
+def output_folder(path: Path, names: Collection[str], inputs: Collection[Path | str]) -> output_folders.OutputFolder:
+    """Return the folder for the results of a replay, comparison or plan. Raise `BadInput` if it can't take `names`."""
+    return output_folders.OutputFolder(path, names, inputs, ".muster-results", _of_earlier_release)
 
 
-def check(folder: Path) -> None:
-    """Refuse a place before anything is computed for it.
-
-    Raises
-    ------
-    ResultError
-        A file, or a folder that holds something else than results.
-    """
-    if folder.exists() and not folder.is_dir():
-        raise ResultError("is a file", file=str(folder), remedy="name a folder for --out")
-    if folder.is_dir() and any(folder.iterdir()) and not (folder / MARK).is_file():
-        raise ResultError("holds other files", file=str(folder), remedy="name a new or empty folder for --out")
+def names(policies: Iterable[str] | None = None) -> list[str]:
+    """Return the files that a replay may write, or a comparison of `policies`."""
+    prefixes = [""] if policies is None else [f"{policy}-" for policy in policies]
+    kinds = [("decisions", "jsonl"), *((table, form) for table in TABLES for form in ("csv", "parquet"))]
+    of_runs = [
+        f"{prefix}{stem}{mark}.{form}" for prefix in prefixes for stem, form in kinds for mark in ("", ".partial")
+    ]
+    return [*REPORT, *(f"plots/{name}.svg" for name in PLOTS), *of_runs]
 
 
-@contextlib.contextmanager
-def exchanging(folder: Path) -> Iterator[Path]:
-    """Give a folder to write into; on success it takes the place of `folder`, on any exception it goes away."""
-    check(folder)
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    fresh, old = (folder.parent / f".{folder.name}.{kind}" for kind in ("part", "old"))
-    for left in (fresh, old):
-        shutil.rmtree(left, ignore_errors=True)
-    fresh.mkdir()
+def _of_earlier_release(path: Path) -> Sequence[str]:
+    """Return the files that belong to the folder's ``result.json``. There are none if another program wrote that."""
     try:
-        yield fresh
-        if folder.exists():
-            folder.rename(old)
-        fresh.rename(folder)
-    finally:
-        for left in (fresh, old):
-            shutil.rmtree(left, ignore_errors=True)
+        result = json.loads((path / MARK).read_bytes())
+    except (OSError, ValueError):
+        return []
+    match result:
+        case {"provenance": {"source_sha256": _}, "policies": [*policies]}:
+            return names(policies)
+        case {"provenance": {"source_sha256": _}}:
+            return names()
+        case {"answers": _, "cases": {"proposed quotas": {"recorded": _}}}:
+            return [*REPORT, QUOTAS]
+        case {"answers": _, "cases": _, "assumptions": _}:
+            return REPORT
+    return []
 
 
 def write_run(folder: Path, run: scenario.Run, prefix: str = "") -> None:

@@ -76,6 +76,7 @@ def test_replay_writes_report_jobs_series_and_log(files: Path) -> None:
     assert replay(files, "--out", out)[0] == 0
     names = {path.name for path in out.iterdir()}
     assert names == {
+        ".muster-results",
         "decisions.jsonl",
         "jobs.csv",
         "jobs.parquet",
@@ -174,7 +175,7 @@ def test_bad_input_gives_one_message_code_2_and_no_files(
         (["--load", "-1"], "--load"),
         (["--runtime", "magic"], "magic"),
         (["--quota", "absent.yaml"], "absent.yaml"),
-        (["--out", "{files}"], "holds other files"),
+        (["--out", "{files}"], "is also an input"),
         (["--out", "{files}/jobs.csv"], "is a file"),
         (["--head", "0"], "--head"),
     ],
@@ -210,13 +211,6 @@ def test_a_gang_larger_than_the_cluster_is_told_or_on_demand_refused_with_a_true
     assert result["gangs"] == {"whole": 0, "reduced": 0, "refused": 1, "waiting": 0, "unexplained": 0, "total": 1}
 
 
-def test_results_replace_older_results_but_nothing_else(files: Path) -> None:
-    out = files / "out"
-    assert replay(files, "--out", out)[0] == 0
-    assert replay(files, "--out", out, "--head", 5)[0] == 0
-    assert pl.read_parquet(out / "jobs.parquet").height == 5
-
-
 @pytest.mark.slow
 def test_interrupt_leaves_a_valid_partial_result_that_says_so(files: Path) -> None:
     out = files / "out"
@@ -233,9 +227,8 @@ def test_interrupt_leaves_a_valid_partial_result_that_says_so(files: Path) -> No
         str(out),
     ]
     process = subprocess.Popen(command, env=environment(), stderr=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-    part = files / ".out.part" / ""
     for _ in range(6000):
-        if any(part.glob(".decisions.jsonl.*")) and next(part.glob(".decisions.jsonl.*")).stat().st_size > 0:
+        if any(log.stat().st_size for log in files.glob(".muster-*.part/.decisions.jsonl*")):
             break
         time.sleep(0.1)
     process.send_signal(signal.SIGINT)

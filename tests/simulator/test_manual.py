@@ -28,7 +28,7 @@ def test_every_command_of_the_page_runs(tmp_path: Path, monkeypatch: pytest.Monk
     for command in COMMANDS:
         program, *arguments = shlex.split(command)
         assert (program, cli.main(arguments)) == ("muster-sim", 0), command
-    written = {path.name for path in Path("out").iterdir()}
+    written = {path.name for path in Path("out").glob("[!.]*")}
     listed = set(re.findall(r"`([\w]+\.\w+)`", MAIN.partition("## Results")[2]))
     assert listed <= written
 

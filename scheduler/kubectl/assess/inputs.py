@@ -12,6 +12,7 @@ from typing import IO, Self, cast
 
 import orjson
 
+from scheduler.common import outputs
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.kubectl import tables
 from scheduler.kubectl.assess import dump_fields
@@ -39,14 +40,18 @@ class Input:
         self.notes: list[str] = []
         self._dump = dump
         self._file: IO[bytes] | None = None
+        self._closing = contextlib.ExitStack()
         self._counts = Counter[str]()
         self._separator = b"\n"
         self._on_terminal, self._drawn_at = sys.stderr.isatty(), 0.0
 
     def __enter__(self) -> Self:
         if self._dump is not None:
-            opener = gzip.open if self._dump.suffix == ".gz" else open
-            self._file = cast(IO[bytes], opener(_partial(self._dump), "wb"))
+            with contextlib.ExitStack() as stack:
+                self._file = stack.enter_context(stack.enter_context(outputs.replacing(self._dump)).open("wb"))
+                if self._dump.suffix == ".gz":
+                    self._file = cast(IO[bytes], stack.enter_context(gzip.GzipFile("", "wb", fileobj=self._file)))
+                self._closing = stack.pop_all()
             self._file.write(b'{"apiVersion":"v1","kind":"List","items":[')
         return self
 
@@ -54,14 +59,11 @@ class Input:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         self.progress("")
-        if self._file is None or self._dump is None:
-            return
-        with contextlib.closing(self._file):
-            self._file.write(b"\n]}\n")
-        if error is None:
-            _partial(self._dump).replace(self._dump)
-        else:
-            _partial(self._dump).unlink()
+        if error is not None:
+            self._closing.__exit__(kind, error, trace)
+        elif self._file is not None:
+            with self._closing:
+                self._file.write(b"\n]}\n")
 
     def add(self, resource: listings.Resource, version: str, items: Sequence[JsonDict]) -> None:
         """Add API objects to the cluster being assessed, and trimmed copies to the dump file.
@@ -83,7 +85,3 @@ class Input:
             self._drawn_at = time.monotonic()
             sys.stderr.write(f"\r\x1b[K{tables.clean(text)}")
             sys.stderr.flush()
-
-
-def _partial(dump: Path) -> Path:
-    return dump.with_name(f".{dump.name}.partial")

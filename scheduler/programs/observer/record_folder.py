@@ -25,6 +25,8 @@ class RecordFolder:
         self._folder, self._limit_bytes = folder, limit_bytes
         self._trace = folder / records.TRACE
         self.nodes: dict[str, list[bytes]] = {}
+        for name in (records.TRACE, records.FLEET, records.STATE, *records.SETUP_FILES):
+            files.remove_temporaries(folder, name)
         if (folder / records.STATE).exists():
             self.state = records.read_state((folder / records.STATE).read_bytes(), str(folder / records.STATE))
             self._reopen()

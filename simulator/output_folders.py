@@ -1,0 +1,106 @@
+"""Writes a command's files into a folder that may also hold the user's files.
+
+A hidden file lists the digest of everything that the last run wrote. Only a file that still has its listed digest is
+replaced or deleted, so a file becomes the user's when the user edits it.
+"""
+
+import contextlib
+import hashlib
+import os
+import tempfile
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from scheduler.common import bad_input, files, outputs
+
+
+@dataclass(frozen=True, slots=True)
+class OutputFolder:
+    """The folder that ``--out`` names. The constructor raises `BadInput` if it can't be used, before anything is computed.
+
+    Attributes
+    ----------
+    names : collection of str
+        The relative paths of all files that the command may write.
+    inputs : collection of Path or str
+        The files that the command reads. They are kept even if an earlier run wrote them.
+    listing : str
+        The name of the hidden list. Commands that share it replace each other's files.
+    unlisted : callable
+        Returns the names that a release before 0.8.0, which kept no list, wrote into a folder.
+    """
+
+    path: Path
+    names: Collection[str]
+    inputs: Collection[Path | str]
+    listing: str
+    unlisted: Callable[[Path], Iterable[str]]
+
+    def __post_init__(self) -> None:
+        if os.path.lexists(self.path) and not self.path.is_dir():
+            raise bad_input.BadInput("is a file", file=str(self.path), remedy="name a folder for --out")
+        self._check(self.names, self._own_files())
+
+    @contextlib.contextmanager
+    def writing(self) -> Iterator[Path]:
+        """Give an empty folder to write into. Unless the block raises, its files then replace those of the last run."""
+        # A file can only be renamed within its file system, and a failed run must not leave a new folder behind.
+        nearest = next(each for each in (self.path, *self.path.absolute().parents) if each.is_dir())
+        with tempfile.TemporaryDirectory(prefix=".muster-", suffix=".part", dir=nearest) as name:
+            yield Path(name)
+            self._publish(Path(name))
+
+    def _publish(self, fresh: Path) -> None:
+        new = {path.relative_to(fresh).as_posix(): _digest(path) for path in fresh.rglob("*") if path.is_file()}
+        old = self._own_files()
+        self._check(new, old)  # The user may have added files during a long run.
+        self.path.mkdir(parents=True, exist_ok=True)
+        self._write_listing({*old.items(), *new.items()})  # After a crash, each file has one of its two digests.
+        for name in old.keys() - new.keys():
+            if not outputs.is_input(self.path / name, self.inputs):
+                (self.path / name).unlink()
+        for name in sorted(new):
+            (self.path / name).parent.mkdir(exist_ok=True)
+            (fresh / name).replace(self.path / name)
+        self._write_listing(new.items())
+
+    def _check(self, names: Iterable[str], own: Collection[str]) -> None:
+        for name in sorted(names):
+            outputs.check_not_input(self.path / name, self.inputs)
+            path = self.path / name
+            is_taken = os.path.lexists(path) or (os.path.lexists(path.parent) and not path.parent.is_dir())
+            if name not in own and (is_taken or not self._is_inside(name)):
+                raise bad_input.BadInput(
+                    f"holds other files: {name} would be replaced, but Muster did not write it, or it was edited",
+                    file=str(self.path),
+                    remedy="move that file away, or name another folder for --out",
+                )
+
+    def _own_files(self) -> dict[str, str]:
+        """Return the digest of each file that an earlier run wrote and that nobody has changed since."""
+        listing = self.path / self.listing
+        if not listing.exists():
+            return self._digests(self.unlisted(self.path))
+        listed = {line.partition("  ")[::2] for line in listing.read_text("utf-8").splitlines()}
+        present = self._digests({name for _, name in listed})
+        return {name: digest for name, digest in present.items() if (digest, name) in listed}
+
+    def _digests(self, names: Iterable[str]) -> dict[str, str]:
+        return {
+            name: _digest(self.path / name) for name in names if self._is_inside(name) and (self.path / name).is_file()
+        }
+
+    def _is_inside(self, name: str) -> bool:
+        """Return whether a name stays in the folder, and passes through no symbolic link. Muster writes no links."""
+        root = self.path.resolve()
+        return (root / name).is_relative_to(root) and Path(os.path.realpath(root / name)) == root / name
+
+    def _write_listing(self, digests: Iterable[tuple[str, str]]) -> None:
+        lines = (f"{digest}  {name}\n" for name, digest in sorted(digests))  # the format of sha256sum
+        files.replace(self.path / self.listing, "".join(lines).encode(), mode=0o666, durable=False)
+
+
+def _digest(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
