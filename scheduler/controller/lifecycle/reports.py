@@ -82,6 +82,7 @@ class Topic(Enum):
     HUNG = auto()
     HUNG_WARNING = auto()
     INVALID_CHECKPOINT = auto()
+    BORROWS_WITHOUT_RESTART = auto()
 
     # Missing pods, and the end.
     PODS_MISSING = auto()

@@ -130,6 +130,8 @@ class Status:
         While the gang is idle or hung, the activity and the `Holding.idle_deadline` of which an Event has warned.
     is_reason_due : bool
         Whether the report of why the gang is waiting was postponed until the gang has been read again.
+    is_loan_reported : bool
+        Whether an Event has warned that the gang is borrowing although it cannot restart.
     """
 
     message: str = ""
@@ -154,6 +156,7 @@ class Status:
     obstacle_event_at: float = math.inf
     inactivity: tuple[activities.Activity, float] | None = None
     is_reason_due: bool = False
+    is_loan_reported: bool = False
 
 
 @dataclass(slots=True)

@@ -59,6 +59,17 @@ def quota_exceeded(excess: inherited_claims.Excess) -> str:
     )
 
 
+def borrows_without_restart(ctx: Context, report: Report) -> str:
+    """Format the warning for a running gang that cannot restart, and that no quota covers."""
+    gang = ctx.machine.held[report.gang.key].gang
+    is_too_large = ctx.machine.ledger.exceeds_own(gang)
+    why = "has no quota that could hold it" if is_too_large else "has used up its quota"
+    return (
+        f"this workload is borrowing GPUs, because tenant {gang.tenant} {why}. It cannot restart, so a reclaim would "
+        f"end it: raise the tenant's nominal quota, or run the workload as a Job"
+    )
+
+
 def _not_bound(report: Report, why: str) -> str:
     return f"{gang_messages.unbound_count(report.pods)}: {why}"
 

@@ -54,3 +54,16 @@ def beyond_quota(tenant: str, ledger: quotas.Ledger) -> str:
         "GPUs, which is above its quota; the pod keeps running, and the tenant's other workloads have to wait: raise "
         "the quota, or delete some of the tenant's pods"
     )
+
+
+def eviction_is_due(tenant: str, is_running: bool, after_s: float) -> str:
+    """Format the warning for a pod that has bypassed the queue, and that is about to be evicted for that."""
+    if is_running:
+        return (
+            f"this pod started without Muster, and tenant {tenant} is using more GPUs than its limit allows; Muster "
+            f"evicts it in {after_s:.0f} seconds, unless the limit is raised or other pods of the tenant end"
+        )
+    return (
+        f"this pod bypassed Muster's queue, and would take GPUs for which tenant {tenant} has no quota; Muster deletes "
+        f"it in {after_s:.0f} seconds: create it again, so that it waits in the queue"
+    )

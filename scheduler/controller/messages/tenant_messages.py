@@ -40,6 +40,10 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
         f"{_who(tenant)} is using {used / 1000:g} of at most {most} {_gpus(model)}, and this workload needs "
         f"{need / 1000:g} more"
     ),
+    CannotRestart=lambda tenant, model, used, nominal, need: (
+        f"it cannot restart after an eviction, so it does not borrow; tenant {tenant} has a quota of {nominal} "
+        f"{_gpus(model)}, workloads that come first are using {used / 1000:g}, and this workload needs {need / 1000:g}"
+    ),
     NoQuota=lambda tenant, model: f"tenant {tenant} has no quota for {_gpus(model)}: add one to its spec.quotas",
     NotLent=lambda model: (
         f"the idle {_gpus(model)} belong to tenants whose lendingLimit does not allow others to borrow them"

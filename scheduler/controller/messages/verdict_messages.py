@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from scheduler.controller.messages import wording
-from scheduler.core.model import devices
+from scheduler.core.model import devices, names
 from scheduler.core.model.causes import Cause
 from scheduler.core.model.reasons import counted, some
 
@@ -114,6 +114,7 @@ wording.define(
     WaitForEnds="wait for running workloads to end",
     WaitForGangs=lambda gangs: f"wait for {some(gangs, NAMED)} to end",
     RequestLess="request fewer GPUs",
+    AllowBorrowing=f'set {names.MAY_BORROW}: "true" to accept that a reclaim would end it',
     RaiseQuota="raise the quota",
     RaiseLimit=lambda tenant, model, gpus: f"raise that limit by {counted(gpus, f'{model} GPU' if model else 'GPU')}",
     Lend=lambda tenants: f"raise the lendingLimit of {some(tenants, NAMED)}",

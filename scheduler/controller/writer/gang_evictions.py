@@ -127,10 +127,11 @@ class GangEvictions:
         """Evict pods that belong to no tracked gang, and record an Event on their controllers."""
         for owner in dict.fromkeys(pod.owner for pod in some):
             own = [pod for pod in some if pod.owner == owner]
-            subject = kubernetes_events.Subject.owner(own[0].namespace, owner)
+            about = kubernetes_events.Subject
+            subject = about.owner(own[0].namespace, owner) if owner.uid else about.pod(own[0])
             text = eviction_messages.of_untracked(reason, own)
             self.reports.recorder.record(subject, EVENTS[reason.rule.pods_event], text)
-            self._evict_alone(f"{owner.kind} {owner.name}", own, reason)
+            self._evict_alone(f"{owner.kind} {owner.name}" if owner.uid else own[0].key, own, reason)
 
     def remove_lost(
         self, gang: tracked_gangs.TrackedGang | None, some: Sequence[pods.Pod], reason: effects.Eviction

@@ -276,9 +276,17 @@ class Reason(enum.Enum):
     Remedy: Add the fields that the message names, such as a `podFailurePolicy` that ignores `DisruptionTarget`.
     """
 
+    BORROWS_WITHOUT_RESTART = ("BorrowingWithoutRestart", "Warning", "Following")
+    """The gang is borrowing GPUs, and nothing would recreate its pods, so a reclaim would end it. Usually its tenant has
+    no quota that could hold it. It may also have started without Muster, or before the quota was lowered.
+
+    Remedy: Raise the tenant's `nominal` quota, or run the workload as a Job. To accept the risk without this warning,
+        set `muster.dev/may-borrow: "true"`.
+    """
+
     QUOTA_EXCEEDED = ("QuotaExceeded", "Warning", "Following")
-    """This pod takes its tenant above its quota, and the tenant's other gangs are waiting. Either the pod started
-    without Muster, or a shared ResourceClaim is now charged to it, because the pod that first used the claim is gone.
+    """This pod takes its tenant above its quota. Either it bypassed Muster's queue, or a shared ResourceClaim is now
+    charged to it, because the pod that first used the claim is gone. The message says if Muster is going to evict it.
 
     Object: Pod
     Remedy: Raise the tenant's quota, or delete some of its pods.

@@ -329,6 +329,37 @@ class Eviction(Enum):
         muster doctor`.
     """
 
+    OVER_LIMIT = (
+        "TenantLimitExceeded",
+        EvictionRule(
+            "it started without Muster, and its tenant is using more GPUs than its limit allows",
+            pods_event="GangShrunk",
+            caps_grace=True,
+        ),
+    )
+    """The pods started without Muster, for example while it was down, and took their tenant above its limit. Muster
+    evicts the newest such pods. If a controller recreates them, they wait in the queue.
+
+    Remedy: Raise the tenant's `nominal` quota or its `borrowingLimit`. Apply pods without a controller again.
+    """
+
+    PENDING_OVER_QUOTA = (
+        "PendingOverQuota",
+        EvictionRule(
+            "they bypassed the queue, and their tenant has no quota for them",
+            pod_condition="this pod bypassed Muster's queue, and its tenant has no quota for it; create it again",
+            pods_message="pending pods are being deleted, because {why}; create them again to queue them: {names}",
+            in_metric=False,
+            uses_budget=False,
+            untracked=True,
+        ),
+    )
+    """The pod was created without Muster's gate, and no controller would recreate it. It had not started, and would have
+    taken the next free GPUs, beyond its tenant's limit or from a tenant that was waiting within its quota.
+
+    Remedy: Create the pod again. It then waits in the queue.
+    """
+
     TIME_LIMIT = (
         "TimeLimitExceeded",
         EvictionRule(

@@ -160,6 +160,8 @@ class Adopted:
         The starving gangs on whose reserved nodes it has started as a resumable gang.
     before_moves_s : float
         How long before its latest start it had first started, if it was moved.
+    is_unchecked : bool
+        Whether it avoids borrowing, but has started without the check that its tenant's quota has cover for it.
     """
 
     gang: gangs.Gang
@@ -176,6 +178,7 @@ class Adopted:
     hosts: tuple[str, ...] = ()
     before_moves_s: float = 0.0
     deadline_percent: int | None = None
+    is_unchecked: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -237,6 +237,7 @@ class MachineState:
             notices=self.notices.given,
             node_gpus=self.scoring.topology.gpus.item,
             has_waited=share_claims.has_waited(self, waits, now),
+            was_evicted=waits is not None and self.records.of(waits.name).was_evicted,
             backfillers=resumable_gangs.backfillers(self, waits.name) if waits and is_starving else frozenset(),
             is_longer=partial(longer_jobs.LongerJobs(self).yields_to, waits) if waits else lambda _: False,
         )

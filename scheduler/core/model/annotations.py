@@ -219,6 +219,11 @@ def forbid_borrowing(annotations: Mapping[str, str]) -> bool:
     return names.MAY_BORROW in annotations and _Reader(annotations, "").truth(names.MAY_BORROW) is False
 
 
+def decide_borrowing(annotations: Mapping[str, str]) -> bool:
+    """Return whether `names.MAY_BORROW` has a valid value."""
+    return names.MAY_BORROW in annotations and _Reader(annotations, "").truth(names.MAY_BORROW) is not None
+
+
 def _preemptible(reader: "_Reader") -> bool | None:
     """A gang declines to borrow in order not to be preempted, and the quotas rely on it that such a gang stays."""
     stated = reader.truth(names.PREEMPTIBLE)

@@ -450,6 +450,8 @@ class Gang:
         leaves that to its tenant.
     own_priority : int or None
         The workload's own priority, if an administrator has overridden it with `priority`.
+    avoids_borrowing : bool
+        Whether an eviction would end its work, and its user has not said whether it may borrow. See `Ledger.confines`.
 
     Raises
     ------
@@ -500,6 +502,7 @@ class Gang:
     communicates: bool = True
     mixes_models: bool = False
     own_priority: int | None = None
+    avoids_borrowing: bool = False
 
     def __post_init__(self) -> None:
         for problem in _problems(self):

@@ -312,14 +312,15 @@ Values: `"true"` (the default) or `"false"`
 """
 
 MAY_BORROW = "muster.dev/may-borrow"
-"""With `"false"`, the gang waits for its tenant's nominal quota instead of borrowing GPUs that another tenant could
-reclaim. This also implies `muster.dev/preemptible: "false"`. Use it for a task that cannot be restarted. A gang that is
-larger than the nominal quota does not start.
+"""Whether the gang may borrow GPUs that another tenant could reclaim. By default, a gang that cannot restart, such as a
+pod without a controller, borrows only if it is larger than its tenant's nominal quota, and all other gangs may borrow.
+With `"false"`, the gang never borrows, so it does not start if it is larger than the nominal quota. `"false"` also
+implies `muster.dev/preemptible: "false"`.
 
 Kind: annotation
 Object: workload, pod template or Pod
 Set by: user
-Values: `"true"` (the default) or `"false"`
+Values: `"true"` or `"false"`
 """
 
 RESUMABLE = "muster.dev/resumable"

@@ -42,6 +42,7 @@ from scheduler.inputs.objects import (
     claims,
     device_classes,
     kueue,
+    namespaces,
     node_selection,
     nodes,
     pod_defaults,
@@ -71,11 +72,6 @@ def read_priority(item: dict[str, Any]) -> JsonObject:
     return {**batch_pod_groups.read_class(item), "globalDefault": bool(item.get("globalDefault"))}
 
 
-def read_labels(item: dict[str, Any]) -> Mapping[str, str]:
-    labels: Mapping[str, str] = item["metadata"].get("labels") or {}
-    return labels
-
-
 def _core(plural: str) -> tuple[str, ...]:
     return (paths.of("v1", plural),)
 
@@ -93,7 +89,7 @@ KUEUE_KINDS = (
 
 _OWN_KINDS = (
     mirror.Kind("nodes", _core("nodes"), nodes.read, required=True, missing=nodes.missing, keeps_last=True),
-    mirror.Kind("namespaces", _core("namespaces"), read_labels, required=True),
+    mirror.Kind("namespaces", _core("namespaces"), namespaces.read, required=True),
     mirror.Kind(
         "pods",
         _core("pods"),
@@ -712,14 +708,16 @@ class ClusterCache:
         """Return whether pods in a namespace are allowed to run under the given tenant.
 
         Once there are Tenant objects, an undefined name would get a fair share of its own. A tenant of the quota file
-        would free a namespace from the limits of its Tenant.
+        lists no namespaces, so only a namespace without a quota of its own may name it.
         """
         self.admission.note_asked(namespace, tenant)
         objects = self.admission.tenant_namespaces
         allowed = objects.get(tenant)
         if allowed is None:
-            is_in_file = tenant in self.admission.with_quota or self.admission.has_unread_quota_file
-            return not objects or (is_in_file and self.tenant(namespace) not in objects)
+            with_quota, own = self.admission.with_quota, self.tenant(namespace)
+            if tenant in with_quota or self.admission.has_unread_quota_file:
+                return own == tenant or not (own in with_quota or own in objects)
+            return not objects
         return namespace in allowed or "*" in allowed
 
 

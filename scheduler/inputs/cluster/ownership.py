@@ -9,7 +9,7 @@ from scheduler.core.model import names
 from scheduler.core.model.claims import DRIVER
 from scheduler.inputs.claims import claim_drivers, needs, passthrough_requests, plugin_requests
 from scheduler.inputs.cluster import caches, claimed_resources, ownership_rules
-from scheduler.inputs.objects import claims, device_classes, extended_claims, node_selection, pods
+from scheduler.inputs.objects import claims, device_classes, extended_claims, namespaces, node_selection, pods
 from scheduler.inputs.workloads import operators
 
 
@@ -67,8 +67,22 @@ def asks_plugin(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
 
 
 def is_gated_for_plugin(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    """Return whether Muster chooses or has chosen the node of a device-plugin pod. Only gated pods can be pinned to a node."""
-    return (names.GATE in pod.gates or pod.ungated or pod.uid in cache.plans.planned) and asks_plugin(pod, cache)
+    """Return whether Muster manages a device-plugin pod. Only gated pods can be pinned, so others count once they are bound."""
+    is_ours = names.GATE in pod.gates or pod.ungated or pod.uid in cache.plans.planned or has_bypassed(pod, cache)
+    return is_ours and asks_plugin(pod, cache)
+
+
+def was_handed_over(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether a pod was created in a namespace that was already managed. Static pods belong to their kubelet."""
+    if not cache.managed(pod.namespace) or pod.scheduler in OTHER_SCHEDULERS or pod.owner.kind == "Node":
+        return False
+    labels: namespaces.Labels = cache.store["namespaces"]["", pod.namespace]
+    return pod.created > labels.managed_after
+
+
+def has_bypassed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether a pod that was handed to Muster is running without it, as after an outage."""
+    return bool(pod.node) and not (pod.ungated or pod.finished) and was_handed_over(pod, cache)
 
 
 def has_foreign_claims(pod: pods.Pod, cache: caches.ClusterCache) -> bool:

@@ -60,7 +60,8 @@ def of(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], objects:
         min_member=_minimum(outline, everyone, gang_roles, latest is not None),
         movable=outline.movable if operators.of(outline.identity).has_templates else all(map(is_replaceable, members)),
     )
-    return _described(shape, outline, members, everyone, objects, gang_roles)
+    gang = _described(shape, outline, members, everyone, objects, gang_roles)
+    return _with_borrowing(gang, outline.item, members)
 
 
 def as_foreseen(
@@ -164,7 +165,7 @@ def with_standing(
     def limit_s(key: str, of_owner: float, of_pods: float) -> float:
         return 0.0 if annotations.is_invalid_duration(written, key) else of_owner or of_pods
 
-    return replace(
+    gang = replace(
         gang,
         priority=gang.priority if own is None else own,
         pod_priority=None if own in (None, gang.priority) else gang.priority,
@@ -183,6 +184,15 @@ def with_standing(
         notice_s=above.notice_s or gang.notice_s,
         resumable=annotations.resumable((above.resumable, gang.resumable)),
     )
+    return _with_borrowing(gang, owner, with_devices)
+
+
+def _with_borrowing(gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.Pod]) -> gangs.Gang:
+    """Keep a gang that cannot restart within its quota, unless its owner or a pod says whether it may borrow."""
+    if gang.movable or gang.guaranteed:
+        return gang
+    notes = (outlines.annotations(owner), *(pod.annotations for pod in members))
+    return replace(gang, avoids_borrowing=not any(map(annotations.decide_borrowing, notes)))
 
 
 def _may_leave(members: Sequence[pods.Pod]) -> bool:

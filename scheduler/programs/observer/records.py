@@ -30,7 +30,17 @@ FIRST_COLUMNS = (
 )
 """Every record has these."""
 
-COLUMNS = (*FIRST_COLUMNS, "outcome", "preemptible", "movable", "resumable", "notice_s", "communicates", "service")
+COLUMNS = (
+    *FIRST_COLUMNS,
+    "outcome",
+    "preemptible",
+    "movable",
+    "resumable",
+    "notice_s",
+    "communicates",
+    "service",
+    "avoids_borrowing",
+)
 HEADER = f"{','.join(COLUMNS)}\n".encode()
 
 PENDING, GATED = -1, -2
@@ -119,6 +129,7 @@ class Shape(msgspec.Struct, frozen=True, omit_defaults=True):
     notice_s: int = 0
     communicates: bool = True
     service: str = ""
+    avoids_borrowing: bool = False
 
     @property
     def needed(self) -> int:
@@ -259,6 +270,7 @@ def shape_of(gang: gangs.Gang) -> Shape:
         notice_s=round(gang.notice_s),
         communicates=gang.communicates,
         service=f"{service.kind}/{service.name}" if service else "",
+        avoids_borrowing=gang.avoids_borrowing,
     )
 
 

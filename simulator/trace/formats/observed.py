@@ -179,18 +179,21 @@ def _rows(source: tables.Table) -> list[requeues.Row]:
     return list(map(requeues.Row, _texts(source, "name"), _texts(source, "outcome"), *times))
 
 
-def _kinds(source: tables.Table) -> list[tuple[int, int, str]]:
-    """Return for each row whether it serves, whether it is movable, and its service. Earlier records leave that open."""
+def _kinds(source: tables.Table) -> list[tuple[int, int, int, str]]:
+    """Return for each row whether it serves, is movable and avoids borrowing, and its service. Earlier records lack some."""
     if not all(map(source.has, ("serves", "movable"))):
-        return [(0, 1, "")] * len(source)
+        return [(0, 1, 0, "")] * len(source)
     flags = (source.integers("serves", 0, 1, 0).tolist(), source.integers("movable", 0, 1, 1).tolist())
-    return list(zip(*flags, _texts(source, "service"), strict=True))
+    avoids = (
+        source.integers("avoids_borrowing", 0, 1, 0).tolist() if source.has("avoids_borrowing") else [0] * len(source)
+    )
+    return list(zip(*flags, avoids, _texts(source, "service"), strict=True))
 
 
-def _of_kind(gang: gangs.Gang, name: str, serves: int, movable: int, service: str) -> gangs.Gang:
+def _of_kind(gang: gangs.Gang, name: str, serves: int, movable: int, avoids: int, service: str) -> gangs.Gang:
     kind, _, own = service.partition("/")
     replica = gangs.Replica("", service=gangs.ServiceName(name.partition("/")[0], kind, own)) if service else None
-    return replace(gang, serves=bool(serves), movable=bool(movable), replica=replica)
+    return replace(gang, serves=bool(serves), movable=bool(movable), avoids_borrowing=bool(avoids), replica=replica)
 
 
 def _state(source: tables.Table) -> records.State:

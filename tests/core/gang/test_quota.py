@@ -103,21 +103,6 @@ def test_who_stays_within_its_own_quota_may_reclaim() -> None:
     assert not ledger().entitled(gang("a", "stranger", gpus=0))
 
 
-def test_the_newest_gangs_beyond_the_quota_are_what_was_borrowed() -> None:
-    """ml has eight GPUs for its four: the newest go until four or fewer are left; web keeps what is its own."""
-    running = [gang("d", "ml", 1), gang("w", "web", 4), gang("c", "ml", 2), gang("b", "ml", 3), gang("a", "ml", 2)]
-    borrowers = ledger(ml=8, web=4).borrowed(running)
-    assert [borrower.name for borrower in borrowers] == ["d", "c", "b"]
-    assert ledger(ml=4).borrowed([gang("a", "ml", 4)]) == []
-    assert [holder.name for holder in ledger(ml=5).borrowed(running)] == ["d"]
-
-
-def test_all_that_a_tenant_without_quota_holds_is_borrowed() -> None:
-    running = [gang("b", "stranger", 1), gang("a", "stranger", 1)]
-    assert ledger(stranger=2).borrowed(running) == running
-    assert ledger().borrowed([gang("idle", "stranger", gpus=0)]) == []
-
-
 def test_guaranteed_gangs_together_stay_within_the_nominal_quota() -> None:
     def guaranteed(pods: int, least: int = 0) -> gangs.Gang:
         return replace(gang("a", "ml", pods), guaranteed=True, min_member=least)

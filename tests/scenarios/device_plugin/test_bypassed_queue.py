@@ -33,13 +33,14 @@ def in_zone(zone):
 
 
 @pytest.mark.regression
-def test_a_job_that_missed_the_webhook_costs_no_other_job_its_gpus_and_is_named():
+def test_a_job_from_before_the_label_costs_no_other_job_its_gpus_and_is_named():
     async def play(site):
         tenant(site, "default", nominal=16, borrowingLimit=0)
         proper = await site.train("a", 2, 8, ignores_disruptions=True)
-        site.managed = False
+        await site.cluster.home.stop()
         over = await site.train("over", 20, 8, ignores_disruptions=True)
-        site.managed = True
+        await site.label_again()
+        await site.cluster.home.start(preempt="execute")
         assert len(over.running()) == 14
         tenant(site, "other", nominal=64)
         own = await site.train("own", 2, 8, labels={names.TENANT: "other"})
@@ -131,6 +132,7 @@ def test_one_pending_pod_delays_a_reclaim_only_by_minutes(serves, monkeypatch):
     async def play(site):
         lent = await lend_all(site, 3)
         await pending(site, 1)
+        await site.label_again()
         own = await (site.serve if serves else site.train)("own", 1, 8, labels={names.TENANT: "other"})
         if serves:
             await site.cluster.restart()

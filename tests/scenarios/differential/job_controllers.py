@@ -42,7 +42,7 @@ class Job:
     """
 
     def __init__(self, cluster: MockCluster, metadata: Item, spec: Item, gated: bool) -> None:
-        self._cluster, self._spec, self._gated = cluster, spec, gated
+        self._cluster, self._spec, self.gated = cluster, spec, gated
         self._item = cluster.create("jobs.batch", {"metadata": metadata, "spec": spec})
         self._tracked: list[str] = []
         self._succeeded: set[int] = set()
@@ -134,7 +134,7 @@ class Job:
         job, indexed = name_of(self._item), {INDEX: str(index)}
         labels = self._item["metadata"]["labels"] | indexed | {"batch.kubernetes.io/job-name": job}
         metadata = {"name": f"{job}-{index}-{self._made}", "labels": labels, "annotations": indexed}
-        spec = self._spec["template"]["spec"] | ({"schedulingGates": [{"name": names.GATE}]} if self._gated else {})
+        spec = self._spec["template"]["spec"] | ({"schedulingGates": [{"name": names.GATE}]} if self.gated else {})
         self._cluster.create(
             "pods", {"metadata": metadata | owned_by(self._item) | {"finalizers": [TRACKING]}, "spec": spec}
         )
@@ -146,7 +146,7 @@ class Submission:
     """One workload on a cluster. Pods that work together lose no progress when one of them is replaced."""
 
     def __init__(self, cluster: MockCluster, workload: Workload, gated: bool) -> None:
-        self._cluster, self.workload, self._gated = cluster, workload, gated
+        self._cluster, self.workload, self.gated = cluster, workload, gated
         self._jobset: Item | None = None
         self._pod_s: Counter[str] = Counter()
         self.jobs: list[Job] = []
@@ -161,7 +161,7 @@ class Submission:
             return
         stages = self.workload.stages
         if len(self.jobs) < len(stages) and len(self.running()) == sum(stages[: len(self.jobs)]):
-            self.jobs.append(Job(self._cluster, self._next_metadata(), self._spec(len(self.jobs)), self._gated))
+            self.jobs.append(Job(self._cluster, self._next_metadata(), self._spec(len(self.jobs)), self.gated))
         if self._jobset:
             self._pass_on_suspension()
         self._work(passed_s)

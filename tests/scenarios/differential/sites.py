@@ -28,11 +28,17 @@ class Site:
     def __init__(self, cluster: mock_clusters.MockCluster) -> None:
         self.cluster, self.now, self.managed, self.has_standby = cluster, 0, False, False
         self.services: dict[str, service_controllers.Controller] = {}
-        self._jobs: list[job_controllers.Submission] = []
+        self.jobs: list[job_controllers.Submission] = []
 
     async def manage(self) -> None:
         await self.cluster.home.manage()
         self.managed = True
+
+    async def label_again(self) -> None:
+        """Make all present pods older than the namespace's label, so that those without the gate are not Muster's."""
+        for value in (None, "true"):
+            self.cluster.within("").patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: value}}})
+        await self.wait(STEP_S)
 
     def gates(self) -> Item:
         """Return what the webhook adds to a pod. It is skipped while Muster is down."""
@@ -47,8 +53,8 @@ class Site:
         return self.services[service.name]
 
     def add_job(self, workload: cases.Workload) -> job_controllers.Submission:
-        self._jobs.append(job_controllers.Submission(self.cluster, workload, self.managed))
-        return self._jobs[-1]
+        self.jobs.append(job_controllers.Submission(self.cluster, workload, bool(self.gates())))
+        return self.jobs[-1]
 
     async def serve(self, name: str, replicas: int, gpus: int = 1, **more: Any) -> service_controllers.Controller:
         """Create a service, and wait for as long as its replicas need to start if they fit."""
@@ -74,7 +80,7 @@ class Site:
             self.cluster.control()
             for service in self.services.values():
                 service.step()
-            for job in self._jobs:
+            for job in self.jobs:
                 job.step(self.now, STEP_S)
             await asyncio.sleep(STEP_S)
             self.now += STEP_S

@@ -7,7 +7,7 @@ import yaml
 from scheduler.core.model import names
 from tests.scenarios.differential import sites
 from tests.scenarios.differential.node_pools import name_of
-from tests.support import mock_clusters, scenarios
+from tests.support import mock_clusters, operator_manifests, scenarios
 
 TEAMS = Path(__file__).parents[3] / "deploy/scheduler/small-cluster/teams.yaml"
 LOW, HIGH = -5, 1000
@@ -35,8 +35,20 @@ class Teams:
 
     async def job(self, name, tenant, pods, gpus=8, priority=0, **more):
         labels = {names.TENANT: tenant}
-        await self.site.train(name, pods, gpus, priority=priority, ignores_disruptions=True, labels=labels, **more)
+        more = {"ignores_disruptions": True} | more
+        await self.site.train(name, pods, gpus, priority=priority, labels=labels, **more)
         self._note_running()
+
+    async def task(self, name, tenant, gpus=8, annotations=None, owners=(), **spec):
+        """Create a pod that no controller would recreate."""
+        metadata = {"name": name, "labels": {"gang": name, names.TENANT: tenant}, "annotations": annotations or {}}
+        spec = operator_manifests.template(gpus, restartPolicy="Never")["spec"] | self.site.gates() | spec
+        self.cluster.create("pods", {"metadata": metadata | {"ownerReferences": list(owners)}, "spec": spec})
+        await self.site.wait(20)
+        self._note_running()
+
+    def reason(self, pod):
+        return " ".join(each.get("message", "") for each in self.cluster.get("pods", pod)["status"]["conditions"])
 
     async def service(self, name, tenant, replicas, gpus, **more):
         service = await self.site.serve(name, replicas, gpus, labels={names.TENANT: tenant}, **more)

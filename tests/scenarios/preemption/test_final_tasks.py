@@ -4,34 +4,22 @@ import pytest
 
 from scheduler.core.model import names
 from tests.scenarios.preemption.team_sites import run
-from tests.support import operator_manifests, scenarios
+from tests.support import scenarios
 
 pytestmark = [pytest.mark.regression, pytest.mark.slow]
 
 OWN_QUOTA = {names.MAY_BORROW: "false"}
 
 
-async def task(teams, name, gpus=8, annotations=OWN_QUOTA, **metadata):
-    """Create a pod of the tenant `a` that no controller would recreate."""
-    metadata |= {"name": name, "labels": {"gang": name, names.TENANT: "a"}, "annotations": annotations}
-    spec = operator_manifests.template(gpus, restartPolicy="Never")["spec"] | teams.site.gates()
-    teams.cluster.create("pods", {"metadata": metadata, "spec": spec})
-    await teams.site.wait(20)
-
-
-def reason(teams, name):
-    return " ".join(each.get("message", "") for each in teams.cluster.get("pods", name)["status"]["conditions"])
-
-
 @pytest.mark.parametrize("new_leader", [False, True])
 def test_a_task_waits_for_its_own_quota_beside_idle_gpus_and_survives_a_reclaim(new_leader):
     async def play(teams):
-        await task(teams, "first")
+        await teams.task("first", "a", annotations=OWN_QUOTA)
         if new_leader:
             await teams.cluster.restart()
-        await task(teams, "second")
+        await teams.task("second", "a", annotations=OWN_QUOTA)
         assert teams.running("first", "second") == [1, 0]
-        assert f'it does not borrow, because it has {names.MAY_BORROW}: "false"' in reason(teams, "second")
+        assert f'it does not borrow, because it has {names.MAY_BORROW}: "false"' in teams.reason("second")
         await teams.job("borrower", "a", 1)
         teams.cluster.delete("pods", "first")
         assert await teams.lost(30) == {"first"}
@@ -57,7 +45,7 @@ def test_a_job_can_decline_to_borrow_and_starts_when_its_tenant_gets_quota():
 @pytest.mark.parametrize("new_leader", [False, True])
 def test_annotating_a_running_borrower_takes_no_quota_from_its_owner(new_leader):
     async def play(teams):
-        await task(teams, "late", annotations={})
+        await teams.task("late", "a")
         teams.cluster.patch("pods", "late", {"metadata": {"annotations": OWN_QUOTA}})
         await teams.site.wait(10)
         if new_leader:
@@ -74,8 +62,8 @@ def test_muster_knows_which_gangs_would_restart():
         return {each.gang.name for each in scenarios.machine(teams.cluster).held if each.restarts}
 
     async def play(teams):
-        await task(teams, "bare", 1, {})
-        await task(teams, "step", 1, {}, ownerReferences=[teams.cluster.controller("argoproj.io/v1", "Workflow", "w")])
+        await teams.task("bare", "a", 1)
+        await teams.task("step", "a", 1, owners=[teams.cluster.controller("argoproj.io/v1", "Workflow", "w")])
         await teams.job("plain", "a", 1, 1, retries=0)
         await teams.job("fails", "a", 1, 1)
         rule = {"action": "FailJob", "onPodConditions": [{"type": "DisruptionTarget", "status": "True"}]}

@@ -9,6 +9,7 @@ from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views.planning import write_checks
 from scheduler.core.gang import events
+from scheduler.core.model import gangs
 
 
 def step_new(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
@@ -62,8 +63,18 @@ def _exchange_reservation(ctx: Context, gang: TrackedGang, now: float) -> Step[N
     assert asked is not None
     yield Report(gang, Topic.UNREAD_ANNOTATIONS)  # one of them may be why the pods differ
     yield from gated_members.free_nodes(ctx, gang.key)
-    yield Decide(events.GangChanged(asked))
+    if _may_use_reserved_quota(ctx, asked):
+        yield Decide(events.GangChanged(asked))
     holding = ctx.holding(gang)
     if gang.plan is None and holding is not None and holding.gang != asked:
         yield from transitions.withdraw(ctx, gang, now)
         yield from step_new(ctx, gang, now)
+
+
+def _may_use_reserved_quota(ctx: Context, asked: gangs.Gang) -> bool:
+    """Return False if a reservation has borrowed for a gang whose pods show that it cannot restart."""
+    if not asked.avoids_borrowing or asked.name not in ctx.machine.held:
+        return True
+    without = ctx.machine.ledger.trial()
+    without.charge(ctx.machine.held[asked.name].counted(), -1)
+    return not without.confines(asked) or without.is_within_limits(asked)

@@ -1,4 +1,4 @@
-"""Counts the running pods of managed namespaces that got their devices before or without Muster.
+"""Counts the running pods of managed namespaces that are older than the namespace's label, or belong to another scheduler.
 
 They stay foreign pods, which Muster never evicts. A hidden gang charges them to their tenant, and makes them replicas of
 their service. The devices that a replica leaves behind when it grows elsewhere are reserved like those of such pods.

@@ -188,7 +188,8 @@ class _Check:
         if (wait := self._wait()) == WAIT and self._own_gangs and refusal.fact("OverLimit", "child") == "":
             limit = self._limits[0]
             refusal = refusal.replacing(limit, limit, Cause.of("HeldBy", gangs=self._own_gangs))
-        return Verdict(refusal, (wait, more), further)
+        borrow = (Cause("AllowBorrowing"),) if refusal.fact("CannotRestart", "tenant") else ()
+        return Verdict(refusal, (wait, *borrow, more), further)
 
     def _beside_free_gpus(self, stated: Cause) -> Verdict:
         """Return the verdict on a gang that fits on the nodes, but not under a limit that it shares with other tenants."""

@@ -262,6 +262,7 @@ def adopt(state: machine_state.MachineState, event: events.Adopted, now: float) 
         crippled=event.crippled,
         earlier_s=event.ran_s,
         lacks_retries=event.lacks_retries,
+        is_unchecked=event.is_unchecked,
     )
     if event.before_moves_s:
         state.records.set_first_start(gang.name, holding.started_at - event.before_moves_s)

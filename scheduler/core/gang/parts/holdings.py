@@ -50,6 +50,8 @@ class Holding:
         See `resumable_gangs.is_resumable`.
     first_start : float
         See `gang_memory.Record`.
+    is_unchecked : bool
+        See `events.Adopted`.
     """
 
     gang: gangs.Gang
@@ -75,6 +77,7 @@ class Holding:
     activity_fresh_until: float = math.inf
     resumable: bool = False
     first_start: float = math.inf
+    is_unchecked: bool = False
     _counted: gangs.Gang | None = field(default=None, init=False, repr=False)
     _least_loss: int | None = field(default=None, init=False, repr=False, compare=False)
 

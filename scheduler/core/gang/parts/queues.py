@@ -268,7 +268,7 @@ class Line:
     least_milli : int
         The lowest `Shape.least_milli`.
     kube_priority, guaranteed, serves
-        The highest `Gang.kube_priority` of the gangs that it has had, and whether any was guaranteed, or a service.
+        The highest `Gang.kube_priority` of the gangs that it has had, whether any avoided borrowing, and any was a service.
     """
 
     tenant: str
@@ -285,7 +285,7 @@ class Line:
         self.shapes[entry.shape] = self.shapes.get(entry.shape, 0) + 1
         self.least_milli = min(self.least_milli, entry.shape.least_milli)
         self.kube_priority = max(self.kube_priority, entry.gang.kube_priority)
-        self.guaranteed |= entry.gang.guaranteed
+        self.guaranteed |= entry.gang.guaranteed or entry.gang.avoids_borrowing
         self.serves |= entry.gang.serves
 
     def past_deadline(self, now: float) -> Iterator[Waiting]:
@@ -616,7 +616,7 @@ def _past(order: list[tuple[Rank, int, Waiting]], now: float, before: float) -> 
 def _borrowing_terms(gang: gangs.Gang) -> tuple[object, ...]:
     """Return the fields, other than roles and tenant, that determine what a gang may borrow and reclaim."""
     as_victim = gang.preemptible, gang.notice_s > 0, gang.time_limit_s, gang.serves
-    return gang.guaranteed, gang.parents, as_victim, gang.replica and gang.replica.created
+    return gang.guaranteed, gang.avoids_borrowing, gang.parents, as_victim, gang.replica and gang.replica.created
 
 
 def _run_time(gang: gangs.Gang) -> tuple[object, ...]:

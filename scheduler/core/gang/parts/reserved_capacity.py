@@ -291,9 +291,9 @@ class Reservations:
     def quota_concerning(self, tenant: str, ledger: quotas.Ledger) -> list[Reservation]:
         """Return the quota reservations that could block any gang of a tenant, outside mode ``fifo``."""
         every = self._by_purpose[Purpose.QUOTA].values()
-        if not every or not (bounds := ledger.tree.bounds(tenant)):
+        if not every:
             return []
-        highest = bounds[-1][0]
+        highest = bounds[-1][0] if (bounds := ledger.tree.bounds(tenant)) else tenant
         near = self._quotas_by_node(ledger)[0].get(highest, ()) if highest else every
         return [each for each in near if each.borrows or each.owner.tenant == tenant]
 

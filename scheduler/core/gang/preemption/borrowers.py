@@ -109,7 +109,8 @@ class Claim:
 
 def may_claim(ledger: quotas.Ledger, gang: gangs.Gang, claimed_share: Collection[str]) -> bool:
     """Return whether a gang may preempt for fair sharing: it has a Tenant object, may borrow, and has not done so before."""
-    return ledger.tree[gang.tenant].is_object and gang.name not in claimed_share and not gang.guaranteed
+    may_borrow = not (gang.guaranteed or ledger.confines(gang))
+    return ledger.tree[gang.tenant].is_object and gang.name not in claimed_share and may_borrow
 
 
 Offer = tuple[gangs.Gang, gangs.Gang | None]

@@ -56,7 +56,7 @@ class CoveredGangs:
         firsts = quota_cover.first_replicas([*self._of(gang.tenant).demands, *own]) if gang.serves else ()
         for each in self.held.of_tenant(gang.tenant):
             if quota_cover.may_claim_from(gang, each.gang, firsts) and not (
-                each.user_protected or each.gang.guaranteed
+                each.user_protected or each.gang.guaranteed or self.ledger.confines(each.gang)
             ):
                 trial.charge(each.counted(), -1)
         return trial.has_cover_for(gang, model, self.ledger.cards(gang).get(model) or quotas.gpu_milli(gang))
@@ -83,6 +83,8 @@ class CoveredGangs:
             yields = each.ending or each.past_soft_or_idle_limit
             demands += (demand._replace(tier=quota_cover.YIELDING) for demand in own) if yields else own
         nominal = self._nominal(tenant)
+        if unchecked := {each.gang.name for each in self.held.of_tenant(tenant) if each.is_unchecked}:
+            demands = quota_cover.without_unearned_cover(demands, unchecked, nominal)
         pods = final = quota_cover.assign(demands, nominal)
         # A gang that may never start makes no other gang a borrower.
         if planned := {each.gang.name for each in self.held.of_tenant(tenant) if each.expires < math.inf}:
@@ -99,6 +101,7 @@ class CoveredGangs:
         cards = {
             name: each for name, each in self.ledger.cards(gang).items() if self.ledger.tree.names(gang.tenant, name)
         }
+        is_fixed = gang.guaranteed or self.ledger.confines(gang)
         for step, (pods, milli) in enumerate(_sizes(gang)):
             is_protected = protected and (not step or pods <= (gang.protected_pods or pods))
             tier = quota_cover.PROTECTED if is_protected else quota_cover.ORDINARY
@@ -107,7 +110,7 @@ class CoveredGangs:
                 whole = self.ledger.by_model(gang.name, milli)
                 amounts |= whole or {model: milli}
                 amounts |= {name: whole.get(name, 0) + each * pods // gang.size for name, each in cards.items()}
-            tier = quota_cover.FIXED if gang.guaranteed else tier
+            tier = quota_cover.FIXED if is_fixed else tier
             yield Demand(
                 tier, rank, step > 0, start, gang.name, pods, amounts, can_borrow, pod_milli, service, gang.parents
             )

@@ -46,6 +46,8 @@ class EvictionContext:
         Returns the running gangs that a gang may not preempt, because it could not use their booked nodes.
     has_waited : bool
         Whether the preemptor has waited long enough to preempt for its fair share.
+    was_evicted : bool
+        Whether Muster has evicted the preemptor before.
     backfillers : frozenset of str
         The resumable gangs that use the nodes which are reserved for the preemptor.
     is_longer : callable
@@ -70,15 +72,20 @@ class EvictionContext:
     out_of_reach: Callable[[gangs.Gang], Collection[str]] = field(default=lambda _: ())
     notices: Mapping[str, eviction_notices.Notice] = field(default_factory=dict)
     has_waited: bool = True
+    was_evicted: bool = False
     backfillers: frozenset[str] = frozenset()
     is_longer: Callable[[holdings.Holding], bool] = field(default=lambda _: False)
     node_gpus: Callable[[int], int] = field(default=lambda _: 0)
     scope: accounts.Excess = field(init=False, default=accounts.NONE)
     _pool_lacks: int = field(init=False, default=0)
+    _lacks_cover: bool = field(init=False, default=False)
 
     def __post_init__(self) -> None:
         scope = accounts.NONE if self.quota_blocked is None else self.ledger.scope(self.quota_blocked)
         object.__setattr__(self, "scope", scope)
+        if (gang := self.quota_blocked) and (gang.avoids_borrowing or (gang.guaranteed and not scope.model)):
+            beyond = self.ledger.beyond_cover(gang, scope.model, self.ledger.least(gang))
+            object.__setattr__(self, "_lacks_cover", 0 < beyond == scope.milli)
         object.__setattr__(
             self, "_pool_lacks", self.ledger.beyond_pool(self.quota_blocked) if self.quota_blocked else 0
         )
@@ -116,6 +123,8 @@ class EvictionContext:
     def _gives_back(self, gang: gangs.Gang) -> int:
         """Return how much quota the eviction of `gang` would free for the preemptor."""
         if self.quota_blocked is None:
+            return 0
+        if self._lacks_cover and self.ledger.takes_cover_from(self.quota_blocked, gang):
             return 0
         node = tenant_trees.FILE if self._pool_lacks else self._giving_tenant()
         if node and node not in self.ledger.tree[gang.tenant].path:

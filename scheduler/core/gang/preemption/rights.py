@@ -100,7 +100,9 @@ class Rights:
         elif other.name in self.context.backfillers:
             return Right(Ground.BACKFILL)
         elif is_own:
-            right = None if other.name in self._warm else self._by_priority(victim, Ground.PRIORITY)
+            # A borrower that has lost its GPUs must not pass that loss on to work that cannot restart.
+            is_spared = other.name in self._warm or (self.context.was_evicted and self._is_covered_task(other))
+            right = None if is_spared else self._by_priority(victim, Ground.PRIORITY)
         elif victim.may_leave and ledger.is_placeholder_for(other, self.gang):
             right = Right(Ground.PLACEHOLDER)
         else:
@@ -172,6 +174,9 @@ class Rights:
         without = self.context.ledger.trial()
         without.charge(victim.counted(), -1)
         return without.allows(other)
+
+    def _is_covered_task(self, other: gangs.Gang) -> bool:
+        return self.context.ledger.confines(other) and bool(self.cover.pods(other))
 
     def _is_movable(self, victim: holdings.Holding) -> bool:
         other, ledger = victim.gang, self.context.ledger

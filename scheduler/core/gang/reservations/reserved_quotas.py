@@ -1,4 +1,4 @@
-"""Reserves quota for gangs that are past their starvation deadline, and whose tenant or its ancestor has a ceiling.
+"""Reserves quota for gangs that are past their starvation deadline, and that a ceiling or their nominal quota limits.
 
 In mode ``fifo`` that is every gang, so no gang of a tenant goes before an earlier one of the same tenant.
 """
@@ -59,13 +59,13 @@ def needed(state: state_views.StateView, remembers: bool = False) -> dict[str, R
     Each tenant gets at most two: for its first quota-blocked gang, and for the first earlier one that lacks capacity.
     """
     tree, fifo = state.ledger.tree, state.config.rules.is_strict
-    if not state.ledger.quotas or not (tree.limited or fifo):
+    if not state.ledger.quotas:
         return {}
     late: dict[str, list[queues.Waiting]] = {}
     limited = {tenant for tenant in state.queue.of_tenant if fifo or tree.has_ceiling(tenant)}
     for shape in state.queue.shapes.values():
         if (
-            shape.tenant in limited
+            (shape.tenant in limited or _lacks_cover(state, shape))
             and (entry := endless_gangs.first_active(state, shape))
             and is_past_deadline(state, entry)
         ):
@@ -81,6 +81,12 @@ def needed(state: state_views.StateView, remembers: bool = False) -> dict[str, R
     chosen = (entry for entries in late.values() for entry in _first(state, with_prospect(entries)))
     ends = functools.cache(functools.partial(_ends, state))
     return {entry.gang.name: _reservation(state, entry, ends, endless.next_at) for entry in chosen}
+
+
+def _lacks_cover(state: state_views.StateView, shape: queues.Shape) -> bool:
+    """Return whether the gangs of a shape are waiting because they cannot restart, and would have to borrow."""
+    entry = shape.head()
+    return entry is not None and entry.gang.avoids_borrowing and not state.ledger.is_within_limits(entry.gang)
 
 
 def _fits_alone(state: state_views.StateView, entry: queues.Waiting, remembers: bool) -> bool:
@@ -133,7 +139,7 @@ def _first(state: state_views.StateView, entries: Iterable[queues.Waiting]) -> I
 
 def _is_within_quota(state: state_views.StateView, entry: queues.Waiting) -> bool:
     """Return whether quota allows a waiting gang's minimum size, using its cached cost where that suffices."""
-    if state.ledger.tree.by_model or state.ledger.tree.withheld_models:
+    if state.ledger.tree.by_model or state.ledger.tree.withheld_models or entry.gang.avoids_borrowing:
         return state.ledger.is_within_limits(entry.gang)
     return state.ledger.allows_more(entry.gang.tenant, entry.shape.least_milli)
 

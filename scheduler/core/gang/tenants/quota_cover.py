@@ -149,6 +149,21 @@ def assign(demands: Iterable[Demand], nominal: Amounts, *, any_gives_way: bool =
     return {name: demand.pods for name, demand in cover.covered.items()}
 
 
+def without_unearned_cover(demands: Sequence[Demand], unchecked: Container[str], nominal: Amounts) -> list[Demand]:
+    """Make ordinary demands of those `unchecked` gangs that do not fit in the quota beside the gangs that started earlier.
+
+    They were borrowers when they started. So they cost no other gang its cover, and the others keep theirs.
+    """
+    in_turn = _Cover(dict(nominal), any_gives_way=False)
+    for demand in sorted((each for each in demands if not each.is_optional), key=lambda each: each.start):
+        in_turn.offer(demand._replace(can_borrow=False))
+
+    def is_unearned(demand: Demand) -> bool:
+        return demand.tier == FIXED and demand.name in unchecked and demand.name not in in_turn.covered
+
+    return [each._replace(tier=ORDINARY) if is_unearned(each) else each for each in demands]
+
+
 @dataclass(slots=True)
 class _Cover:
     left: dict[str, int]

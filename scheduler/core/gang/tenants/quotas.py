@@ -108,6 +108,8 @@ class Ledger:
         The milli-GPUs of reserved and running gangs.
     guaranteed : dict of tenant to int
         The part of `used` that guaranteed gangs hold.
+    confined : dict of tenant to int
+        The part of `used` that is held by the gangs which the ledger `confines`.
     on_models : dict of gang name to Held
         Each running gang's usage by GPU model. Maintained only with Tenant objects.
     on_cards : dict of gang name to Held
@@ -123,6 +125,7 @@ class Ledger:
     quotas: dict[str, queue_config.Quota]
     used: MutableMapping[str, int] = field(default_factory=dict)
     guaranteed: MutableMapping[str, int] = field(default_factory=dict, kw_only=True)
+    confined: MutableMapping[str, int] = field(default_factory=dict, kw_only=True)
     use: accounts.Accounts = field(default=NO_USE, kw_only=True)
     shares: fair_shares.Shares = field(default_factory=fair_shares.Shares, kw_only=True)
     on_models: dict[str, cluster_models.Held] = field(default_factory=dict, kw_only=True)
@@ -152,6 +155,7 @@ class Ledger:
             self.quotas,
             used,
             guaranteed=guaranteed,
+            confined=dict(self.confined),
             use=use,
             shares=shares,
             on_models=on_models,
@@ -169,6 +173,7 @@ class Ledger:
             self.quotas,
             used,
             guaranteed=guaranteed,
+            confined=accounts.Overlay({}, self.confined),
             use=use,
             shares=self.shares,
             on_models=self.on_models,
@@ -263,6 +268,8 @@ class Ledger:
         self.used[gang.tenant] = self.used.get(gang.tenant, 0) + sign * need
         if gang.guaranteed:
             self.guaranteed[gang.tenant] = self.guaranteed.get(gang.tenant, 0) + sign * need
+        elif self.confines(gang):
+            self.confined[gang.tenant] = self.confined.get(gang.tenant, 0) + sign * need
         for model, milli in _divided(need, held) if held else ():
             self.use.add(gang.tenant, model, sign * milli)
         for product, milli in self.cards(gang).items() if self.tree.models.cards else ():
@@ -298,13 +305,51 @@ class Ledger:
             return [{model: needs[model] for model in sorted(each)} for each in sets]
         return [{model: needs[model] for model in sorted(usable)} for usable, _ in roles if usable]
 
-    def _excess_on(self, gang: gangs.Gang, model: str, need: int) -> accounts.Excess:
-        found = self.use.excess(gang.tenant, model, need)
+    def confines(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang that cannot restart must stay within a nominal quota, so that no reclaim can end it.
+
+        Such a gang is covered before all others. Unlike a guaranteed gang, it can be preempted within its tenant, and it
+        borrows if the quota could never hold it.
+        """
+        return gang.avoids_borrowing and self.reclaims and gang.tenant in self.quotas and not self.exceeds_own(gang)
+
+    def takes_cover_from(self, gang: gangs.Gang, other: gangs.Gang) -> bool:
+        """Return whether a confined or guaranteed gang may start by making another gang of its tenant a borrower.
+
+        A confined gang does that only to jobs that restart and do not outrank it. A service would become less available,
+        and a job of a higher priority would preempt it after a reclaim.
+        """
+        if gang.guaranteed:
+            return not (other.guaranteed or self.confines(other))
+        return quota_cover.can_borrow_instead(other) and other.cover_priority <= gang.priority
+
+    def used_ahead_of(self, gang: gangs.Gang, model: str = ANY) -> int:
+        """Return the milli-GPUs of the gangs of its tenant that a gang may not take the cover from."""
+        tenant = gang.tenant
+        if gang.guaranteed:
+            return (
+                self.use.of(tenant, model) if model else sum(t.get(tenant, 0) for t in (self.guaranteed, self.confined))
+            )
+        sizes = self.job_sizes.get((tenant, model), {})
+        jobs = sum(milli * count for (priority, milli), count in sizes.items() if priority <= gang.priority)
+        return self.use.of(tenant, model) - jobs
+
+    def beyond_cover(self, gang: gangs.Gang, model: str, need: int) -> int:
+        """Return how many of `need` more milli-GPUs a gang would have to borrow although it may not."""
+        if need <= 0 or not (gang.guaranteed or gang.avoids_borrowing):
+            return 0
         node = self.tree[gang.tenant]
-        if gang.guaranteed and model in node.stated and need > 0:
-            beyond = self.use.of(gang.tenant, model) + need - node.limit(model).nominal
-            return accounts.Excess(max(beyond, found.milli), gang.tenant, model) if beyond > 0 else found
-        return found
+        if model and model not in node.stated:
+            return 0
+        if gang.guaranteed:  # `beyond_guarantee` covers the guaranteed gangs alone, which no preemption can change.
+            applies = bool(model or self.confined.get(gang.tenant))
+        else:
+            applies = self.confines(gang)
+        return max(0, self.used_ahead_of(gang, model) + need - node.limit(model).nominal) if applies else 0
+
+    def _excess_on(self, gang: gangs.Gang, model: str, need: int) -> accounts.Excess:
+        found, beyond = self.use.excess(gang.tenant, model, need), self.beyond_cover(gang, model, need)
+        return accounts.Excess(max(beyond, found.milli), gang.tenant, model) if beyond else found
 
     def _nearest(self, gang: gangs.Gang, needs: dict[str, int]) -> accounts.Excess:
         """Return a role's quota excess on its most promising GPU model, or `NONE` if some model has enough quota.
@@ -324,7 +369,7 @@ class Ledger:
     def excess(self, gang: gangs.Gang, had: gangs.Gang | None = None) -> accounts.Excess:
         """Return which quota limit a gang would exceed, and by how much, by starting or by growing from `had`."""
         need = self._more(gang, had)
-        found = self.use.excess(gang.tenant, ANY, need)
+        found = self._excess_on(gang, ANY, need)
         if not self.tree.by_model or (need <= 0 and not card_quotas.most(self.tree.models, gang.roles)):
             return found
         has = dict(self._held(had)) if had is not None else {}
@@ -390,9 +435,11 @@ class Ledger:
             return self.restricted(gang, own)
         sizes = [size for size in map(sum, refusals.parts(gang)) if size >= gang.minimum]
 
+        is_confined = self.confines(gang)
+
         def exceeds(size: int) -> bool:
-            part = replace(gangs.first(gang, size), min_member=0)
-            return not self.allows(part) or (own and not self._is_own(part))
+            part = replace(gangs.first(gang, size), min_member=0, avoids_borrowing=is_confined)
+            return not self.allows(part) or (is_confined and self.exceeds_own(part)) or (own and not self._is_own(part))
 
         allowed = bisect.bisect_left(sizes, True, key=exceeds)
         return self.restricted(gang if allowed == len(sizes) else gangs.first(gang, sizes[max(0, allowed - 1)]), own)
@@ -457,6 +504,9 @@ class Ledger:
             causes = quota_causes.of_unlent(idle.use if ever else self.use, gang.tenant, found, need, ever)
             reason = reasons.Reason.TOO_LARGE if ever else reasons.Reason.GPUS
             return replace(_rejection(gang, found.milli, ever, *causes), reason=reason, nearest=fabrics.ROOT)
+        is_beyond = (gang.avoids_borrowing or not found.model) and self.beyond_cover(gang, found.model, need)
+        if is_beyond and not self.use.excess(gang.tenant, found.model, need).milli:
+            return _rejection(gang, found.milli, False, self._would_borrow(gang, found.model, need))
         pods = gang.minimum if had is None and self.least(gang) < self.need(gang) else 0
         causes = quota_causes.of(self.use, gang.tenant, found, need, pods)
         return _rejection(gang, found.milli, never.milli > 0, *causes)
@@ -466,6 +516,12 @@ class Ledger:
         nominal, held = self._quota(gang.tenant).nominal, self.guaranteed.get(gang.tenant, 0)
         missing = need - nominal * WHOLE if permanent else self.beyond_guarantee(gang, need)
         return _rejection(gang, missing, permanent, Cause.of("Guaranteed", used=held, nominal=nominal, need=need))
+
+    def _would_borrow(self, gang: gangs.Gang, model: str, need: int) -> Cause:
+        used, nominal = self.used_ahead_of(gang, model), self.tree[gang.tenant].limit(model).nominal // WHOLE
+        if gang.guaranteed:
+            return Cause.of("Guaranteed", used=used, nominal=nominal, need=need)
+        return Cause.of("CannotRestart", tenant=gang.tenant, model=model, used=used, nominal=nominal, need=need)
 
     def _more(self, gang: gangs.Gang, had: gangs.Gang | None) -> int:
         """Return the milli-GPUs that a gang needs to start at its minimum size, or to grow from `had`."""
@@ -501,7 +557,10 @@ class Ledger:
         unused = min(node.limit(each).nominal - use.of(tenant, each) for each in limited)
         if node.has_children or not quota_cover.may_cover(need, unused):
             return False
-        if any(use.of(tenant, each) + need > node.limit(each).ceiling for each in (ANY, model)):
+        if any(
+            use.of(tenant, each) + need > node.limit(each).ceiling or self.beyond_cover(gang, each, need)
+            for each in (ANY, model)
+        ):
             return False
         sizes = self.job_sizes.get((tenant, limited[-1]), {})
         jobs = [(None, milli, priority > gang.cover_priority) for priority, milli in Counter(sizes).elements()]
@@ -616,6 +675,8 @@ class Ledger:
         same = gang.tenant == other.tenant
         if not self.least(gang) or (not same and self.is_within_unused(gang)):
             return False
+        if same and other.avoids_borrowing and self.takes_cover_from(other, gang):
+            other = replace(other, avoids_borrowing=False)  # Only a limit can make this job stand in its way.
         if same and self.quotas:
             theirs, ceiling = least_milli(other), self.tree[gang.tenant].limit().ceiling
             if theirs and self.use.of(gang.tenant) + min(least_milli(gang), gpu_milli(gang)) + theirs > ceiling:

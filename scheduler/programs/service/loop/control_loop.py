@@ -23,7 +23,7 @@ from scheduler.controller.lifecycle import (
     tracked_gangs,
     unschedulable_nodes,
 )
-from scheduler.controller.lifecycle.detectors import resumable_jobs
+from scheduler.controller.lifecycle.detectors import borrowing_tasks, resumable_jobs
 from scheduler.controller.lifecycle.phases import pending_followers
 from scheduler.controller.lifecycle.views import gang_views
 from scheduler.controller.lifecycle.views.binding import scheduler_signs
@@ -480,8 +480,9 @@ class ControlLoop:
         if isinstance(event, events.TenantsChanged) and machine.ledger.tree.is_same_for(active, before):
             return
         for gang in self.tracked.values():
-            # A changed idle time limit needs a new warning, and a gang that has become resumable needs a check.
-            if gang.status.inactivity or resumable_jobs.applies_to(self.core, gang):
+            # A changed idle time limit or quota needs a new warning, and a gang that has become resumable needs a check.
+            needs_warning = gang.status.inactivity or borrowing_tasks.applies_to(self.core, gang)
+            if needs_warning or resumable_jobs.applies_to(self.core, gang):
                 self.core.registry.look_again(gang)
         self.offer_search.forget()
         self.core.capacity_appeared = True

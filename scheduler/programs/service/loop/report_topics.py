@@ -101,6 +101,10 @@ ROWS: dict[Topic, Row] = {
     Topic.INVALID_CHECKPOINT: Row(
         lambda to, report, text: to.reports.report_no_time(report.gang, names.CHECKPOINT, text)
     ),
+    Topic.BORROWS_WITHOUT_RESTART: Row(
+        lambda to, report, text: to.reports.record(report.gang, Reason.BORROWS_WITHOUT_RESTART, text),
+        report_messages.borrows_without_restart,
+    ),
     # Missing pods, and the end.
     Topic.PODS_MISSING: Row(report_channels.INCOMPLETE, report_messages.pods_missing),
     Topic.GROUP_PODS_LOST: Row(report_channels.INCOMPLETE, report_messages.group_pods_lost),

@@ -13,7 +13,7 @@ from scheduler.inputs.cluster import mirror
 from scheduler.inputs.cluster.indexes import service_index
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import services
-from scheduler.programs.service.loop import decisions
+from scheduler.programs.service.loop import decisions, limit_updates
 
 SETTLE_S = 2.0
 """How long the changes of a service's own pods are collected before its deletion costs are updated."""
@@ -34,7 +34,7 @@ class ServiceUpdates:
     _changed : dict of gang name to dict of UID to Pod
         The pods that may have bypassed Muster and have to be counted again.
     _bypassing, _adopted : set of UID
-        All such pods, and those of them that a plan has, because Muster has placed other pods of their gang.
+        All such pods, and those of them that a plan has, because Muster has adopted their gang.
     _due : dict of service to float
         When to review each service that has changed.
     _blocked : dict of service to float
@@ -53,6 +53,10 @@ class ServiceUpdates:
     _blocked: dict[ServiceName, float] = field(default_factory=dict)
     _poll_at: float = math.inf
     _rest_until: float = -math.inf
+    _limits: limit_updates.LimitUpdates = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._limits = limit_updates.LimitUpdates(self.core)
 
     def begin(self, now: float) -> None:
         """Count the pods that run already. Call this after the adoption of gangs, and before any is queued."""
@@ -66,7 +70,9 @@ class ServiceUpdates:
 
     @property
     def next_due(self) -> float:
-        return min(self._poll_at, max(self._rest_until, min(self._due.values(), default=math.inf)))
+        return min(
+            self._poll_at, self._limits.next_due, max(self._rest_until, min(self._due.values(), default=math.inf))
+        )
 
     def _take(self, change: mirror.Change) -> None:
         if change.kind == "pods":
@@ -120,6 +126,7 @@ class ServiceUpdates:
     def review(self, now: float) -> None:
         """Schedule a review of the services that have changed, and carry out those that are due."""
         core, cache = self.core, self.core.cache
+        self._limits.review(cache.plans.holders.keys() & self._bypassing, now)
         touched, nodes, self._touched, self._nodes = self._touched, self._nodes, set(), set()
         for key, vacancy in core.services.vacancies.items():
             if vacancy.service in touched and key in core.registry.gangs:

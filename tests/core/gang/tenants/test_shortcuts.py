@@ -54,6 +54,7 @@ class Varied(clusters.Cluster):
         settings = [{"notice_s": 120.0}] * 3 + [
             {"preemptible": False},
             {"guaranteed": True},
+            *[{"movable": False, "avoids_borrowing": True}] * 2,
             {"time_limit_s": 50_000.0, "soft_limit_s": 1800.0},
         ]
         return replace(super().draw(tenant), **self.dice.choice([*settings, *[{}] * 6]))

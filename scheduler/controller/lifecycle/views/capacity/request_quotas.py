@@ -22,7 +22,7 @@ def is_limited(ctx: Context, gang: TrackedGang) -> bool:
     asked, ledger = gang.workload.gang, ctx.machine.ledger
     if asked is None or not (ctx.cache.admission.autoscaler and ledger.quotas):
         return False
-    return asked.guaranteed or ledger.tree.by_model or ledger.tree.has_ceiling(asked.tenant)
+    return asked.guaranteed or ledger.confines(asked) or ledger.tree.by_model or ledger.tree.has_ceiling(asked.tenant)
 
 
 def count_running(gang: TrackedGang) -> int:

@@ -1,0 +1,117 @@
+"""Finds the pods that have bypassed the queue, and that keep a limit or another tenant's quota from holding.
+
+Running pods are adopted as gangs, so a reclaim or a time limit needs nothing special. Only a tenant's limit is otherwise
+enforced before the start alone. Pending pods cannot be gated any more: `missed_pods` has their controllers replace
+them, and those without such a controller are dealt with here.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from scheduler.controller.lifecycle.context import Context
+from scheduler.controller.lifecycle.services import bypassing_pods
+from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
+from scheduler.controller.lifecycle.views.eviction import retry_limits
+from scheduler.core.gang import effects, events
+from scheduler.core.gang.queries import competing_pods, exceeded_limits
+from scheduler.core.gang.queries.exceeded_limits import Part
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import gangs
+from scheduler.inputs.cluster import ownership
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import gang_builder
+
+
+class Excess(NamedTuple):
+    """Pods of one gang that have to go, with the request that evicts them."""
+
+    tenant: str
+    pods: list[pods.Pod]
+    eviction: events.EvictionRequested
+
+
+def find(ctx: Context, adopted: Iterable[str]) -> list[Excess]:
+    """Return the pending pods that have to go, and then the running ones among the UIDs `adopted`."""
+    trial, keys = ctx.machine.ledger.trial(), {ctx.cache.plans.holders.get(uid, "") for uid in adopted}
+    held = [ctx.registry.gangs[key] for key in sorted(keys) if key in ctx.machine.held and key in ctx.registry.gangs]
+    bypassed = {gang.key: own for gang in held if (own := _bypassed(ctx, gang))}
+    for holding in ctx.machine.held if bypassed else ():
+        if ranks := _leaving(ctx, ctx.registry.gangs.get(holding.gang.name)):
+            trial.charge(gangs.subset(holding.counted(), ranks), -1)
+
+    def turn(key: str) -> tuple[bool, str, str]:
+        """A gang that Muster has started goes last: its new pods may only replace lost ones."""
+        is_placed = any(pod.ungated for pod in ctx.registry.gangs[key].pods)
+        return not is_placed, pods.newest_created(bypassed[key].values()), key
+
+    parts = [part for key in sorted(bypassed, key=turn, reverse=True) for part in _parts(ctx, key, bypassed[key])]
+    chosen: dict[str, list[str]] = {}
+    for part in exceeded_limits.victims(trial, parts):
+        chosen.setdefault(part.gang.name, []).extend(part.pods)
+    running = [_of_running(ctx, ctx.registry.gangs[key], uids) for key, uids in chosen.items()]
+    return [*_pending(ctx, trial, {each.tenant for each in running}), *running]
+
+
+def _is_leaving(ctx: Context, pod: pods.Pod) -> bool:
+    return pod.deleting or pod.gone or pod.uid in ctx.victims
+
+
+def _ranked(ctx: Context, gang: TrackedGang | None) -> Iterator[tuple[int, pods.Pod]]:
+    return ((rank, pod) for rank, uid in enumerate(gang.ranked if gang else ()) if (pod := ctx.cache.pod_of(uid)))
+
+
+def _leaving(ctx: Context, gang: TrackedGang | None) -> list[int]:
+    return [rank for rank, pod in _ranked(ctx, gang) if _is_leaving(ctx, pod)]
+
+
+def _bypassed(ctx: Context, gang: TrackedGang) -> dict[int, pods.Pod]:
+    ranked = _ranked(ctx, gang)
+    return {rank: pod for rank, pod in ranked if ownership.has_bypassed(pod, ctx.cache) and not _is_leaving(ctx, pod)}
+
+
+def _parts(ctx: Context, key: str, bypassed: dict[int, pods.Pod]) -> Iterator[Part]:
+    """Yield each pod that a gang can spare, highest rank first, and then its other pods that bypassed the queue."""
+    counted, gang = ctx.machine.held[key].counted(), ctx.registry.gangs[key]
+    ranks = sorted((rank for rank in bypassed if rank < counted.size), reverse=True)
+    spare = max(0, counted.size - len(_leaving(ctx, gang)) - counted.working_minimum)
+    for rank in ranks[:spare]:
+        yield Part(gangs.subset(counted, [rank]), (bypassed[rank].uid,), optional=True)
+    if rest := ranks[spare:]:
+        yield Part(gangs.subset(counted, rest), tuple(bypassed[rank].uid for rank in rest))
+
+
+def _of_running(ctx: Context, gang: TrackedGang, uids: list[str]) -> Excess:
+    """Evict the whole gang if no pod would stay, or if its job would fail otherwise. A suspension costs no retries."""
+    living = [pod for _, pod in _ranked(ctx, gang) if not _is_leaving(ctx, pod)]
+    own = [pod for pod in living if pod.uid in uids]
+    is_whole = len(own) == len(living) or retry_limits.against_replacement(ctx, own) is not None
+    eviction = events.EvictionRequested(gang.key, effects.Eviction.OVER_LIMIT, pods=None if is_whole else tuple(uids))
+    return Excess(ctx.machine.held[gang.key].gang.tenant, own, eviction)
+
+
+def _pending(ctx: Context, trial: quotas.Ledger, over_limit: set[str]) -> Iterator[Excess]:
+    """Yield the pending pods that kube-scheduler would bind to freed GPUs, only for Muster to evict them in turn."""
+    competitors = ctx.cache.live.plugins.competitors.values()
+    missed = (pod for pod in competitors if not (pod.ungated or pod.gone or gang_builder.is_replaceable(pod)))
+    own = [pod for pod in missed if ownership.was_handed_over(pod, ctx.cache)]
+    in_the_way = _keep_owners_waiting(ctx) if own else set()
+    for pod in sorted(own, key=lambda pod: (pod.created, pod.key)):
+        if (gang := bypassing_pods.hidden_gang(ctx, bypassing_pods.gang_name(pod), [pod])) is None:
+            continue
+        gang = ctx.machine.charged(gang)
+        borrows = gang.tenant in in_the_way and not trial.is_within_unused(gang)
+        if borrows or (gang.tenant in over_limit and not trial.is_within_limits(gang)):
+            eviction = events.EvictionRequested(pod.key, effects.Eviction.PENDING_OVER_QUOTA, pods=(pod.uid,))
+            yield Excess(gang.tenant, [pod], eviction)
+        else:
+            trial.charge(gang, +1)
+
+
+def _keep_owners_waiting(ctx: Context) -> set[str]:
+    """Return the tenants whose pending pods would take GPUs for which another tenant is waiting within its quota."""
+    machine = ctx.machine
+    heads = (entry.gang for shape in machine.queue.shapes.values() if (entry := shape.head()))
+    owners = (gang for gang in heads if machine.config.preempt and machine.ledger.is_within_unused(gang))
+    return {
+        each.tenant for gang in owners for each, _ in competing_pods.of(machine, gang) if each.tenant != gang.tenant
+    }
