@@ -280,6 +280,7 @@ class Reason(enum.Enum):
     """The gang is borrowing GPUs, and nothing would recreate its pods, so a reclaim would end it. Usually its tenant has
     no quota that could hold it. It may also have started without Muster, or before the quota was lowered.
 
+    Object: workload and pods
     Remedy: Raise the tenant's `nominal` quota, or run the workload as a Job. To accept the risk without this warning,
         set `muster.dev/may-borrow: "true"`.
     """
