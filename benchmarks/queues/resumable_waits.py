@@ -6,7 +6,7 @@ import statistics
 import sys
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import numpy as np
@@ -34,13 +34,13 @@ def chosen(counts: dict[Cell, int]) -> list[Cell]:
 
 
 def replayed(trace: jobs.Trace, cell: Cell, percent: int) -> steady_waits.Measures:
-    """Replay jobs under a default installation until the last one arrives. `LOST` is in percent of the used GPU time."""
+    """Replay jobs without preemption until the last one arrives. `LOST` is in percent of the used GPU time."""
     if not percent:
         return steady_waits.replayed(trace, cell)
     outcome = replay.Replay(
         resumable_jobs.with_share(trace, percent),
         steady_waits.scoring(policies.DEFAULT, cell.gpus),
-        defaults.INSTALLED,
+        replace(defaults.INSTALLED, preempt=False),
         broken=resumable_jobs.COSTS,
         until_s=float(trace.submit_s[-1]),
         learns=True,

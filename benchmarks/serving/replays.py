@@ -1,6 +1,7 @@
 """Scales eight services by two request traces beside training gangs, under Muster and under models of kube-scheduler.
 
-Time passes in minutes. Muster's side is the decision machine with the default settings, and its order of scale-downs.
+Time passes in minutes. Muster's side is the decision machine and its order of scale-downs. It has the default settings,
+but does not preempt, because the peers do not.
 """
 
 import functools
@@ -86,7 +87,7 @@ class Muster:
             fabrics.from_paths(nodes, {name: (ZONES[name],) for name in ZONES}, ("zone",))
         )
         scoring = scorings.compile_scoring(policies.load(policies.DEFAULT), self._fleet)
-        self._machine = decision_machine.Machine(scoring, queue_settings.of(config.Config()))
+        self._machine = decision_machine.Machine(scoring, queue_settings.of(config.Config(preempt="offer")))
         self._mixes = mix_updates.MixUpdates()
         self._work: dict[str, Work] = {}
 

@@ -59,7 +59,7 @@ scheduler:
   # API server cannot reach. Also set `webhookPort` to a port such as 8443.
   hostNetwork: false
   # Options of `muster-scheduler run`, without the leading dashes (docs/reference/flags.md).
-  #   settings: {preempt: execute, min-runtime: 10m, time-limit: 7d}
+  #   settings: {min-runtime: 10m, time-limit: 7d}
   settings: {}
   # The name of a Secret in Muster's namespace with the credentials for the server in `settings.prometheus`. It can have
   # any of the keys token, username, password, headers and ca.crt (docs/guides/gpu-failures.md). A change takes effect

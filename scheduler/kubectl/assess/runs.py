@@ -30,7 +30,7 @@ def assess(
 ) -> report_types.Assessment:
     """Measure the wasted GPU capacity of a live cluster, or of one saved in ``kubectl get`` output files.
 
-    `preempts` is whether Muster's preemption is on, as it is in the recommended installation.
+    `preempts` is whether Muster's preemption is on, as it is by default.
 
     Raises
     ------

@@ -14,7 +14,7 @@ DEFINITIONS = {
     ),
     "differences": (
         "A job needs attention if Muster would reject it or never start it although each of its pods fits, or if it "
-        "stays partly started. This assumes the recommended installation, which has preemption turned on."
+        "stays partly started. This assumes the default settings, with which priorities preempt."
     ),
     "partlyStarted": (
         "A job is partly started if some of its pods have nodes, but fewer than its minimum. The table shows the "
