@@ -80,6 +80,7 @@ class Ledger:
     moving: dict[str, int] = field(default_factory=dict)
     evictions: Counter[effects.Eviction] = field(default_factory=Counter)
     first_seen: dict[object, float] = field(default_factory=dict)
+    reclaims: bool = False
 
     def submit(self, gang: gangs.Gang, now: float) -> None:
         self.known[gang.name], self.state[gang.name], self.submitted_at[gang.name] = gang, "waiting", now
@@ -115,6 +116,7 @@ class Ledger:
                 assert decision == self.decisions
                 # A move is no new use of quota.
                 assert self.allows(gang.tenant, milli(gang, len(found.grants)) - self.moving.pop(name, 0))
+                assert not self.lacks_cover(gang, milli(gang, len(found.grants))), f"S21: {name} borrows"
                 self.start(fleet, gang, found)
                 self.started_at[name] = now
                 self.absent.discard(name)
@@ -251,7 +253,23 @@ class Ledger:
     def spare(self, tenant: str) -> int:
         """Return the GPU milli of a nominal quota that the tenant and its children leave unused; negative if they borrow."""
         used = sum(milli for name, milli in self.used().items() if tenant in self.lineage(name))
-        return (self.tenants or self.quotas).get(tenant, Tenant(0)).nominal * 1000 - used
+        return self.nominal(tenant) - used
+
+    def nominal(self, tenant: str) -> int:
+        return (self.tenants or self.quotas).get(tenant, Tenant(0)).nominal * 1000
+
+    def is_confined(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang cannot restart, and its tenant's quota could hold it."""
+        return gang.avoids_borrowing and self.reclaims and 0 < milli(gang, least(gang)) <= self.nominal(gang.tenant)
+
+    def lacks_cover(self, gang: gangs.Gang, need: int) -> bool:
+        """S21: a confined gang must fit in the quota beside all but the restartable jobs of its priority or below."""
+        own = (self.known[name] for name in self.pods if self.known[name].tenant == gang.tenant)
+        ahead = (
+            each for each in own if each.serves or each.priority > gang.priority or not (each.movable and each.preemptible)
+        )
+        used = sum(milli(each, len(self.pods[each.name])) for each in ahead)
+        return self.is_confined(gang) and need > 0 and used + need > self.nominal(gang.tenant)
 
     def need(self, gang: gangs.Gang) -> int:
         """Return the GPU milli for the minimum and the followers of a waiting gang, or for the growth of a running one."""
@@ -295,6 +313,10 @@ class Ledger:
                 assert self.known[by.gang].priority > gang.priority
             case effects.Eviction.RECLAIMED | effects.Eviction.FAIR_SHARE:
                 assert self.spare(gang.tenant) < 0
+                if self.is_confined(gang):  # S21: only a lowered quota leaves such a gang without cover.
+                    tasks = (self.known[name] for name in self.pods if self.is_confined(self.known[name]))
+                    used = sum(milli(each, len(self.pods[each.name])) for each in tasks if each.tenant == gang.tenant)
+                    assert used > self.nominal(gang.tenant)
             case effects.Eviction.BACKFILL:
                 owner = self.known[by.gang]
                 assert is_resumable(gang) and gang.priority <= owner.priority
@@ -354,7 +376,7 @@ class Ledger:
 
     def over_quota(self, gang: gangs.Gang) -> bool:
         """Return whether the quotas alone hold a gang back: they don't allow its minimum, or all pods of one that runs."""
-        return not self.allows(gang.tenant, self.need(gang))
+        return not self.allows(gang.tenant, self.need(gang)) or self.lacks_cover(gang, self.need(gang))
 
     def true_reason(self, refused: reasons.Rejection) -> bool:
         """Re-check the count that a refusal gives, where it is one of GPUs over the whole fleet."""

@@ -1,6 +1,6 @@
 """The decision machine under any order of events, watched by a model in plain dictionaries.
 
-It checks S1 to S7, S9, S11 to S15, S17 and S20 of docs/contributing/architecture.md. About half of the examples
+It checks S1 to S7, S9, S11 to S15, S17, S20 and S21 of docs/contributing/architecture.md. About half of the examples
 have the settings of the recommended installation, and the others differ from them in some.
 """
 
@@ -124,7 +124,7 @@ def node(name: str, gpus: int, place: int) -> nodes.NodeTopology:
 @strategies.composite
 def wishes(draw: strategies.DrawFn) -> dict[str, Any]:
     """Draw a gang in words, short enough to read in a failing example. Most are plain, so that they compete."""
-    kind = draw(among("job", "job", "job", "elastic", "service", "leader", "odd", "odd"))
+    kind = draw(among("job", "job", "job", "task", "task", "elastic", "service", "leader", "odd", "odd"))
     wish = {
         "pods": {draw(among("whole", "pair", "node", "node", "node-a", "slices-b")): draw(among(1, 1, 2, 3))},
         "required": draw(among("", "", "", "rack")),
@@ -139,6 +139,8 @@ def wishes(draw: strategies.DrawFn) -> dict[str, Any]:
     wish |= {"expected_s": draw(among(0.0, 5.0, 60.0, 3600.0)), "lasts_s": draw(among(LONGEST_S, 5000.0, 600.0))}
     if kind == "job":
         return wish | {"time_limit_s": draw(among(0.0, 0.0, wish["lasts_s"] + 1))}
+    if kind == "task":
+        return wish | {"movable": False, "avoids_borrowing": True, "resumable": None}
     if kind == "elastic":
         return wish | {"pods": dict.fromkeys(wish["pods"], 4), "min_member": 1}
     if kind == "leader":
@@ -198,6 +200,7 @@ class Fleet(RuleBasedStateMachine):
         given = (queue_config.Quota("ml", *quotas), queue_config.Quota("web", quotas[0])) if in_file else ()
         self.book.quotas = {quota.tenant: quota for quota in given}
         config = replace(installed.QUEUE, quotas=given, easy_depth=20, **queue)
+        self.book.reclaims = config.preempt
         self.cluster = watched_cluster.Cluster(
             watched_cluster.Machine(self.compiled(racks), config), self.book, late=late
         )
