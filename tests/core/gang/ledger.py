@@ -266,7 +266,9 @@ class Ledger:
         """S21: a confined gang must fit in the quota beside all but the restartable jobs of its priority or below."""
         own = (self.known[name] for name in self.pods if self.known[name].tenant == gang.tenant)
         ahead = (
-            each for each in own if each.serves or each.priority > gang.priority or not (each.movable and each.preemptible)
+            each
+            for each in own
+            if each.serves or each.priority > gang.priority or not (each.movable and each.preemptible)
         )
         used = sum(milli(each, len(self.pods[each.name])) for each in ahead)
         return self.is_confined(gang) and need > 0 and used + need > self.nominal(gang.tenant)

@@ -1,0 +1,36 @@
+"""S22: the pods that are evicted for a limit restore it, are the newest that do, and include none that could stay."""
+
+import random
+from collections import Counter
+
+import pytest
+
+from scheduler.core.gang.queries import exceeded_limits
+from scheduler.core.model import gangs, requests
+from tests.core.gang.tenants.teams import Teams, quota, tenant
+
+
+@pytest.mark.parametrize("seed", range(60))
+def test_victims_restore_the_limits_and_none_is_needless(seed):
+    dice = random.Random(seed)
+    nominal = {name: dice.choice([0, 4, 8]) for name in "ab"}
+    borrow = {name: dice.choice([0, 4, 100]) for name in ("a", "b", "lab")}
+    teams = (tenant(name, quota(nominal[name], borrow=borrow[name]), parent="lab") for name in "ab")
+    ledger = Teams.of(tenant("lab", quota(sum(nominal.values()), borrow=borrow["lab"])), *teams).machine.ledger
+    parts = []
+    for number in range(dice.randint(1, 8)):
+        gang = gangs.single(f"g{number}", requests.PodRequest(gpus=dice.choice([1, 2, 4])), tenant=dice.choice("ab"))
+        ledger.charge(gang, +1)
+        parts.append(exceeded_limits.Part(gang, (gang.name,)))
+
+    def offenders(without):
+        used = sum((Counter({each.gang.tenant: each.gang.gpus}) for each in parts if each not in without), Counter())
+        is_lab_over = used.total() > sum(nominal.values()) + borrow["lab"]
+        return {name for name in used if used[name] > nominal[name] + (0 if is_lab_over else borrow[name])}
+
+    victims = exceeded_limits.victims(ledger.trial(), parts)
+    assert not offenders(victims)
+    for spared in victims:
+        assert spared.gang.tenant in offenders([each for each in victims if each != spared])
+    newest = next(parts[:count] for count in range(len(parts) + 1) if not offenders(parts[:count]))
+    assert all(each in newest for each in victims)
