@@ -1,4 +1,4 @@
-"""S22: the pods that are evicted for a limit restore it, are the newest that do, and include none that could stay."""
+"""S22: the pods that are evicted for a limit restore it, and none could stay, or be exchanged for a newer one."""
 
 import random
 from collections import Counter
@@ -32,5 +32,5 @@ def test_victims_restore_the_limits_and_none_is_needless(seed):
     assert not offenders(victims)
     for spared in victims:
         assert spared.gang.tenant in offenders([each for each in victims if each != spared])
-    newest = next(parts[:count] for count in range(len(parts) + 1) if not offenders(parts[:count]))
-    assert all(each in newest for each in victims)
+        newer = (each.gang for each in parts[: parts.index(spared)] if each not in victims)
+        assert not any(each.tenant == spared.gang.tenant and each.gpus >= spared.gang.gpus for each in newer)
