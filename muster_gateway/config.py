@@ -82,7 +82,22 @@ class Config(pydantic.BaseModel):
         description="Location to which the audit log is copied, as s3://BUCKET/PREFIX. The bucket may use an object lock.",
     )
     audit_key: str = pydantic.Field(
-        "", description="PEM file with the Ed25519 key that signs the audit log. It is generated if it does not exist."
+        "",
+        description=(
+            "PEM file with the Ed25519 key that signs the audit log. It is generated if it does not exist. By default, "
+            "Muster generates a key and stores it in --keys-secret or --keys-folder."
+        ),
+    )
+    keys_secret: str = pydantic.Field(
+        "",
+        description=(
+            "Secret in which Muster stores its private keys for the audit log and for reports of usage. Without it, "
+            "several replicas in a cluster share the key for reports in the Secret `SERVICE-keys`."
+        ),
+    )
+    keys_folder: str = pydantic.Field(
+        "",
+        description="Without --keys-secret, a persistent directory for the private keys. The default is --audit plus `.keys`.",
     )
     audit_flush: bool = pydantic.Field(
         True,

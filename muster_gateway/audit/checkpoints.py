@@ -89,6 +89,15 @@ def verify(note: str, key: ed25519.Ed25519PublicKey) -> Checkpoint:
     raise CheckpointError(f"the key has not signed this checkpoint of {checkpoint.origin}")
 
 
+def is_signed(note: str, key: ed25519.Ed25519PublicKey) -> bool:
+    """Return whether a key has signed a checkpoint."""
+    try:
+        verify(note, key)
+    except CheckpointError:
+        return False
+    return True
+
+
 def verifier_key(origin: str, key: ed25519.Ed25519PublicKey) -> str:
     """Return a log's key as readers of signed notes take it: name, ID and key, joined by ``+``."""
     return f"{origin}+{_key_id(origin, key).hex()}+{base64.b64encode(ED25519 + key.public_bytes_raw()).decode()}"
@@ -102,11 +111,8 @@ def signing_key(path: Path) -> ed25519.Ed25519PrivateKey:
     """Return the key of a PEM file, which is made if it is missing."""
     with contextlib.suppress(FileNotFoundError):
         return _private_key(path)
-    fresh = ed25519.Ed25519PrivateKey.generate()
     files.make_folder(path.parent)
-    text = fresh.private_bytes(
-        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
-    )
+    text = write_private_key(ed25519.Ed25519PrivateKey.generate())
     own = path.with_name(f".{path.name}.{os.getpid()}")
     files.replace(own, text)
     try:
@@ -119,13 +125,25 @@ def signing_key(path: Path) -> ed25519.Ed25519PrivateKey:
 
 
 def _private_key(path: Path) -> ed25519.Ed25519PrivateKey:
+    return read_private_key(path.read_bytes(), str(path))
+
+
+def read_private_key(data: bytes, name: str) -> ed25519.Ed25519PrivateKey:
+    """Return a private key in PEM form; `name` is for errors."""
     try:
-        key = serialization.load_pem_private_key(path.read_bytes(), None)
+        key = serialization.load_pem_private_key(data, None)
     except (ValueError, TypeError, exceptions.UnsupportedAlgorithm):
-        raise CheckpointError("no private key in PEM form without a password", file=str(path)) from None
+        raise CheckpointError("no private key in PEM form without a password", file=name) from None
     if not isinstance(key, ed25519.Ed25519PrivateKey):
-        raise CheckpointError("the log is signed with an Ed25519 key", file=str(path))
+        raise CheckpointError("the log is signed with an Ed25519 key", file=name)
     return key
+
+
+def write_private_key(key: ed25519.Ed25519PrivateKey) -> bytes:
+    """Return a private key in PEM form."""
+    return key.private_bytes(
+        serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
 
 
 def public_key(path: Path) -> ed25519.Ed25519PublicKey:

@@ -81,6 +81,13 @@ class _State:
     unfinished: list[bytes] = field(default_factory=list)
 
 
+def committed_note(folder: Path) -> str:
+    """Return the signed checkpoint from which a folder's log would continue, or "" if there is no log."""
+    if (folder / STATE).exists():
+        return str(orjson.loads((folder / STATE).read_bytes())["checkpoint"])
+    return (folder / tiles.CHECKPOINT).read_text() if (folder / tiles.CHECKPOINT).exists() else ""
+
+
 class Integrator:
     """The only writer of a log's tree."""
 
@@ -170,6 +177,10 @@ class Integrator:
         if self._lock < 0:
             raise ValueError("the log is closed")
         if self._state is None:
+            note = committed_note(self.folder)
+            is_ours = checkpoints.is_signed(note, self._key.public_key()) if note else False
+            if not (is_ours or (note and checkpoints.read(note) == self._checkpoint)):  # or we would sign a forgery
+                raise LogError("the log was replaced or removed while it was open", file=str(self.folder / STATE))
             self._state = self._read_state()
         return self._state
 

@@ -139,6 +139,8 @@ class Decider:
                 final = decision if error is None else _unlogged(decision, request, policy, error)
                 if is_charged and final.is_retriable:
                     self._refund(policy, decision, request, now)
+                if final.outcome == "allowed" and hook == "authorisation":  # only these are reported
+                    final = self._with_receipt(final)
                 self.decided(hook, final, time.perf_counter() - began)
                 answer(final)
 
@@ -163,6 +165,10 @@ class Decider:
         """Allow one more round of an approved call, whose server has requested input."""
         if approval := self.knowledge.approvals.answers.get(ticket):
             self.uses.pause(ticket, approval)
+
+    def _with_receipt(self, allowed: Decision) -> Decision:
+        metadata = {"decision": allowed.id, "tenant": allowed.tenant, "pool": allowed.pool, **allowed.accounting()}
+        return dataclasses.replace(allowed, receipt=self.knowledge.receipts.issue(metadata))
 
     def _decided(
         self, policy: CompiledPolicy, request: GatewayRequest, now: float, asserted: Principal | None

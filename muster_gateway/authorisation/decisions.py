@@ -76,6 +76,8 @@ class Decision:
         The slot of time in which it was allowed, by which reports are reconciled.
     estimated_input : int or None
         Tokens of an allowed request with media, in case its response states none.
+    receipt : str
+        Proves to the access log's reader that the request was allowed; see `receipts`.
     """
 
     id: str
@@ -103,6 +105,7 @@ class Decision:
     scopes: tuple[str, ...] = ()
     subset: tuple[str, ...] = ()
     cause: Cause = ""
+    receipt: str = field(default="", repr=False)
 
     @property
     def status(self) -> int:
@@ -126,7 +129,7 @@ class Decision:
 
     def accounting(self) -> dict[str, str]:
         """Return what the access log has to bring back for the accounts, and for the rounds of an approved call."""
-        values = {"slot": self.slot, "input": self.estimated_input, "ticket": self.ticket}
+        values = {"slot": self.slot, "input": self.estimated_input, "ticket": self.ticket, "receipt": self.receipt}
         return {name: str(value) for name, value in values.items() if value}
 
     def explanation(self) -> dict[str, str]:

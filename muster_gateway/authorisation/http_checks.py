@@ -31,6 +31,9 @@ from scheduler.common.http import extender_messages, request_bodies
 
 PREFIXES = envoy_configs.PREFIXES
 
+RECEIPT = "x-muster-receipt"
+"""Envoy copies this header into the metadata of its access log. It then removes it, so that no server can report usage."""
+
 
 class HttpChecks:
     """Answers requests whose path has one of the prefixes."""
@@ -98,7 +101,7 @@ def answered(decision: Decision, sent: Mapping[str, str], traceparent: str) -> t
     if decision.outcome != "allowed":
         return headers.refused(decision), orjson.dumps(decision.explanation())
     ours = dict(headers.given(decision)) | {f"x-muster-{name}": text for name, text in decision.accounting().items()}
-    gone = ",".join(headers.removed(sent, decision, ours))
+    gone = ",".join((*headers.removed(sent, decision, ours), RECEIPT))
     return ours | {headers.POOL: decision.pool, headers.TRACEPARENT: traceparent, headers.GONE: gone}, b""
 
 

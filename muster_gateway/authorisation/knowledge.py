@@ -6,6 +6,7 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
+from muster_gateway.costs import receipts
 from muster_gateway.endpoints.hints import Choice
 from muster_gateway.policies import approvals
 from muster_gateway.policies.compiled_policies import CompiledPolicy
@@ -59,6 +60,7 @@ class Knowledge:
     confirmed: dict[str, float] = field(default_factory=dict)
     over_rate: Mapping[str, float] = field(default_factory=dict)
     only_tokens: Set[str] = frozenset()
+    receipts: receipts.Receipts = field(default_factory=receipts.Receipts)
 
     def age(self, topic: str, now: float) -> float:
         """Return for how long it is not known whether a topic's state is true: negative while it is, infinity if it never was."""

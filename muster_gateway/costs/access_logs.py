@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 import prometheus_client
 
-from muster_gateway.costs import token_counts
+from muster_gateway.costs import open_requests, receipts, token_counts
 from muster_gateway.costs.token_counts import Tokens
 from muster_gateway.endpoints.envoy_configs import AUTHORISATION, DECISION_HEADER, HINT, PICKER, SUBSET, USAGE
 from muster_gateway.policies import model_routes
@@ -25,6 +25,10 @@ OUTSIDE_HINT = prometheus_client.Counter(
 UNDECIDED = prometheus_client.Counter(
     "muster_gateway_undecided_requests",
     "Requests that Envoy refused before it asked Muster, or for which it got no answer.",
+)
+UNAUTHORISED = prometheus_client.Counter(
+    "muster_gateway_unauthorised_reports",
+    "Entries of the access log that were ignored, because this installation did not authorise their request.",
 )
 
 PERIODIC, POST, OPTIONS = 5, 3, 7
@@ -73,6 +77,8 @@ class ServedRequest:
         The endpoint to which the picker sent the prompt, in a pool with separate prefill pods.
     first_byte : float or None
         When the response began. Prefill has ended by then.
+    serial : Serial
+        Of its receipt.
     """
 
     decision: str
@@ -92,6 +98,7 @@ class ServedRequest:
     paused_ticket: str = ""
     prefill: str = ""
     first_byte: float | None = None
+    serial: receipts.Serial = receipts.Serial()
 
     @property
     def is_successful(self) -> bool:
@@ -106,6 +113,8 @@ class AccessLogs(access_log_pb2_grpc.AccessLogServiceServicer):
     ----------
     record : callable
         Gets the requests of a message that were let pass; it must not wait.
+    verifier : Receipts
+        Decides which entries are about requests that this installation has allowed.
     is_ready : callable
         Whether this worker can record and charge them.
     paused : callable
@@ -115,10 +124,11 @@ class AccessLogs(access_log_pb2_grpc.AccessLogServiceServicer):
     def __init__(
         self,
         record: Callable[[Sequence[ServedRequest]], None],
+        verifier: receipts.Receipts,
         is_ready: Callable[[], bool] = lambda: True,
         paused: Callable[[str], None] = lambda ticket: None,
     ) -> None:
-        self._record, self._is_ready, self._paused = record, is_ready, paused
+        self._record, self._verifier, self._is_ready, self._paused = record, verifier, is_ready, paused
 
     async def StreamAccessLogs(  # noqa: N802
         self,
@@ -129,7 +139,7 @@ class AccessLogs(access_log_pb2_grpc.AccessLogServiceServicer):
         # Ending a stream can lose a message. One that begins here although we are not ready has no better place yet.
         earliest = time.monotonic() + (0.0 if self._is_ready() else MOVE_S)
         async for message in request_iterator:
-            requests = list(read(message))
+            requests = list(read(message, self._verifier))
             for request in requests:
                 if request.paused_ticket:
                     self._paused(request.paused_ticket)
@@ -141,8 +151,8 @@ class AccessLogs(access_log_pb2_grpc.AccessLogServiceServicer):
         return access_log_pb2.StreamAccessLogsResponse()
 
 
-def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequest]:
-    """Yield the requests of a message that were let pass; those without any decision are counted."""
+def read(message: access_log_pb2.StreamAccessLogsMessage, verifier: receipts.Receipts) -> Iterator[ServedRequest]:
+    """Yield the requests of a message that this installation has allowed. Count those without a decision or a valid receipt."""
     for entry in message.http_logs.log_entry:
         common = entry.common_properties
         metadata = common.metadata.filter_metadata
@@ -153,13 +163,18 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
             UNDECIDED.inc()
         if _text(decision, "outcome") != "allowed":
             continue
+        signed = {name: _text(decision, name) for name in receipts.SIGNED}
+        serial = verifier.verify(_text(decision, "receipt"), signed, time.time())
+        if serial is None:
+            UNAUTHORISED.inc()
+            continue
         address = common.upstream_remote_address.socket_address
         endpoint = _address(address.address, address.port_value) if address.address else ""
         start = common.start_time.seconds + common.start_time.nanos / 1e9
         took = common.duration if common.HasField("duration") else common.time_to_last_downstream_tx_byte
         hint = metadata[HINT].fields if HINT in metadata else {}
         end = max(start, time.time() - TRANSIT_S) if is_running else start + _seconds(took)
-        pool = _text(decision, "pool")
+        pool = signed["pool"]
         busy = None
         if common.HasField("time_to_first_upstream_tx_byte"):
             answered = _seconds(common.time_to_last_upstream_rx_byte)
@@ -169,8 +184,8 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
         is_paused = not is_running and USAGE in metadata and "paused" in metadata[USAGE].fields
         first_byte = _seconds(common.time_to_first_upstream_rx_byte)
         yield ServedRequest(
-            decision=_text(decision, "decision"),
-            tenant=_text(decision, "tenant"),
+            decision=signed["decision"],
+            tenant=signed["tenant"],
             pool=pool,
             endpoint=endpoint,
             start=start,
@@ -182,10 +197,11 @@ def read(message: access_log_pb2.StreamAccessLogsMessage) -> Iterator[ServedRequ
             busy=busy,
             tokens=_tokens(entry, decision, bool(pool)),
             has_hint=SUBSET in hint or not needs_hint,
-            slot=_number(decision, "slot"),
-            paused_ticket=_text(decision, "ticket") if is_paused else "",
+            slot=open_requests.parse_slot(signed["slot"]),
+            paused_ticket=signed["ticket"] if is_paused else "",
             prefill=_text(metadata[PICKER].fields, "prefill").partition(",")[0].strip() if PICKER in metadata else "",
             first_byte=start + first_byte if first_byte else None,
+            serial=serial,
         )
 
 

@@ -68,6 +68,11 @@ class AccountMetrics:
             ["pool"],
             registry=registry,
         )
+        self._repeated = prometheus_client.Counter(
+            "muster_gateway_repeated_reports",
+            "Entries of the access log that were ignored, because the end of their request had already been reported.",
+            registry=registry,
+        )
         self._incomplete = prometheus_client.Counter(
             "muster_gateway_incomplete_requests",
             "Served requests whose `pool`, `hint` or `tokens` were lost because of the gateway's configuration.",
@@ -114,7 +119,15 @@ class AccountMetrics:
         }
         self._warned: dict[tuple[str, str], float] = {}
 
-    def served(self, report: served_requests.Report, limits_tokens: bool) -> None:
+    def served(self, reports: Iterable[served_requests.Report], repeated: int, spec: PolicySpec) -> None:
+        """Count the requests that have ended, and the number of reports that were ignored as `repeated`."""
+        self._repeated.inc(repeated)
+        limited = {tenant.name for tenant in spec.tenants if tenant.limits_tokens}
+        for report in reports:
+            if not report.is_running:
+                self._ended(report, report.tenant in limited)
+
+    def _ended(self, report: served_requests.Report, limits_tokens: bool) -> None:
         """Count a request; missing tokens matter only where its tenant has a limit."""
         if report.is_successful:
             self._successful.labels(report.tenant, report.pool).inc()

@@ -35,7 +35,7 @@ EXCHANGE_S = 2.0
 ANSWER_S = 10.0
 ATTEMPTS = 5
 MOST = 500_000
-"""Uses that wait while the ledger can't be written."""
+"""Reports that wait while the ledger can't be written. Further requests count as lost."""
 
 log = structlog.get_logger()
 
@@ -58,6 +58,10 @@ class GpuAccounts:
         Name of this replica in the ledger.
     may_charge : bool
         False until the pods are known, and while the replica stops, when nobody would read its metrics any more.
+    tenants : set of str
+        The tenants of all policies so far. Each exchange merges them with those in the ledger.
+    unsigned_until : float or None
+        That of the ledger; None until the ledger has been read.
     """
 
     registry: prometheus_client.CollectorRegistry
@@ -69,15 +73,17 @@ class GpuAccounts:
     writer: str = "only"
     store: ledger_stores.Store | None = None
     may_charge: bool = True
+    tenants: set[str] = field(default_factory=set)
+    unsigned_until: float | None = None
     _metrics: account_metrics.AccountMetrics = field(init=False)
     _own: ledger_stores.File = field(init=False)
     _former: budgets.Budgets = field(init=False)
     _heard: ledgers.Batch = field(default_factory=ledgers.Batch)
     _sent: ledgers.Batch | None = None  # in a write that is not confirmed
     _charged: list[accounts.Booking] = field(default_factory=list)  # by that write
+    _counted: list[served_requests.Report] = field(default_factory=list)  # by that write
     _known: bytes = b""
     _exchanged: float | None = None
-    _limits_tokens: frozenset[str] = frozenset()
     _problem: str = ""
     _lost: open_requests.Losses = field(default_factory=open_requests.Losses)  # found by the write of `_sent`
 
@@ -119,32 +125,13 @@ class GpuAccounts:
     def allowed(self, counts: Iterable[tuple[str, int, int]]) -> None:
         """Take note of how many requests were allowed, each number after its pool and slot."""
         for pool, slot, count in counts:
-            self._heard.allowed.add(pool)
-            self._heard.requests.balances[pool, slot] += count
+            self._heard.allowed[pool, slot] += count
 
     def used(self, uses: Iterable[Sequence[Any]], now: float | None = None) -> None:
         """Take note of requests; each has the fields of `served_requests.Report`."""
         now = time.time() if now is None else now
-        for report in (served_requests.Report(*use) for use in uses):
-            self._heard.reported.add(report.pool)
-            if report.is_running:
-                self._heard.requests.running[report.decision] = open_requests.Running(
-                    report.pool, report.slot, report.tenant, report.input_tokens, report.output_tokens, now
-                )
-            elif not report.is_prefill:
-                self._ended(report)
-            if report.server and len(self._heard.uses) < MOST:
-                self._heard.uses.append(accounts.Use(report.server, report.tenant, report.start, report.end))
-
-    def _ended(self, report: served_requests.Report) -> None:
-        self._metrics.served(report, report.tenant in self._limits_tokens)
-        if tokens := report.input_tokens + report.output_tokens:
-            self._heard.tokens[report.tenant] += tokens
-        requests = self._heard.requests
-        requests.balances[report.pool, report.slot] -= 1
-        requests.running.pop(report.decision, None)
-        if report.decision and len(requests.ended) < MOST:
-            requests.ended.add(report.decision)
+        reports = self._heard.reports
+        reports += [served_requests.Report(*use)._replace(heard=now) for use in uses][: MOST - len(reports)]
 
     def close(self, now: float, spec: PolicySpec) -> None:
         """Book what was used in the ledger on this replica's disk, and say whose budget is used up."""
@@ -181,17 +168,19 @@ class GpuAccounts:
     def _changed(self, data: bytes, now: float, spec: PolicySpec) -> bytes | None:
         """Return a stored ledger with what this replica has to add, None if that is nothing."""
         ledger = ledgers.decode(data)
-        self._known = data
+        self._known, self.unsigned_until = data, ledger.unsigned_until
+        self.tenants.update(ledger.tenants)
         last_batch, written = ledger.writers.get(self.writer, ("", float("-inf")))
         if self._sent is not None and self._sent.name == last_batch:  # only the answer to the write was lost
             self._confirm(data, spec)
         if self._sent is None:
-            if self._heard.is_empty and now - written < INTERVAL_S:
+            if self._heard.is_empty and now - written < INTERVAL_S and self.tenants == set(ledger.tenants):
                 return None
             self._sent, self._heard = self._heard, ledgers.Batch()
             self._sent.name = secrets.token_hex(8)
         ledger.import_days(self.writer, self._former.days)
-        ledger.add(self._sent, self._servers(), spec.tenants, now)
+        ledger.tenants = sorted(self.tenants)
+        self._counted = ledger.add(self._sent, self._servers(), spec.tenants, now)
         ledger.sign(self.writer, self._sent.name, now)
         charges = self.may_charge and now >= ledger.charge_from
         self._charged = ledger.charge(now - self.delay_s, now) if charges else []
@@ -201,9 +190,16 @@ class GpuAccounts:
         return changed
 
     def _confirm(self, data: bytes, spec: PolicySpec) -> None:
+        assert self._sent is not None
+        self._metrics.served(self._counted, len(self._sent.reports) - len(self._counted), spec)
         self._metrics.charged(self._charged, spec)
         self._metrics.lost(self._lost)
-        self._known, self._sent, self._charged, self._lost = data, None, [], open_requests.Losses()
+        self._known, self._sent, self._counted, self._charged, self._lost = data, None, [], [], open_requests.Losses()
+
+    @property
+    def has_read_ledger(self) -> bool:
+        """Whether `tenants` includes those that other replicas know."""
+        return self.unsigned_until is not None
 
     def _show(self, now: float, spec: PolicySpec) -> None:
         """Publish the last known ledger, with what it still lacks of this replica."""
@@ -213,7 +209,6 @@ class GpuAccounts:
                 ledger.add(batch, self._servers(), spec.tenants, now)
         view = ledger.view(spec.tenants, now)
         self.publish(view, now)
-        self._limits_tokens = frozenset(tenant.name for tenant in spec.tenants if tenant.limits_tokens)
         self._exchanged = now if self._exchanged is None else self._exchanged
         self._metrics.budgets(view, spec, ledger.replicas(now))
         self._metrics.health(ledger.unreported, self._exchanged, now)

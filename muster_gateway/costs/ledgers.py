@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import zlib
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
 
-from muster_gateway.costs import accounts, budgets, open_requests
+from muster_gateway.costs import accounts, budgets, open_requests, reported_requests, served_requests
 from muster_gateway.policies import policy_documents
 
 VERSION = 1
@@ -36,23 +36,20 @@ class Batch:
     ----------
     name : str
         Stays the same while a write is repeated, so that one whose answer was lost is not added twice.
-    tokens : Counter
-        By tenant.
-    allowed, reported : set of str
-        Pools ("" for routes without one) to which requests were allowed, and about which the access log has said something.
+    allowed : Counter
+        The allowed requests, by pool ("" for routes without one) and slot.
+    reports : list of Report
+        They are not added up, because only the ledger knows which of them another replica has had already.
     """
 
     name: str = ""
-    uses: list[accounts.Use] = field(default_factory=list)
-    tokens: Counter[str] = field(default_factory=Counter)
-    allowed: set[str] = field(default_factory=set)
-    reported: set[str] = field(default_factory=set)
-    requests: open_requests.Changes = field(default_factory=open_requests.Changes)
+    allowed: Counter[tuple[str, int]] = field(default_factory=Counter)
+    reports: list[served_requests.Report] = field(default_factory=list)
 
     @property
     def is_empty(self) -> bool:
         """Return whether it has nothing for the ledger."""
-        return not (self.uses or self.tokens or self.allowed or self.reported)
+        return not (self.allowed or self.reports)
 
 
 class Ledger(msgspec.Struct):
@@ -72,6 +69,10 @@ class Ledger(msgspec.Struct):
         By pool, when the first and the last request was allowed since the access log last reported one.
     charge_from : float
         After an outage, nothing is charged until the other replicas have had time to add what they have heard.
+    tenants : list of str
+        The tenants of all policies so far. Their pods stay private after they have been removed from the policy.
+    unsigned_until : float or None
+        See `receipts.Receipts`. A replica of 0.7.0 drops this field when it writes, which is how `decode` notices it.
     """
 
     version: int = VERSION
@@ -84,6 +85,9 @@ class Ledger(msgspec.Struct):
     unreported: dict[str, tuple[float, float]] = {}
     charge_from: float = 0.0
     requests: open_requests.OpenRequests = msgspec.field(default_factory=open_requests.OpenRequests)
+    reported: reported_requests.ReportedRequests = msgspec.field(default_factory=reported_requests.ReportedRequests)
+    tenants: list[str] = []
+    unsigned_until: float | None = None
 
     def add(
         self,
@@ -91,24 +95,48 @@ class Ledger(msgspec.Struct):
         servers: Mapping[str, accounts.Server],
         tenants: Iterable[policy_documents.Tenant],
         now: float,
-    ) -> None:
-        """Add a batch; `servers` are the model servers that there are now, by pod."""
+    ) -> list[served_requests.Report]:
+        """Add a batch, and return its reports that are not repeated. `servers` are the present model servers, by pod."""
         gpu_time = accounts.Accounts(state=self.gpu_time)
         if self.gpu_time.last is None or now - self.gpu_time.last / accounts.MICRO > DAY_S:
             self.gpu_time.last = round(now * accounts.MICRO)
-        for use in batch.uses:
+        reports, changes = self.reported.add(batch.reports, now), open_requests.Changes(batch.allowed.copy())
+        tokens: Counter[str] = Counter()
+        for use in self._follow(reports, changes, tokens):
             gpu_time.add(use)
         gpu_time.extend((now // INTERVAL_S + 1) * INTERVAL_S, servers)
-        tokens = batch.tokens.copy()
-        tokens.subtract(self.requests.add(batch.requests, now))
+        tokens.subtract(self.requests.add(changes, now))
         self._add_tokens(tokens, tenants, now)
-        for pool in batch.allowed:
+        reported = {report.pool for report in reports}
+        for pool, _ in batch.allowed:
             self.unreported[pool] = (self.unreported.get(pool, (now, now))[0], now)
         self.unreported = {
-            pool: times
-            for pool, times in self.unreported.items()
-            if pool not in batch.reported and now - times[1] < 3600
+            pool: times for pool, times in self.unreported.items() if pool not in reported and now - times[1] < 3600
         }
+        return reports
+
+    def _follow(
+        self, reports: Iterable[served_requests.Report], changes: open_requests.Changes, tokens: Counter[str]
+    ) -> Iterator[accounts.Use]:
+        """Note the reports in `changes` and `tokens`, and yield the GPU time that no earlier report has covered."""
+        for report in reports:
+            before = changes.running.get(report.decision) or self.requests.running.get(report.decision)
+            start = max(report.start, before.until) if before else report.start
+            if report.is_running:
+                counts = report.input_tokens, report.output_tokens
+                changes.running[report.decision] = open_requests.Running(
+                    report.pool, report.slot, report.tenant, *counts, report.heard, max(start, report.end)
+                )
+            else:
+                if used := report.input_tokens + report.output_tokens:
+                    tokens[report.tenant] += used
+                changes.balances[report.pool, report.slot] -= 1
+                changes.running.pop(report.decision, None)
+                if report.decision:
+                    changes.ended.add(report.decision)
+            for server, end in ((report.server, report.end), (report.prefill, report.prefill_end)):
+                if server:
+                    yield accounts.Use(server, report.tenant, start, end)
 
     def sign(self, writer: str, batch: str, now: float) -> None:
         """Note who writes."""
@@ -196,4 +224,6 @@ def decode(data: bytes) -> Ledger:
         raise ValueError(f"the ledger is damaged: {error}") from None
     if ledger.version != VERSION:
         raise ValueError(f"the ledger has version {ledger.version}, which is not known")
+    if ledger.unsigned_until is None:
+        ledger.unsigned_until = max((when + ABSENT_S for _, when in ledger.writers.values()), default=0.0)
     return ledger

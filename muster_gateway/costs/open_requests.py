@@ -30,8 +30,13 @@ def slot(now: float) -> int:
     return int(now // SLOT_S)
 
 
+def parse_slot(text: str) -> int:
+    """Return the slot that a report states, or 0 if the text is none."""
+    return int(text) if text.isdecimal() and len(text) < 19 else 0
+
+
 class Running(msgspec.Struct, array_like=True, frozen=True):
-    """A request with the tokens that it had used when it was last reported, at `seen`."""
+    """A request with the tokens that it had used when it was last reported, at `seen`. Its GPU time is counted up to `until`."""
 
     pool: str
     slot: int
@@ -39,6 +44,7 @@ class Running(msgspec.Struct, array_like=True, frozen=True):
     input_tokens: int
     output_tokens: int
     seen: float
+    until: float = 0.0
 
     @property
     def tokens(self) -> int:

@@ -28,7 +28,7 @@ FLUSH_S = 0.5
 RECORD_S = 0.1
 """No answer waits for these records, so they go to the disk with a decision's if one comes in this time."""
 
-TOGETHER = 200
+TOGETHER = 100
 """Usage records per datagram, which could hold several times as many."""
 
 MOST = 100_000
@@ -41,7 +41,8 @@ class Report(NamedTuple):
     """One request's usage, sent by a worker to the keeper; `missing` names what the gateway did not report.
 
     `decision` is set only for a request that may have several reports. Each has all tokens since the request's start.
-    A report that `is_prefill` only adds the time of a second server to its request.
+    `prefill` is a second server, which had the request until `prefill_end`. `issuer` and `number` are those of the receipt.
+    The keeper sets `heard` to the time of the report's arrival.
     """
 
     server: str
@@ -57,7 +58,11 @@ class Report(NamedTuple):
     slot: int = 0
     decision: str = ""
     is_running: bool = False
-    is_prefill: bool = False
+    issuer: str = ""
+    number: int = 0
+    prefill: str = ""
+    prefill_end: float = 0.0
+    heard: float = 0.0
 
 
 @dataclass(slots=True, eq=False)
@@ -91,11 +96,7 @@ class ServedRequests:
                 continue  # the gateway refused it before it asked us
             request, endpoint, prefill = _located(reported, known)
             if len(self._uses) < MOST:
-                use = Report(*self._use(request, endpoint))
-                self._uses.append(tuple(use))
-                if prefill is not UNKNOWN and (end := _prefill_end(request)) > use.start:
-                    own = Report(prefill.uid, use.tenant, use.pool, use.start, end, False, is_prefill=True)
-                    self._uses.append(tuple(own))
+                self._uses.append((*self._use(request, endpoint), *request.serial, prefill.uid, _prefill_end(request)))
             if request.is_running:
                 continue
             is_foreign = request.pool and known and known.is_foreign(request.pool, request.tenant, request.endpoint)
@@ -126,7 +127,7 @@ class ServedRequests:
         await asyncio.gather(*self._tasks)
 
     def _use(self, request: access_logs.ServedRequest, endpoint: pool_views.Endpoint) -> tuple[Any, ...]:
-        """Return the fields of a `Report`, for the part of a request that is new."""
+        """Return the first fields of a `Report`, for the part of a request that is new."""
         start, end = request.busy or (request.start, request.end)
         is_long = request.end - request.start > envoy_configs.REPORT_S - 1  # another worker may have heard of it
         decision = request.decision if is_long or request.is_running or request.decision in self._running else ""

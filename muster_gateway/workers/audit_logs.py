@@ -10,8 +10,9 @@ from pathlib import Path
 
 import prometheus_client
 import structlog
+from cryptography.hazmat.primitives.asymmetric import ed25519
 
-from muster_gateway.audit import archives, checkpoints, cluster_logs, integrations, journals
+from muster_gateway.audit import archives, cluster_logs, integrations, journals
 from muster_gateway.config import Config
 from muster_gateway.workers import cluster_watches
 from scheduler.common import bad_input
@@ -37,16 +38,17 @@ def watch_disk(registry: prometheus_client.CollectorRegistry, folder: Path) -> N
 class AuditLog:
     """The log of this replica."""
 
-    def __init__(self, config: Config, committed: Callable[[Sequence[bytes]], None] | None = None) -> None:
+    def __init__(
+        self, config: Config, key: ed25519.Ed25519PrivateKey, committed: Callable[[Sequence[bytes]], None] | None = None
+    ) -> None:
         """Open or begin the log, and take in what processes left that are gone; `committed` gets the entries of the log.
 
         Raises
         ------
         BadInput
-            The log or its key can't be used.
+            The log can't be used.
         """
         self.folder = Path(config.audit)
-        key = checkpoints.signing_key(Path(config.audit_key) if config.audit_key else self.folder / "key.pem")
         self.integrator = integrations.Integrator(self.folder, key, committed)
         self.journal = journals.Journal.open(self.folder, "keeper")
         self._records = cluster_logs.ClusterLog(self.integrator, self.journal, time.time())

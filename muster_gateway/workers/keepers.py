@@ -30,6 +30,7 @@ from muster_gateway.workers import (
     key_requests,
     operations,
     policy_files,
+    private_keys,
     state_files,
     supervisors,
     tickets,
@@ -64,7 +65,7 @@ class Keeper:
     _has_policy: asyncio.Event = field(default_factory=asyncio.Event)
     _trust: asyncio.Task[None] | None = None
     _keys: Mapping[str, Any] | None = None
-    _tenants: set[str] = field(default_factory=set)
+    _published_tenants: list[str] | None = None
     _faults: prometheus_client.Gauge = field(init=False)
 
     def __post_init__(self) -> None:
@@ -81,12 +82,14 @@ class Keeper:
 
     async def run(self) -> None:
         """Keep the gateway's side of Muster running until cancelled."""
+        keys = private_keys.PrivateKeys(self.config, self.api)
+        audit_key = await keys.load()
         spans = startup.begin(self.config.otlp_endpoint, self.registry, os.environ)
-        self.audit = audit_logs.AuditLog(self.config, None if spans is None else spans.add_entries)
+        self.audit = audit_logs.AuditLog(self.config, audit_key, None if spans is None else spans.add_entries)
         self.accounts = gpu_accounts.GpuAccounts(
             self.registry,
             self.audit.folder / "budgets.json",
-            lambda value, now: self.publish("budgets", value, now),
+            self._publish_accounts,
             self.config.replicas,
             delay_s=self.config.accounts_delay_s,
             writer=self.audit.integrator.checkpoint.origin,  # outlasts a restart, as the disk does
@@ -104,7 +107,11 @@ class Keeper:
                 group.create_task(self.audit.run(self.api))
                 rejected = policy_files.rejected_gauge(self.registry)
                 group.create_task(policy_files.follow(Path(self.config.policy), self._take_policy, rejected.set))
+                group.create_task(keys.run())
                 await self._has_policy.wait()
+                await self.accounts.exchange(
+                    time.time(), self._present().document.spec
+                )  # workers need the ledger's facts
                 group.create_task(self._follow_endpoints())
                 group.create_task(self._follow_approvals())
                 group.create_task(self._follow_admission())
@@ -142,8 +149,9 @@ class Keeper:
         """Keep a policy in the log, where decisions name it by its digest, and hand it to the workers."""
         now = time.time()
         await self.audit.journal.append(records.policy(policy.digest, policy.text, now))
-        tenants = self._remember_tenants(policy, now)
-        self.publish("policy", {"file": self.config.policy, "text": policy.text, "tenants": tenants}, now)
+        self.accounts.tenants.update(tenant.name for tenant in policy.document.spec.tenants)
+        self._publish_tenants(now)
+        self.publish("policy", {"file": self.config.policy, "text": policy.text}, now)
         faults = await asyncio.to_thread(policy_checks.faults, self.config.policy, policy)
         self._faults.set(len(faults))
         for fault in faults:
@@ -158,18 +166,31 @@ class Keeper:
             self._trust = asyncio.create_task(self._follow_keys(policy), name="keys")
         self._has_policy.set()
 
-    def _remember_tenants(self, policy: compiled_policies.CompiledPolicy, now: float) -> list[str]:
-        """Store and return the tenants of this policy and of all earlier ones, so that removing one opens none of its pods."""
-        stored = state_files.read(self.audit.folder, "tenants")
-        self._tenants.update(map(str, stored if isinstance(stored, list) else ()))
-        self._tenants.update(tenant.name for tenant in policy.document.spec.tenants)
-        tenants = sorted(self._tenants)
-        if tenants != (stored or []):
+    def _publish_accounts(self, budgets: Mapping[str, Any], now: float) -> None:
+        self.publish("budgets", budgets, now)
+        if self.accounts.unsigned_until:
+            self.publish("unsigned", self.accounts.unsigned_until, now)
+        self._publish_tenants(now)
+
+    def _publish_tenants(self, now: float) -> None:
+        """Publish the tenants of this policy and of all earlier ones, so that removing one opens none of its pods.
+
+        The copy on the disk is for a start without the API server. With neither, nothing is published yet.
+        """
+        if self._published_tenants is None:
+            stored = state_files.read(self.audit.folder, "tenants")
+            if isinstance(stored, list):
+                self.accounts.tenants.update(map(str, stored))
+            elif not self.accounts.has_read_ledger:
+                return
+        tenants = sorted(self.accounts.tenants)
+        if tenants != self._published_tenants:
+            self.publish("tenants", tenants, now)
+            self._published_tenants = tenants
             try:
                 state_files.publish(self.audit.folder, "tenants", tenants, now)
             except OSError as error:
                 log.warning("the names of the tenants can't be stored for the next start", problem=str(error))
-        return tenants
 
     async def _follow_keys(self, policy: compiled_policies.CompiledPolicy) -> None:
         spec = policy.document.spec

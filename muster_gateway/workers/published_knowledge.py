@@ -16,6 +16,7 @@ from muster_gateway.policies import approvals, compiled_policies
 from muster_gateway.principals import authentications, trust_stores
 from muster_gateway.principals.possession import used_tokens
 from muster_gateway.principals.principals import Credentials, Principal
+from muster_gateway.workers import private_keys
 from muster_gateway.workers.state_files import Topic
 
 NO_KEYS: Mapping[str, Any] = {}
@@ -57,7 +58,7 @@ class PublishedKnowledge:
     keys_until: float = 0.0
     _bundles: Mapping[str, Any] = field(default_factory=lambda: NO_KEYS)
     _view: Mapping[str, Any] | None = None
-    _remembered_tenants: frozenset[str] = frozenset()
+    _remembered_tenants: frozenset[str] | None = None  # while they are unknown, every labelled pod is private
 
     @property
     def is_settled(self) -> bool:
@@ -76,11 +77,23 @@ class PublishedKnowledge:
             "pods": self._take_pods,
             "approvals": self._take_approvals,
             "budgets": self.known.budgets,
+            "keys": self._take_private_keys,
+            "unsigned": self._take_unsigned,
+            "tenants": self._take_tenants,
         }
+
+    def _take_private_keys(self, value: dict[str, str]) -> None:
+        self.known.receipts.key = private_keys.receipts_key(value)
+
+    def _take_unsigned(self, until: float) -> None:
+        self.known.receipts.unsigned_until = until
+
+    def _take_tenants(self, names: list[str]) -> None:
+        self._remembered_tenants = frozenset(names)
+        self._choose()
 
     def _take_policy(self, value: Mapping[str, Any]) -> None:
         self.known.policy = self.hooks.policy = compiled_policies.load(value["file"], value["text"])
-        self._remembered_tenants = frozenset(value.get("tenants", ()))
         self._trust()
         self._choose()
 
@@ -119,6 +132,7 @@ class PublishedKnowledge:
         """Choose endpoints by the present policy and view."""
         if self.known.policy is not None and self._view is not None:
             spec = self.known.policy.document.spec
-            tenants = self._remembered_tenants | {tenant.name for tenant in spec.tenants}
+            remembered = self._remembered_tenants
+            tenants = None if remembered is None else remembered | {tenant.name for tenant in spec.tenants}
             self.hints = hints.Hints.load(self._view, spec.pools, tenants)
             self.known.hint = self.hints.choice

@@ -16,7 +16,7 @@ import orjson
 
 from scheduler.common import files
 
-Topic = Literal["policy", "trust", "endpoints", "pods", "approvals", "budgets", "tenants"]
+Topic = Literal["policy", "trust", "endpoints", "pods", "approvals", "budgets", "tenants", "keys", "unsigned"]
 
 Stamp = tuple[int, int]
 
@@ -24,7 +24,7 @@ Stamp = tuple[int, int]
 def publish(folder: Path, topic: str, value: Any, now: float) -> None:
     """Replace the state of a topic.
 
-    Files in `folder` hold no secrets, and only the user of the process can read them.
+    Only the user of the process can read the file. The topic ``keys`` is secret, and belongs in the run folder alone.
     """
     replace(folder / f"{topic}.json", {"confirmed": now, "value": value})
 

@@ -94,7 +94,7 @@ class Worker:
         services = _Services(
             envoy_checks.Authorization(decider),
             endpoint_hooks.ExternalProcessor(lambda: published.hints),
-            access_logs.AccessLogs(served.served, lambda: not ready.problem, decider.paused),
+            access_logs.AccessLogs(served.served, published.known.receipts, lambda: not ready.problem, decider.paused),
             ready,
         )
         servers = [self._envoy_server(services, port, is_shared) for port, is_shared in self._ports()]

@@ -103,6 +103,7 @@ async def pair(tmp_path_factory: pytest.TempPathFactory, request: pytest.Fixture
             "kubeconfig": folder / "kubeconfig",
         }
         options |= {"audit": folder / "second-audit", "run-folder": folder / "second-run"}
+        options["keys-folder"] = folder / "audit.keys"  # each replica gets reports about the other's decisions
         await api.start()
         async with aiohttp.ClientSession() as session:
             made = Pair(chain, cluster, api, options, session)

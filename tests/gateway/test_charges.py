@@ -113,6 +113,13 @@ class Site:
                     return total
                 await asyncio.sleep(1)
 
+    async def tokens_so_far(self) -> float:
+        """Return the tokens of earlier tests. Metrics show them only after the ledger's next write."""
+        [log] = logs.open_logs(str(self.chain.audit))
+        records = (log.record(entry) for _, entry in log.all() if b'"hook":"served"' in entry)
+        tokens = {each["decision"]: each.get("input_tokens", 0) + each.get("output_tokens", 0) for each in records}
+        return await self.metric("tokens_total", at_least=sum(tokens.values()))
+
     def config(self) -> dict[str, Any]:
         return yaml.safe_load((self.chain.folder / "envoy/envoy.yaml").read_text())
 
@@ -252,6 +259,46 @@ async def test_a_stopped_replica_fails_no_request(site: Site) -> None:
                 assert int((await page.text()).split()[-1]) >= 1, "Envoy has noticed it"
 
 
+def access_logs_of(config: dict[str, Any]) -> list[dict[str, Any]]:
+    [manager] = [part.value for part in envoy_parts.of(config) if part.get("http_filters")]
+    return manager["access_log"]
+
+
+@IN_CI_OVER_GRPC
+async def test_a_request_that_envoy_reports_twice_is_charged_once_and_its_server_gets_no_receipt(site: Site) -> None:
+    config, reply = site.config(), plain("/v1/chat/completions", usage=vllm_responses.CHAT)
+    sinks, before = access_logs_of(config), await site.tokens_so_far()
+    sinks.append(json.loads(json.dumps(sinks[0]).replace('"log_name": "muster"', '"log_name": "again"')))
+    with site.other_envoy(config):
+        decisions = [await site.ask(reply) for _ in range(5)]
+        assert await site.metric("repeated_reports_total", at_least=5) == 5
+    assert await site.metric("budget_used_tokens") == await site.metric("tokens_total") == before + 5 * 100_050
+    assert await site.charges(decisions) == [(100_000, 50, "usage")] * 5
+    assert not [name for sent in site.servers.headers for name in sent if "receipt" in name.lower()]
+
+
+@pytest.mark.parametrize("chain", ["grpc", "http"], indirect=True)
+async def test_the_requests_of_another_installation_spend_no_budget(site: Site, tmp_path: Path) -> None:
+    """The second installation has the same tenant, and its Envoy also sends its access log to the first one."""
+    reply = plain("/v1/chat/completions", usage=vllm_responses.CHAT)
+    before = await site.tokens_so_far()
+    with chains.running(tmp_path, policy=POLICY.replace("{", "{{").replace("}", "}}")) as second:
+        config, theirs = site.config(), yaml.safe_load((tmp_path / "envoy/envoy.yaml").read_text())
+        clusters = {cluster["name"]: cluster for cluster in config["static_resources"]["clusters"]}
+        theirs["static_resources"]["clusters"][0] = clusters["models"]
+        theirs["static_resources"]["clusters"].append(clusters["muster"] | {"name": "first"})
+        access_logs_of(theirs)[0]["typed_config"]["common_config"]["grpc_service"]["envoy_grpc"]["cluster_name"] = (
+            "first"
+        )
+        second.parts.stop("envoy")
+        with site.other_envoy(theirs):
+            for _ in range(5):
+                await site.ask(reply)
+            assert await site.metric("unauthorised_reports_total", at_least=5) == 5
+    await site.charges([await site.ask(reply)])
+    assert await site.metric("budget_used_tokens", at_least=before + 100_050) == before + 100_050
+
+
 @OVER_GRPC
 async def test_a_websocket_passes_as_the_manual_says_and_its_tokens_are_reported_as_missing(site: Site) -> None:
     config = site.config()
@@ -292,7 +339,7 @@ async def test_a_rejected_policy_shows_in_a_metric(site: Site) -> None:
 @pytest.mark.timeout(600)
 async def test_the_streams_of_a_killed_envoy_are_reported_as_lost_and_charged_as_last_seen(site: Site) -> None:
     reply = abandoned("/v1/messages", message_start(1000), *[message_delta("a")] * 20)
-    before = await site.metric("tokens_total")
+    before = await site.tokens_so_far()
     surviving = await site.open(reply)
     with site.other_envoy(site.config()) as other:
         streams = [await site.open(reply) for _ in range(3)]

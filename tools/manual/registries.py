@@ -116,5 +116,7 @@ def gateway(folder: Path) -> list[metrics_core.Metric]:
     admission_objects.drift_gauge(registry)
     policy_files.fault_gauge(registry)
     policy_files.rejected_gauge(registry)
-    families = (*registry.collect(), *access_logs.OUTSIDE_HINT.collect(), *access_logs.UNDECIDED.collect())
+    for counter in (access_logs.OUTSIDE_HINT, access_logs.UNDECIDED, access_logs.UNAUTHORISED):
+        registry.register(counter)
+    families = registry.collect()
     return [family for family in families if not family.name.endswith("_created")]

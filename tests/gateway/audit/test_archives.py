@@ -169,7 +169,9 @@ async def test_a_replica_deletes_only_what_is_older_than_its_retention_and_copie
     monkeypatch.setattr(audit_logs, "ARCHIVE_S", 0.01)
     for name, days in (("000", 3650), ("001", 31), ("002", 29)):
         os.utime(folder / "tile/0" / name, (0, time.time() - days * 86_400))
-    log = audit_logs.AuditLog(Config(policy="", audit=str(folder), **settings))
+    log = audit_logs.AuditLog(
+        Config(policy="", audit=str(folder), **settings), checkpoints.signing_key(folder / "key.pem")
+    )
     running = asyncio.create_task(log.run(None))
     try:
         await until(lambda: full_tiles(folder) == ["000.gz", "001.gz", "002.gz"][first // 256 :])

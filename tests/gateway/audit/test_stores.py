@@ -153,7 +153,10 @@ def test_a_bucket_that_is_not_there_is_an_error_with_its_name(bucket, integrator
 async def test_without_its_bucket_the_log_goes_on_and_the_copy_follows(server, bucket, monkeypatch, tmp_path):
     monkeypatch.setattr(audit_logs, "COPY_S", 0.1)
     monkeypatch.setattr(audit_logs, "INTEGRATE_S", 0.1)
-    log = audit_logs.AuditLog(Config(policy="", audit=str(tmp_path / "log"), audit_store=bucket))
+    log = audit_logs.AuditLog(
+        Config(policy="", audit=str(tmp_path / "log"), audit_store=bucket),
+        checkpoints.signing_key(tmp_path / "key.pem"),
+    )
 
     async def copied(count):
         async with asyncio.timeout(patient(60)):

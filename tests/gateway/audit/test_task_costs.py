@@ -7,7 +7,7 @@ import click
 import pytest
 
 from muster_gateway.audit import checkpoints, integrations, journals, logs, trees
-from muster_gateway.costs import access_logs, served_requests
+from muster_gateway.costs import access_logs, ledgers, served_requests
 from muster_gateway.costs.token_counts import Tokens
 from muster_gateway.endpoints import hints
 from tests.gateway.audit.command_lines import request, run
@@ -95,7 +95,9 @@ def test_a_decision_leads_to_all_pods_that_served_it(log) -> None:
 
 def test_prefill_is_charged_to_the_caller_until_the_answer_begins(tmp_path) -> None:
     reports = [served("r1", 0, 3, prefill="p:1", first_byte=T + 1), served("r2", 5, 6, prefill="d:1")]
-    uses = [(use.server, use.tenant, use.end - use.start) for use in written(tmp_path / "log", [], reports)]
+    ledger = ledgers.Ledger()
+    ledger.add(ledgers.Batch(reports=written(tmp_path / "log", [], reports)), {}, [], T - 60)
+    uses = [(server, tenant, (end - start) / 1e6) for server, tenant, start, end in ledger.gpu_time.uses]
     assert uses == [("d", "team", 3), ("p", "team", 1), ("d", "team", 1)]
 
 

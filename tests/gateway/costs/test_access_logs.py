@@ -1,19 +1,22 @@
 """From the gateway's access log to requests that used GPUs."""
 
 import asyncio
+import dataclasses
+import time
 
 import prometheus_client
 import pytest
 
 from muster_gateway.audit import journals
-from muster_gateway.costs import access_logs, served_requests
+from muster_gateway.costs import access_logs, open_requests, receipts, served_requests
 from muster_gateway.endpoints import hints
 from muster_gateway.protocols.access_log import access_log_pb2
 
 T = 1_800_000_000
+KEY = b"of this installation"
 
 
-def entry(host="10.0.0.1", status=200, hint=None, **decision):
+def entry(host="10.0.0.1", status=200, hint=None, key=KEY, **decision):
     logged = access_log_pb2.HTTPAccessLogEntry()
     common = logged.common_properties
     common.start_time.seconds, common.start_time.nanos = T, 500_000_000
@@ -23,7 +26,9 @@ def entry(host="10.0.0.1", status=200, hint=None, **decision):
         common.upstream_remote_address.socket_address.port_value = 8000
     if status:
         logged.response.response_code.value = status
-    known = {"decision": "d1", "tenant": "research", "pool": "ml/chat", "outcome": "allowed"} | decision
+    known = {"decision": "d1", "tenant": "research", "pool": "ml/chat", "outcome": "allowed"}
+    known |= {"slot": str(open_requests.slot(time.time()))} | decision
+    known.setdefault("receipt", receipts.Receipts(key).issue(known))
     common.metadata.filter_metadata["envoy.filters.http.ext_authz"].update(known)
     if hint is not None:
         subset = {"x-gateway-destination-endpoint-subset": hint}
@@ -31,7 +36,7 @@ def entry(host="10.0.0.1", status=200, hint=None, **decision):
     return logged
 
 
-async def recorded(*entries):
+async def recorded(*entries, unsigned_until=0.0):
     async def stream():
         for logged in entries:
             message = access_log_pb2.StreamAccessLogsMessage()
@@ -39,7 +44,9 @@ async def recorded(*entries):
             yield message
 
     requests = []
-    await access_logs.AccessLogs(requests.extend).StreamAccessLogs(stream(), None)
+    await access_logs.AccessLogs(requests.extend, receipts.Receipts(KEY, unsigned_until)).StreamAccessLogs(
+        stream(), None
+    )
     return requests
 
 
@@ -50,7 +57,7 @@ def counted(name, **labels):
 async def test_an_entry_is_joined_with_its_decision():
     [request] = await recorded(entry(hint=["10.0.0.1:8000"]))
     served = access_logs.ServedRequest("d1", "research", "ml/chat", "10.0.0.1:8000", T + 0.5, T + 6.5, 200)
-    assert request == served and request.is_successful
+    assert dataclasses.replace(request, slot=0, serial=receipts.Serial()) == served and request.is_successful
 
 
 @pytest.mark.parametrize(("host", "status"), [("", 503), ("10.0.0.1", 500), ("10.0.0.1", 0), ("", 200)])
@@ -129,10 +136,10 @@ async def test_without_a_pool_only_the_paths_of_models_are_estimated(path, sourc
 
 async def test_a_long_request_is_handed_over_in_parts_and_what_the_gateway_lost_is_named(tmp_path, monkeypatch):
     known = hints.Hints.load({"pools": {"ml/chat": {"endpoints": [{"address": "10.0.0.1:8000", "uid": "a"}]}}})
+    monkeypatch.setattr(access_logs.time, "time", lambda: T + 5.5 + access_logs.TRANSIT_S)
     running, ended = entry(), entry()
     running.common_properties.access_log_type = access_logs.PERIODIC
     running.common_properties.ClearField("duration")  # as Envoy sends it
-    monkeypatch.setattr(access_logs.time, "time", lambda: T + 5.5 + access_logs.TRANSIT_S)
     ended.request.request_method = access_logs.POST
     journal = journals.Journal.open(tmp_path, "test", durable=False)
     served = served_requests.ServedRequests(journal, lambda: known, tmp_path / "nobody")
@@ -154,3 +161,32 @@ async def test_refused_requests_used_nothing_and_those_without_a_decision_are_co
     refused = entry("", 403, outcome="denied"), entry("", 401, decision="", outcome="")
     assert await recorded(*refused) == []
     assert counted("undecided_requests") - before == 1
+
+
+@pytest.mark.parametrize("name", [*receipts.SIGNED, "receipt"])
+@pytest.mark.parametrize("change", [lambda text: f"{text}1", lambda text: f"é{text}", lambda text: ""])
+async def test_a_report_whose_decision_was_changed_is_ignored(name, change):
+    logged, before = entry(input="9", ticket="t-1"), counted("unauthorised_reports")
+    assert await recorded(logged)
+    value = logged.common_properties.metadata.filter_metadata["envoy.filters.http.ext_authz"].fields[name]
+    value.string_value = change(value.string_value)
+    assert await recorded(logged) == [] and counted("unauthorised_reports") == before + 1
+
+
+async def test_a_receipt_counts_only_with_its_own_number_key_and_age():
+    expired = str(open_requests.slot(time.time() - receipts.VALID_S - 1))
+    renumbered = entry()
+    receipt = renumbered.common_properties.metadata.filter_metadata["envoy.filters.http.ext_authz"].fields["receipt"]
+    receipt.string_value = receipt.string_value.replace(".0.", ".1.")
+    assert await recorded(renumbered, entry(key=b"another"), entry(key=b""), entry(slot=expired)) == []
+
+
+@pytest.mark.parametrize(
+    ("allowed_ago", "stopped_ago", "counts"),
+    [(5, -30, True), (500, 400, True), (5, 60, False), (900, receipts.UNSIGNED_S + 1, False)],
+)
+async def test_a_report_needs_no_receipt_only_shortly_after_an_upgrade(allowed_ago, stopped_ago, counts):
+    now = time.time()
+    slot = str(open_requests.slot(now - allowed_ago))
+    requests = await recorded(entry(receipt="", slot=slot), entry(key=b"another"), unsigned_until=now - stopped_ago)
+    assert len(requests) == counts

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import os
 import shutil
 import tempfile
@@ -19,6 +20,7 @@ from muster_gateway.costs import (
     ledger_stores,
     ledgers,
     open_requests,
+    reported_requests,
     served_requests,
 )
 from scheduler.common.apiserver import client
@@ -167,7 +169,8 @@ async def test_requests_that_are_never_reported_are_a_warning_and_those_that_ano
     with structlog.testing.capture_logs() as logs:
         for replica, after in ((asked, 0), (hearing, 2), (asked, 130), (asked, 140)):
             await replica.exchange(NOW + after, spec())
-    assert [(entry["pool"], "never reported" in entry["event"]) for entry in logs] == [("ml/silent", True)] * 2
+    warned = [(entry["pool"], "never reported" in entry["event"]) for entry in logs]
+    assert warned == [("ml/chat", False), ("ml/silent", True), ("ml/silent", True)]
     assert site.total("unreported_seconds", pool="ml/silent") == 142
     assert (site.total("incomplete_requests_total", missing="hint"), site.total("incomplete_requests_total")) == (1, 1)
 
@@ -220,3 +223,77 @@ async def test_of_two_replicas_that_read_the_same_ledger_only_the_first_writes(t
             for before, after in ((b"", b"1"), (b"1", b"2")):
                 assert await first.read() == await second.read() == before
                 assert (await first.write(after), await second.write(b"lost")) == (True, False)
+
+
+def numbered(number: int, end: float = 4, is_running: bool = False, tenant: str = "research") -> tuple:
+    decision = f"d{number}" if is_running or end > 4 else ""
+    return "a", tenant, "ml/chat", NOW, NOW + end, True, 7, 0, "usage", [], SLOT, decision, is_running, "worker", number
+
+
+@settings(max_examples=60)
+@given(
+    strategies.lists(
+        strategies.tuples(
+            strategies.integers(0, 2),
+            strategies.lists(strategies.integers(0, 12), max_size=5),
+            strategies.sampled_from(["", "", "before", "after", "conflict", "restart"]),
+        ),
+        max_size=10,
+    )
+)
+def test_a_repeated_report_counts_once_at_whichever_replica_it_arrives(tmp_path_factory, steps) -> None:
+    site, policy = Replicas(tmp_path_factory.getbasetemp()), spec(budget={"tokens": 1000})
+    replicas = [site.start(str(number)) for number in range(3)]
+
+    async def run() -> None:
+        for which, numbers, failure in [*steps, *[(which, [], "") for which in (0, 1, 2) * 3]]:
+            if failure == "restart":
+                for _ in range(2):
+                    await replicas[which].exchange(NOW, policy)
+                replicas[which] = site.start(str(which))
+            site.store.failure = "" if failure == "restart" else failure
+            replicas[which].used(map(numbered, numbers), NOW)
+            await replicas[which].exchange(NOW, policy)
+            site.store.failure = ""
+
+    asyncio.run(run())
+    sent = [number for _, numbers, _ in steps for number in numbers]
+    assert site.views["0"]["research"]["used_tokens"] == site.total("tokens_total") == 7 * len(set(sent))
+    assert site.total("repeated_reports_total") == len(sent) - len(set(sent))
+
+
+async def test_repeated_reports_of_a_running_request_add_no_gpu_time_and_do_not_reopen_it(tmp_path) -> None:
+    site, policy = Replicas(tmp_path), spec(budget={"tokens": 1000})
+    first, second = site.start("first"), site.start("second")
+    await first.exchange(NOW, policy)
+    first.used([numbered(1, 8, tenant="sales")], NOW + 8)
+    for after, is_running in ((8, True), (9, True), (10, False), (40, True), (50, False)):
+        for replica in (first, second):
+            replica.used([numbered(0, 8, is_running)] * 2, NOW + after)
+            await replica.exchange(NOW + after, policy)
+            assert site.views[replica.writer]["research"]["used_tokens"] == 7
+    for after in range(60, 100, 10):
+        await first.exchange(NOW + after, policy)
+    assert [site.total("gpu_seconds_total", tenant=name) for name in ("research", "sales")] == [4, 4]
+
+
+def test_a_full_table_of_reported_requests_gives_up_the_oldest_gaps_and_no_reported_one(monkeypatch) -> None:
+    monkeypatch.setattr(reported_requests, "MOST_RANGES", 4)
+    table = reported_requests.ReportedRequests()
+    for numbers, new in ((range(0, 20, 2), list(range(0, 20, 2))), (range(20), [13, 15, 17, 19])):
+        reports = [served_requests.Report(*numbered(number)) for number in numbers]
+        assert [report.number for report in table.add(reports, NOW)] == new
+    assert table.issuers["worker"].lengths == [0, 20]
+
+
+@stored.having("gateway/accounts.json")
+async def test_only_the_write_of_an_earlier_release_lets_reports_without_a_receipt_count(release, tmp_path) -> None:
+    site, was = Replicas(tmp_path), stored.load("gateway/accounts.json", release)
+    replica = site.start("new")
+    for after in (0, 20):
+        await replica.exchange(NOW + after, spec())
+    assert replica.unsigned_until == 0
+    site.store.data = base64.b64decode(was["object"]["binaryData"][ledger_stores.KEY])
+    for after in (20, 40, 60):
+        await replica.exchange(was["now"] + after, spec())
+    assert replica.unsigned_until == max(when for _, when in was["ledger"]["writers"].values()) + ledgers.ABSENT_S

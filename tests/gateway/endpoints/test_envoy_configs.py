@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
+import time
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -16,7 +17,7 @@ from aiohttp import web
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from muster_gateway.authorisation import endpoint_hooks
-from muster_gateway.costs import access_logs
+from muster_gateway.costs import access_logs, open_requests, receipts
 from muster_gateway.endpoints import envoy_configs, envoy_faults, hints
 from muster_gateway.protocols.access_log import access_log_pb2_grpc
 from muster_gateway.protocols.authz import authz_pb2, authz_pb2_grpc
@@ -31,6 +32,7 @@ from tests.testbed.parts import envoy
 pytestmark = [pytest.mark.external, pytest.mark.slow]
 
 POOL = "ml/chat"
+RECEIPTS = receipts.Receipts(b"key")
 HOSTS = {"research": "127.0.0.11", "sales": "127.0.0.12"}
 OTHERS = 2000
 """Endpoints that make the list too long for a header."""
@@ -43,7 +45,8 @@ class Authorization(authz_pb2_grpc.AuthorizationServicer):
         answer = authz_pb2.CheckResponse()
         http, route = request.attributes.request.http, request.attributes.context_extensions
         decision = {"decision": http.path, "tenant": http.headers["authorization"], "pool": route["pool"]}
-        answer.dynamic_metadata.update(decision | {"outcome": "allowed"})
+        decision["slot"] = str(open_requests.slot(time.time()))
+        answer.dynamic_metadata.update(decision | {"outcome": "allowed", "receipt": RECEIPTS.issue(decision)})
         return answer
 
 
@@ -72,7 +75,7 @@ async def test_requests_go_where_the_hint_allows_and_others_are_incidents(tmp_pa
     authz_pb2_grpc.add_AuthorizationServicer_to_server(Authorization(), ours)
     hook = endpoint_hooks.ExternalProcessor(lambda: known(models))
     ext_proc_pb2_grpc.add_ExternalProcessorServicer_to_server(hook, ours)
-    access_log_pb2_grpc.add_AccessLogServiceServicer_to_server(access_logs.AccessLogs(record), ours)
+    access_log_pb2_grpc.add_AccessLogServiceServicer_to_server(access_logs.AccessLogs(record, RECEIPTS), ours)
     theirs.add_generic_rpc_handlers((picker.handler(),))
 
     async def answer(request: web.Request) -> web.Response:

@@ -73,6 +73,10 @@ rules:
     resources: [configmaps]
     resourceNames: [muster-gateway-accounts, muster-gateway-ca]
     verbs: [update]
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [muster-gateway-keys]
+    verbs: [get, update]
   {{- if eq .Values.certificates.source "muster" }}
   - apiGroups: [""]
     resources: [secrets]

@@ -64,6 +64,7 @@ spec:
             - --replicas={{ .Values.gateway.replicas }}
             - --audit=/var/lib/muster-gateway/audit
             - --run-folder=/run/muster-gateway
+            - --keys-secret=muster-gateway-keys
             - --ca-config-map=muster-gateway-ca
             {{- if eq .Values.certificates.source "muster" }}
             - --tls-secret=muster-gateway-tls
