@@ -14,7 +14,7 @@ import orjson
 import structlog
 
 from dra_driver import backends, config, event_reasons, hardware_access, offers, ownership, ownership_observer, threads
-from dra_driver.claim_lifecycle import claim_owner, claims_api, lasting_conditions, node_events
+from dra_driver.claim_lifecycle import claim_owner, claims_api, imex_channels, lasting_conditions, node_events
 from dra_driver.claims import allocated_claims, checkpoints, locks
 from dra_driver.containers import cdi_files, contents, device_metadata
 from dra_driver.device_sharing import mig_instances
@@ -141,8 +141,11 @@ async def serve(
         node.hooks.call_ended(call)
 
     hooks = replace(node.hooks, prepared_claim=prepared_claim, event=event, call_ended=call_ended, note=note)
+    collaborators = parts(config, node, claims_api.ApiClaims(api, config.node_name))
+    if config.imex_isolation == "namespace":
+        collaborators = replace(collaborators, imex_channel=imex_channels.ImexChannels(api, config.namespace).of)
     running = instances.DriverInstance(
-        parts(config, node, claims_api.ApiClaims(api, config.node_name)),
+        collaborators,
         config.sockets,
         checkpoints.boot_id(config.root),
         node.health if config.health else None,

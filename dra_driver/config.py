@@ -120,9 +120,19 @@ class Config(pydantic.BaseModel):
     imex_channel: Literal["auto", "always", "never"] = pydantic.Field(
         "auto",
         description=(
-            "Whether containers with whole GPUs of a multi-node NVLink domain get IMEX channel 0. With auto they do, "
+            "Whether containers with whole GPUs of a multi-node NVLink domain get an IMEX channel. With auto they do, "
             "unless NVIDIA's compute-domain driver serves the node."
         ),
+    )
+    imex_isolation: Literal["namespace", "none"] = pydantic.Field(
+        "namespace",
+        description=(
+            "With namespace, each namespace gets an IMEX channel of its own. With none, all pods get channel 0, and can "
+            "import each other's GPU memory. Use the same value on all nodes."
+        ),
+    )
+    namespace: str = pydantic.Field(
+        "muster-system", description="Namespace of the ConfigMap in which the drivers record the IMEX channels."
     )
     v1: bool = pydantic.Field(True, description="Serve version v1 of the kubelet's DRA gRPC API.")
     v1beta1: bool = pydantic.Field(True, description="Serve version v1beta1 of the kubelet's DRA gRPC API.")

@@ -45,6 +45,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
             - name: MUSTER_NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: MUSTER_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             # The host's /dev, /proc and /sys are below /host. The GPU driver is found there too, whether packages, the GPU
             # Operator or GKE installed it; the setting driver-root names another folder.
             - {name: MUSTER_ROOT, value: /host}

@@ -4,6 +4,13 @@ metadata:
   name: muster-dra-driver
   namespace: muster-system
 ---
+# Empty: the drivers record the IMEX channel of each namespace here.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-imex-channels
+  namespace: muster-system
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -31,7 +38,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes, pods]
     verbs: [get, list, watch]
-  # The tenant label, for metrics.
+  # The tenant label, for metrics, and whether the owner of an IMEX channel still exists.
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [get]
@@ -56,6 +63,17 @@ subjects:
     name: muster-dra-driver
     namespace: muster-system
 ---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: muster-imex-channels
+  namespace: muster-system
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [muster-imex-channels]
+    verbs: [get, update]
+---
 # Events about a node are written to the namespace default.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -66,6 +84,15 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: muster-imex-channels
+  namespace: muster-system
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: muster-imex-channels}
+subjects:
+  - {kind: ServiceAccount, namespace: muster-system, name: muster-dra-driver}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

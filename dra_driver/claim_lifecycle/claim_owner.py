@@ -104,6 +104,11 @@ async def _unchanged() -> None:
     """Discover nothing."""
 
 
+async def _shared_channel(namespace: str, count: int) -> int:
+    """Give all namespaces the same IMEX channel."""
+    return 0
+
+
 async def _uncontested() -> ownership.Ownership:
     return ownership.Ownership()
 
@@ -130,6 +135,8 @@ class Collaborators:
         Checks whether CUDA can start.
     user_namespace_claims : function
         Returns namespace and name of the claims of pods with their own user namespace.
+    imex_channel : function
+        Takes a namespace and the number of IMEX channels, and returns the namespace's channel.
     """
 
     driver: str
@@ -151,6 +158,7 @@ class Collaborators:
     warn: Callable[[str, str], None] = lambda reason, message: None
     checks: unusable_gpus.Checks = lambda gpus, modprobe_failed: ()
     user_namespace_claims: Callable[[], frozenset[tuple[str, str]]] = frozenset
+    imex_channel: Callable[[str, int], Awaitable[int]] = _shared_channel
 
     @property
     def unfinished(self) -> unfinished_gpus.UnfinishedGpus:
@@ -306,19 +314,19 @@ class ClaimOwner:
         """Return the record of a claim that has none; a CDI file shows that it had one, perhaps of an earlier release."""
         entry = preparation.decide(wanted, machine, self.parts.store.read(), alone=alone)
         had_record = rebuilt and entry.uid in self.parts.cdi.claims()
+        has_channel = self.parts.container.has_imex_channel(entry, machine)
         if not had_record:
             preparation.refuse_mig_among_several(entry)
             await self.unusable.refuse(entry, machine)
             spans_nodes = wanted.place is not None and wanted.place.size > 1 and not wanted.single_node
-            if (
-                spans_nodes
-                and self.parts.container.has_imex_channel(entry, machine)
-                and (why := await self._imex_problem())
-            ):
+            if spans_nodes and has_channel and (why := await self._imex_problem()):
                 raise preparation.DeviceError(why)
         if had_record and (await self.parts.decision()).stands_by:
             entry = replace(entry, phase=prepared_claims.Phase.COMPLETED)
-        return replace(entry, rebuilt=rebuilt, mig_recorded=not had_record)
+        channel = None
+        if has_channel:
+            channel = await self.parts.imex_channel(entry.namespace, self.parts.container.files.imex_channel_count())
+        return replace(entry, rebuilt=rebuilt, mig_recorded=not had_record, imex_channel=channel)
 
     async def lacks(self, machine: nodes.NodeTopology) -> tuple[str, ...]:
         """Return the programs for whose lack some claims would be refused now; raises one of `EXPECTED`."""

@@ -174,6 +174,8 @@ class Claim:
     mig_recorded : bool
         `mig_records` says which of its MIG instances the driver created. Earlier releases kept no such records, and drop this
         field when they rewrite the checkpoint: all instances of their claims are the driver's.
+    imex_channel : int or None
+        None if the claim needed none when it was prepared. Records without this field had channel 0.
     """
 
     namespace: str
@@ -189,6 +191,7 @@ class Claim:
     rebuilt: bool = False
     place: allocated_claims.Place | None = None
     mig_recorded: bool = False
+    imex_channel: int | None = 0
 
     @property
     def reference(self) -> allocated_claims.Reference:

@@ -79,8 +79,8 @@ class Source:
             if not all(held.admin_access for held in entry.devices):
                 self.files.refuse_missing_libraries(release)
             common = of_gpus(self.files, release)
-        if machine is not None and self.has_imex_channel(entry, machine):
-            common += container_edits.Edits(device_nodes=self.files.imex_nodes())
+        if machine is not None and entry.imex_channel is not None and self.has_imex_channel(entry, machine):
+            common += container_edits.Edits(device_nodes=self.files.imex_nodes(entry.imex_channel))
         return Contents(of_device, of_request, container_edits.Edits(_place(entry)) + common)
 
     def has_imex_channel(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> bool:

@@ -28,7 +28,8 @@ PROGRAMS = (
     "nvidia-imex",
     "nvidia-imex-ctl",
 )
-IMEX_CHANNEL = "/dev/nvidia-caps-imex-channels/channel0"
+IMEX_CHANNEL = "/dev/nvidia-caps-imex-channels/channel{}"
+DEFAULT_IMEX_CHANNELS = 2048
 
 _INFORMATION = re.compile(r"^Device Minor:\s*(\d+)\s*$", re.MULTILINE)
 _ACCESS = re.compile(r"^DeviceFileMinor:\s*(\d+)\s*$", re.MULTILINE)
@@ -116,10 +117,16 @@ class HostFiles:
         """Return the edit for a node of the GPU driver, which may be in the ``/dev`` of a driver container."""
         return container_edits.DeviceNode(f"/dev/{path.name}", self.host_path(path), gid=_group(path))
 
-    def imex_nodes(self) -> tuple[container_edits.DeviceNode, ...]:
+    def imex_nodes(self, channel: int = 0) -> tuple[container_edits.DeviceNode, ...]:
         """Return the IMEX channel through which GPUs of several nodes share memory; none if the GPU driver has none."""
         major = self.major("nvidia-caps-imex-channels")
-        return () if major is None else (container_edits.DeviceNode(IMEX_CHANNEL, "", major, 0),)
+        return () if major is None else (container_edits.DeviceNode(IMEX_CHANNEL.format(channel), "", major, channel),)
+
+    def imex_channel_count(self) -> int:
+        """Return how many IMEX channels the GPU driver has."""
+        path = self.root / "proc/driver/nvidia/params"
+        found = re.search(r"^ImexChannelCount: (\d+)", path.read_text(), re.MULTILINE) if path.exists() else None
+        return int(found[1]) if found else DEFAULT_IMEX_CHANNELS
 
     def mig_nodes(self, minor: int, gpu_instance: int, compute_instance: int) -> tuple[container_edits.DeviceNode, ...]:
         """Return the nodes of a MIG device: its GPU and the two capabilities, which need not exist on the host."""

@@ -54,7 +54,7 @@ class SimulatedFiles(host_files.HostFiles):
     def mig_nodes(self, minor: int, gpu_instance: int, compute_instance: int) -> tuple[container_edits.DeviceNode, ...]:
         return ()
 
-    def imex_nodes(self) -> tuple[container_edits.DeviceNode, ...]:
+    def imex_nodes(self, channel: int = 0) -> tuple[container_edits.DeviceNode, ...]:
         return ()
 
 

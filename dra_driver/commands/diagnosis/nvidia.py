@@ -87,4 +87,5 @@ def _imex(config: config.Config, files: host_files.HostFiles, publishers: Collec
     programs = driver_programs.of_host(config.root, config.host_root, config.driver_root)
     if problem := asyncio.run(imex_daemons.problem(config.root, programs)):
         return Finding("imex", Verdict.FAIL, f"{problem}: the node takes no gang that spans nodes", imex_daemons.REMEDY)
-    return Finding("imex", Verdict.OK, "nvidia-imex runs, and containers get channel 0")
+    given = "each namespace gets its own channel" if config.imex_isolation == "namespace" else "all pods get channel 0"
+    return Finding("imex", Verdict.OK, f"nvidia-imex runs, and {given}")

@@ -32,7 +32,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes, pods]
     verbs: [get, list, watch]
-  # The tenant label, for metrics.
+  # The tenant label, for metrics, and whether the owner of an IMEX channel still exists.
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [get]
@@ -56,6 +56,33 @@ subjects:
   - kind: ServiceAccount
     name: muster-dra-driver
     namespace: {{ .Release.Namespace }}
+---
+# Empty: the drivers record the IMEX channel of each namespace here.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: muster-imex-channels
+  namespace: {{ .Release.Namespace }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: muster-imex-channels
+  namespace: {{ .Release.Namespace }}
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [muster-imex-channels]
+    verbs: [get, update]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: muster-imex-channels
+  namespace: {{ .Release.Namespace }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: muster-imex-channels}
+subjects:
+  - {kind: ServiceAccount, namespace: {{ .Release.Namespace }}, name: muster-dra-driver}
 ---
 # Events about a node are written to the namespace default.
 apiVersion: rbac.authorization.k8s.io/v1
