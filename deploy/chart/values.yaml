@@ -15,14 +15,16 @@ mode: schedule
 record:
   # Whether the observer also runs with `mode: schedule`.
   enabled: true
-  # `true`, `false` or `auto`. `auto` uses a PersistentVolumeClaim if you name a storage class or the cluster has a
-  # default one. Otherwise it uses an emptyDir, which is lost with the pod.
+  # `true`, `false` or `auto`. `auto` uses a PersistentVolumeClaim unless Helm finds that the cluster has no storage
+  # class for it. `helm template` and Argo CD cannot look, so they always create the claim. `false` uses an emptyDir,
+  # which is lost with the pod.
   persistent: auto
   # The storage class of the PersistentVolumeClaim. Empty means the cluster's default.
   storageClass: ""
   # The name of an existing PersistentVolumeClaim to use instead.
   existingClaim: ""
-  # The size of the volume, in whole Gi. When the record fills one eighth of the volume, the oldest jobs are dropped.
+  # The size of the volume, in whole Gi. The record of jobs takes up to an eighth of it, and the scheduler's decision
+  # logs up to half. Beyond that, the oldest data is dropped.
   size: 1Gi
 
 # Where Muster's images come from.
@@ -85,12 +87,11 @@ scheduler:
   tolerations:
     - {key: node-role.kubernetes.io/control-plane, operator: Exists, effect: NoSchedule}
   decisions:
-    # The size of the volume for the decision log, in whole Gi. You can replay this log with
-    # `muster-sim replay --audit`. The oldest logs are deleted before the volume is full. Without a storage class or a
-    # claim, the log is lost whenever the pod is replaced, which includes every upgrade.
+    # The size of the volume to which the scheduler writes its decision log, in whole Gi. The oldest logs are deleted
+    # before the volume is full. By default it is an emptyDir, and the observer keeps a copy of the log (see `record`).
     size: 8Gi
-    # The storage class of a PersistentVolumeClaim that the chart creates for the decision log. It must support
-    # ReadWriteMany, because replicas on several nodes write to it.
+    # The storage class of a PersistentVolumeClaim that the chart creates for the decision log, instead of the
+    # observer's copy. It must support ReadWriteMany, because replicas on several nodes write to it.
     storageClass: ""
     # The name of an existing ReadWriteMany PersistentVolumeClaim to use instead.
     existingClaim: ""

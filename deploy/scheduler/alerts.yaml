@@ -235,7 +235,8 @@ groups:
           summary: "{{ $labels.instance }} could not write its decision log"
           description: >-
             Scheduling continues, but later decisions cannot be replayed. The volume of --audit-folder is full, stalled
-            or not writable. Repair it and restart this replica, which ends the alert.
+            or not writable, or the log has outgrown the observer's volume (record.size). Repair the volume and restart
+            this replica, which ends the alert.
 
   - name: muster-speed
     rules:

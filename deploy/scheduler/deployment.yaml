@@ -63,7 +63,7 @@ spec:
             - --tls-key=/etc/muster/tls/tls.key
             # Who asks the extender shows a certificate of the same authority.
             - --client-ca=/etc/muster/tls/ca.crt
-            # Every decision, to be decided again by `muster-sim replay --audit`. Mount a claim there to keep it longer than the pod.
+            # Every decision, to be decided again by `muster-sim replay --audit`.
             - --audit-folder=/var/lib/muster/decisions
             # Three quarters of the volume: what exceeds its limit is evicted with the pod.
             - --audit-mib=6144

@@ -23,14 +23,21 @@ Files = Mapping[str, bytes]
 
 async def fetch(where: scheduler_client.Location, namespace: str, observer: str = "") -> Files:
     """Download the record, and return its files by name. `observer` is its URL, if known. Raises `Unreachable`."""
+    data = await download(where, namespace, observer, observer_findings.RECORD_PATH)
     try:
-        with zipfile.ZipFile(io.BytesIO(await _archive(where, namespace, observer))) as archive:
+        with zipfile.ZipFile(io.BytesIO(data)) as archive:
             return {name: archive.read(name) for name in (*FILES, *{*SETUP_FILES} & {*archive.namelist()})}
     except (zipfile.BadZipFile, KeyError) as error:
         flag = "--observer" if observer else "--server"
         raise scheduler_client.Unreachable(
             f"the response is not a record; check that {flag} is the observer"
         ) from error
+
+
+async def download(where: scheduler_client.Location, namespace: str, observer: str, path: str) -> bytes:
+    """Return the observer's response to a GET of `path`. Raises `Unreachable`."""
+    try:
+        return await _get(where, namespace, observer, path)
     except errors.FAILED as error:
         remedy = "kubectl muster doctor says whether the observer runs"
         if isinstance(error, errors.ApiError) and error.status == 403:
@@ -41,18 +48,18 @@ async def fetch(where: scheduler_client.Location, namespace: str, observer: str 
         raise scheduler_client.Unreachable(f"the record can't be fetched: {cause}; {remedy}") from error
 
 
-async def _archive(where: scheduler_client.Location, namespace: str, observer: str) -> bytes:
+async def _get(where: scheduler_client.Location, namespace: str, observer: str, path: str) -> bytes:
     if observer or where.server:
         try:
             async with scheduler_client.scheduler(replace(where, server=observer or where.server)) as direct:
-                return await direct.api.request("GET", observer_findings.RECORD_PATH)
+                return await direct.api.request("GET", path)
         except errors.NotFound:  # --server may be the observer, but usually is the scheduler.
             if observer:
                 raise
-    return await _forwarded(where, namespace)
+    return await _forwarded(where, namespace, path)
 
 
-async def _forwarded(where: scheduler_client.Location, namespace: str) -> bytes:
+async def _forwarded(where: scheduler_client.Location, namespace: str, path: str) -> bytes:
     async with scheduler_client.api_server(where) as api:
         pods = await observer_findings.pods(api, namespace)
         if not pods:
@@ -64,9 +71,7 @@ async def _forwarded(where: scheduler_client.Location, namespace: str) -> bytes:
             finding = observer_findings.of_pod(pods[0])
             raise scheduler_client.Unreachable(f"{finding.observation}; {finding.remedy}")
         name = pods[0]["metadata"]["name"]
-        return await port_forwards.get(
-            api, namespace, name, observer_findings.RECORD_PORT, observer_findings.RECORD_PATH
-        )
+        return await port_forwards.request(api, namespace, name, observer_findings.RECORD_PORT, path)
 
 
 def load(folder: Path) -> Files:

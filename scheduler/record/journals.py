@@ -2,14 +2,17 @@
 
 import contextlib
 import functools
+import gzip
+import io
 import json
 import re
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO
 
+from scheduler.common import files
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.snapshot import topologies
 from scheduler.record import fleet_files, write_queues
@@ -27,7 +30,10 @@ It is high so that the short logs of a crash-looping leader do not displace the 
 KEEP_BYTES = 4 << 30
 """The size limit of all logs and their topology files. Above it, the logs of the oldest terms are deleted."""
 
-_NAME = re.compile(r"decisions-(.+)-(\d{4})\.jsonl")
+COMPRESSED = ".gz"
+"""The further suffix of a part that the observer has compressed."""
+
+_NAME = re.compile(r"decisions-(.+)-(\d{4})\.jsonl(\.gz)?")
 _FLEET = re.compile(r"fleet-([0-9a-f]{32})\.json(\.zlib|\.new)?")
 
 
@@ -176,7 +182,7 @@ class Journal:
         self._close_file()
         self._part += 1
         self._bytes = 0
-        self._file = (self.folder / f"decisions-{self.term}-{self._part:04}.jsonl").open("xb", buffering=0)
+        self._file = part_path(self.folder, self.term, self._part).open("xb", buffering=0)
 
     def _append(self, data: bytes) -> None:
         if self._bytes > PART_BYTES or self._file is None:
@@ -212,32 +218,35 @@ class Journal:
         path = packed_path(self.folder, name)
         self.folder.mkdir(parents=True, exist_ok=True)
         if not path.exists():
-            fresh = path.with_suffix(".new")
-            fresh.write_bytes(packed)
-            fresh.replace(path)
+            files.replace(path, packed, mode=0o644, durable=False)
             self._count(len(packed))
         with names_path(self.folder, self.term).open("a") as file:
             file.write(f"{name}\n")
 
 
-def clean(folder: Path, keep: int, most_bytes: int, term: str) -> None:
-    """Delete the oldest decision logs until at most `keep` others remain and all logs together fit `most_bytes`.
+def clean(folder: Path, keep: int, most_bytes: int, term: str, *, keeps_newer: bool = False) -> int:
+    """Delete the oldest decision logs until at most `keep` others remain and all fit `most_bytes`. Return their size.
 
-    The log of the current leadership term, `term`, is never deleted. The folder may also hold the user's files, which
-    are neither deleted nor counted: a log is Muster's only if it has its list of topologies.
+    The log of `term` is never deleted, nor with `keeps_newer` a later one. The folder may also hold the user's files,
+    which are neither deleted nor counted: a log is Muster's only if it has its list of topologies.
     """
-    old = [other for other in terms(folder) if other != term and names_path(folder, other).exists()]
+    kept = {term, *(other for other in terms(folder) if names_path(folder, other).exists())}
+    old = sorted(other for other in kept if other < term or (other > term and not keeps_newer))
     while True:
-        kept = {*old, term}
         _remove_unnamed_fleets(folder, kept)
-        logs = [path for path in folder.iterdir() if (match := _NAME.fullmatch(path.name)) and match[1] in kept]
-        own = (*logs, *(names_path(folder, each) for each in kept), *_fleets(folder))
-        size = sum(path.stat().st_size for path in own if path.exists())
-        if not old or (len(old) <= keep and size <= most_bytes):
-            return
-        gone = old.pop(0)
+        used = size(folder, kept)
+        if not old or (len(old) <= keep and used <= most_bytes):
+            return used
+        kept.remove(gone := old.pop(0))
         for path in (*parts(folder, gone), names_path(folder, gone)):
             path.unlink(missing_ok=True)
+
+
+def size(folder: Path, of_terms: Collection[str]) -> int:
+    """Return how many bytes the logs of some terms and all topologies take."""
+    logs = [path for path in folder.iterdir() if (match := _NAME.fullmatch(path.name)) and match[1] in of_terms]
+    own = (*logs, *(names_path(folder, term) for term in of_terms), *_fleets(folder))
+    return sum(path.stat().st_size for path in own if path.exists())
 
 
 def _fleets(folder: Path) -> dict[Path, str]:
@@ -251,6 +260,11 @@ def _remove_unnamed_fleets(folder: Path, kept_terms: Iterable[str]) -> None:
     for path, name in _fleets(folder).items():
         if name not in named:
             path.unlink()
+
+
+def part_path(folder: Path, term: str, number: int) -> Path:
+    """Return the path of an uncompressed part of a log. The first has the number 1."""
+    return folder / f"decisions-{term}-{number:04}.jsonl"
 
 
 def names_path(folder: Path, term: str) -> Path:
@@ -294,11 +308,19 @@ def terms(folder: Path) -> list[str]:
 
 def parts(folder: Path, term: str) -> list[Path]:
     """Return the files of one leadership term's decision log, in order."""
-    return sorted(folder.glob(f"decisions-{term}-[0-9][0-9][0-9][0-9].jsonl"))
+    pattern = f"decisions-{term}-[0-9][0-9][0-9][0-9].jsonl"
+    # A crash during its compression leaves a part twice.
+    by_name = {path.stem: path for path in folder.glob(pattern + COMPRESSED)}
+    return sorted((by_name | {path.name: path for path in folder.glob(pattern)}).values())
+
+
+def open_part(path: Path) -> io.BufferedIOBase:
+    """Open a file of `parts` for reading."""
+    return gzip.open(path) if path.suffix == COMPRESSED else path.open("rb")
 
 
 def lines(folder: Path, term: str) -> Iterator[bytes]:
     """Yield the lines of all files of a log, starting with the header, and skip a truncated last line."""
     for path in parts(folder, term):
-        with path.open("rb") as file:
+        with open_part(path) as file:
             yield from (row for row in file if row.endswith(b"\n"))

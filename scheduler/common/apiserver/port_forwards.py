@@ -15,14 +15,15 @@ from scheduler.common.apiserver import client, errors, paths
 
 PROTOCOL = "v4.channel.k8s.io"
 DATA = b"\0"
+MESSAGE_BYTES = 32 << 10
 
 
 class Broken(ConnectionError):
     """The pod's port can't be reached, or its answer is cut off."""
 
 
-async def get(api: client.Client, namespace: str, pod: str, port: int, path: str) -> bytes:
-    """GET `path` from a pod's port through a port-forward, and return the body. `Content-Length` is required.
+async def request(api: client.Client, namespace: str, pod: str, port: int, path: str, body: bytes = b"") -> bytes:
+    """GET `path` from a pod's port, or POST a `body` to it, and return the response's body, whose length must be stated.
 
     Raises
     ------
@@ -32,7 +33,11 @@ async def get(api: client.Client, namespace: str, pod: str, port: int, path: str
     """
     forward = paths.of("v1", "pods", namespace, pod, "portforward")
     async with await api.websocket(forward, PROTOCOL, ports=str(port)) as socket:
-        await socket.send_bytes(DATA + f"GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+        method = "POST" if body else "GET"
+        sent = f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
+        async with asyncio.timeout(api.timeout_s):
+            for start in range(0, len(sent), MESSAGE_BYTES):
+                await socket.send_bytes(DATA + sent[start : start + MESSAGE_BYTES])
         received, head, length = bytearray(), b"", 0
         async for data in _data(socket, api.timeout_s):
             received += data

@@ -25,6 +25,7 @@ SCHEDULER = "muster-scheduler"
 BESIDE_SCHEDULER = "--beside-scheduler"
 
 RECORD_PORT, RECORD_PATH = 9445, "/record"
+DECISIONS_PATH = "/decisions"
 
 
 async def pods(api: client.Client, namespace: str, name: str = NAME) -> list[JsonDict]:

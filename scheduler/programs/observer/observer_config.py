@@ -25,6 +25,13 @@ class Config(pydantic.BaseModel):
             "recorded time is dropped."
         ),
     )
+    decisions_mib: Annotated[int, pydantic.Field(ge=1, le=1 << 30)] = pydantic.Field(
+        512,
+        description=(
+            "Maximum size in MiB of the decision logs that the scheduler sends with --audit-to-observer. They are "
+            "compressed when they reach it, and then the oldest are deleted."
+        ),
+    )
     beside_scheduler: bool = pydantic.Field(
         False,
         description="Also record Tenants and ScoringPolicies. Use this if Muster's scheduler runs in this cluster.",
@@ -42,7 +49,7 @@ class Config(pydantic.BaseModel):
     )
     record_port: Port = pydantic.Field(
         observer_findings.RECORD_PORT,
-        description="Port on 127.0.0.1 from which `kubectl muster report` fetches the record.",
+        description="Port on 127.0.0.1 from which `kubectl muster` fetches the record and the decision logs.",
     )
     host: str = pydantic.Field(
         "0.0.0.0", description="IP address on which the health probes are served. They expose no cluster data."

@@ -1,7 +1,7 @@
 """The running observer: the mirror, a loop that updates and commits the record, and two servers.
 
-The record has the names of jobs, tenants and nodes. Checking a reader's token would be a write (a TokenReview), so the
-record is served on the loopback address only: the API server authorises and encrypts the port-forward that reaches it.
+The record and the scheduler's decision logs have the names of jobs, tenants and nodes. Checking a token would be a write (a
+TokenReview), so they are served on the loopback address only: the API server authorises and encrypts the port-forward.
 """
 
 import asyncio
@@ -23,8 +23,12 @@ from scheduler.common.http import listeners
 from scheduler.core.model import plugin_resources
 from scheduler.inputs.cluster import fleet
 from scheduler.programs.installation import observer_findings
-from scheduler.programs.observer import permissions, record_folder, recorder, records
+from scheduler.programs.observer import decision_routes, permissions, record_folder, recorder, records
 from scheduler.programs.observer.observer_config import Config
+from scheduler.record import copies
+
+DECISIONS = "decisions"
+"""The folder, inside the record's, for the decision logs that the scheduler sends."""
 
 UPDATE_S = 1.0
 UPDATES_PER_COMMIT = 10
@@ -48,7 +52,10 @@ class Observer:
     async def run(self) -> None:
         """Record and serve until cancelled."""
         probes = [Route("/healthz", lambda _: PlainTextResponse("ok")), Route("/readyz", self._ready)]
-        record = [Route(observer_findings.RECORD_PATH, self._record)]
+        # The record needs room for itself, and for the copy that replaces it.
+        limits = self._config.decisions_mib << 20, 2 * self._config.record_mib << 20
+        decisions = copies.Collection(Path(self._config.folder, DECISIONS), *limits)
+        record = [Route(observer_findings.RECORD_PATH, self._record), *decision_routes.of(decisions)]
         servers = [
             listeners.new(Starlette(routes=probes), self._config.host, self._config.health_port),
             listeners.new(Starlette(routes=record), "127.0.0.1", self._config.record_port),

@@ -38,6 +38,7 @@ from scheduler.programs.service.replica import (
     defects,
     elections,
     extender_answers,
+    log_senders,
     memory_uses,
     servers,
     terms,
@@ -255,12 +256,18 @@ async def main(config: Config) -> None:
     path = Path(config.kubeconfig) if config.kubeconfig else None
     connect = functools.partial(client.Client.connect, path)
     async with await connect() as api, certificates.supplied(config, api) as supplied:
-        running = asyncio.create_task(Scheduler(supplied, api, identity, connect=connect).run(), name="scheduler")
-        loop = asyncio.get_running_loop()
-        for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, running.cancel)
-        log.info("starting", identity=identity, server=api.server, pid=os.getpid())
-        releasing = asyncio.create_task(heap.release_regularly(), name="heap")
-        with contextlib.suppress(asyncio.CancelledError):
-            await running
-        releasing.cancel()
+        scheduler = Scheduler(supplied, api, identity, connect=connect)
+        async with contextlib.AsyncExitStack() as stack:
+            if config.audit_folder and config.audit_to_observer:
+                # It ends last: the Lease is released and the log is closed before the replica waits for the observer.
+                observer, folder = log_senders.Observer(api, config.namespace), Path(config.audit_folder)
+                await stack.enter_async_context(log_senders.sending(observer, folder, scheduler.meters.work.unlogged))
+            running = asyncio.create_task(scheduler.run(), name="scheduler")
+            loop = asyncio.get_running_loop()
+            for number in (signal.SIGTERM, signal.SIGINT):
+                loop.add_signal_handler(number, running.cancel)
+            log.info("starting", identity=identity, server=api.server, pid=os.getpid())
+            releasing = asyncio.create_task(heap.release_regularly(), name="heap")
+            with contextlib.suppress(asyncio.CancelledError):
+                await running
+            releasing.cancel()

@@ -313,6 +313,13 @@ class Config(pydantic.BaseModel):
     audit_mib: Annotated[int, pydantic.Field(ge=16, le=1 << 30)] = pydantic.Field(
         4096, description="Maximum total size of the decision logs in MiB. The oldest logs are deleted first."
     )
+    audit_to_observer: bool = pydantic.Field(
+        False,
+        description=(
+            "Also send the decision log to the observer in --namespace, which keeps it on its volume. This needs the "
+            "RBAC permissions get and create on pods/portforward there."
+        ),
+    )
     otlp_endpoint: str = pydantic.Field(
         "",
         description=(

@@ -8,6 +8,7 @@ import yaml
 from scheduler.inputs.cluster import fleet
 from scheduler.programs.installation import observer_findings
 from scheduler.programs.observer import observer_config, record_folder, recorder
+from scheduler.programs.service.replica import log_senders
 from tests.testbed import build
 from tools import manifests
 
@@ -92,11 +93,34 @@ def test_the_pod_has_the_program_s_settings_and_preempts_nothing(everything):
         (None, "muster-record", True),  # `--reuse-values` of a release from before the mode
     ],
 )
-def test_the_volume(record, claim, made):
-    rendered = objects(record=record)
+@pytest.mark.parametrize("mode", ["observe", "schedule"])
+def test_the_volume(record, claim, made, mode):
+    rendered = objects(record=record, mode=mode)
     [volume] = rendered["Deployment", NAME]["spec"]["template"]["spec"]["volumes"]
     assert volume.get("persistentVolumeClaim", {}).get("claimName") == claim
     assert (("PersistentVolumeClaim", "muster-record") in rendered) == made
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(
+    ("values", "sends", "own_claim"),
+    [
+        ({}, True, None),
+        ({"record": {"enabled": False}}, False, None),
+        ({"scheduler": {"decisions": {"storageClass": "nfs"}}}, False, "muster-decisions"),
+        ({"scheduler": {"decisions": {"existingClaim": "mine"}}}, False, "mine"),
+    ],
+)
+def test_a_scheduler_without_a_volume_of_its_own_sends_its_decisions_to_the_observer(values, sends, own_claim):
+    rendered = objects(mode="schedule", **values)
+    pod = rendered["Deployment", "muster-scheduler"]["spec"]["template"]["spec"]
+    claims = [each["persistentVolumeClaim"]["claimName"] for each in pod["volumes"] if "persistentVolumeClaim" in each]
+    assert claims == ([own_claim] if own_claim else [])
+    assert ("--audit-to-observer" in pod["containers"][0]["args"]) == sends
+    assert (("Role", "muster-scheduler-decisions") in rendered) == sends
+    if sends:
+        assert pod["terminationGracePeriodSeconds"] >= log_senders.LAST_WAIT_S + 30
+        assert ("PersistentVolumeClaim", "muster-record") in rendered
 
 
 def test_a_gateway_is_not_removed_in_silence():

@@ -2,19 +2,25 @@
 {{- define "muster.recordClaim" -}}
 {{- $record := .Values.record | default dict -}}
 {{- $choice := hasKey $record "persistent" | ternary $record.persistent "auto" -}}
-{{- /*
-`helm template` looks nothing up, nor does Argo CD, which runs that. They get a claim in observe mode only: one that finds
-no volume would hold up the installation of the scheduler.
-*/ -}}
-{{- $possible := or $record.storageClass (and (include "muster.observes" .) (not (lookup "v1" "Namespace" "" "default"))) -}}
+{{- /* `helm template` looks nothing up, nor does Argo CD, which runs that. They assume a default storage class. */ -}}
+{{- $possible := or $record.storageClass (not (lookup "v1" "Namespace" "" "default")) -}}
 {{- if and (not $possible) (eq (toString $choice) "auto") -}}
 {{- $possible = lookup "v1" "PersistentVolumeClaim" .Release.Namespace "muster-record" -}}
 {{- range (lookup "storage.k8s.io/v1" "StorageClass" "" "").items -}}
-{{- if eq (dig "metadata" "annotations" "storageclass.kubernetes.io/is-default-class" "" .) "true" }}{{ $possible = true }}{{ end -}}
+{{- $annotations := dig "metadata" "annotations" dict . -}}
+{{- range $prefix := list "storageclass" "storageclass.beta" -}}
+{{- if eq (get $annotations (print $prefix ".kubernetes.io/is-default-class")) "true" }}{{ $possible = true }}{{ end -}}
+{{- end -}}
 {{- end -}}
 {{- end -}}
 {{- if $record.existingClaim }}{{ $record.existingClaim }}
 {{- else if include "muster.chosen" (list $choice $possible) }}muster-record{{ end -}}
+{{- end }}
+
+{{/* Whether the scheduler sends its decision log to the observer, because it has no persistent volume of its own. */}}
+{{- define "muster.sendsDecisions" -}}
+{{- $own := or .Values.scheduler.decisions.existingClaim .Values.scheduler.decisions.storageClass -}}
+{{- if and (include "muster.schedules" .) (include "muster.hasObserver" .) (not $own) }}yes{{ end }}
 {{- end }}
 
 {{- define "muster.recordSize" -}}

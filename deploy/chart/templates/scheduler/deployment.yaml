@@ -31,7 +31,12 @@ spec:
       {{- with .Values.scheduler.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
+      {{- if include "muster.sendsDecisions" . }}
+      # A pod gives up its Lease at once. It may then wait 150 s for an observer that restarts too, to send its last decisions.
+      terminationGracePeriodSeconds: 180
+      {{- else }}
       terminationGracePeriodSeconds: 30
+      {{- end }}
       {{- if .Values.scheduler.hostNetwork }}
       {{- if eq (int $port) 10250 }}
       {{- fail "port 10250 of a node is the kubelet's: with scheduler.hostNetwork set scheduler.webhookPort, e.g. to 8443" }}
@@ -88,10 +93,13 @@ spec:
             # Who asks the extender shows a certificate of the same authority.
             - --client-ca=/etc/muster/tls/ca.crt
             {{- end }}
-            # Every decision, to be decided again by `muster-sim replay --audit`. Mount a claim there to keep it longer than the pod.
+            # Every decision, to be decided again by `muster-sim replay --audit`.
             - --audit-folder=/var/lib/muster/decisions
             # Three quarters of the volume: what exceeds its limit is evicted with the pod.
             - --audit-mib={{ .Values.scheduler.decisions.size | trimSuffix "Gi" | int | mul 768 }}
+            {{- if include "muster.sendsDecisions" . }}
+            - --audit-to-observer
+            {{- end }}
             # The weight in kube-scheduler.yaml.
             - --extender-weight=13
             {{- if .Values.scheduler.prometheusSecret }}

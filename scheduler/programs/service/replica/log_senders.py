@@ -1,0 +1,141 @@
+"""Sends a replica's decision logs to the observer, whose volume outlives the replica's pod.
+
+The logs travel through the API server's port-forward, which authorises and encrypts them. Scheduling never waits for
+this: the sender only reads the files that the journal has written.
+"""
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from pathlib import Path
+
+import msgspec
+import structlog
+
+from scheduler.common.apiserver import client, errors, port_forwards
+from scheduler.programs.installation import observer_findings
+from scheduler.record import copies, journals
+
+INTERVAL_S = 5.0
+"""The time between two sends. The loss of the leader's node loses the decisions of about this long."""
+
+LAST_WAIT_S = 150.0
+"""How long a terminating replica waits for an observer that restarts too. The pod's grace period must be longer."""
+
+log = structlog.get_logger()
+
+
+@dataclass(slots=True, eq=False)
+class Observer:
+    """The way to the observer's pod. `has_run` says whether this replica has ever seen one running."""
+
+    api: client.Client
+    namespace: str
+    has_run: bool = False
+    _pod: str = ""
+
+    async def find(self) -> None:
+        """Look for the running pod, unless it is known. Raise `Broken` if there is none."""
+        if not self._pod:
+            pods = await observer_findings.pods(self.api, self.namespace)
+            if not pods or observer_findings.phase(pods[0]) != "Running":
+                raise port_forwards.Broken(f"no observer is running in namespace {self.namespace}")
+            self._pod, self.has_run = pods[0]["metadata"]["name"], True
+
+    async def post(self, body: bytes) -> bytes:
+        """Send an encoded batch, and return the response."""
+        await self.find()
+        port, path = observer_findings.RECORD_PORT, observer_findings.DECISIONS_PATH
+        try:
+            return await port_forwards.request(self.api, self.namespace, self._pod, port, path, body)
+        except errors.FAILED:
+            self._pod = ""
+            raise
+
+
+@dataclass(slots=True, eq=False)
+class Sender:
+    """Sends what the logs in `folder` have gained. `refused` is called for each log that the observer has no room for."""
+
+    folder: Path
+    post: Callable[[bytes], Awaitable[bytes]]
+    refused: Callable[[], None]
+    _sent: dict[str, copies.Position | None] = field(default_factory=dict)  # None once a log is refused
+    _finished: set[str] = field(default_factory=set)
+
+    async def send(self) -> None:
+        """Send until the observer has everything, the oldest log first."""
+        terms = await asyncio.to_thread(lambda: journals.terms(self.folder) if self.folder.is_dir() else [])
+        for term in terms:
+            if term not in self._finished:
+                await self._send_term(term)
+        self._finished = set(terms[:-2])  # The thread of the log before the newest may still be writing.
+
+    async def _send_term(self, term: str) -> None:
+        while (start := self._sent.get(term, copies.Position())) is not None:
+            try:
+                batch = await asyncio.to_thread(copies.read, self.folder, term, start)
+            except FileNotFoundError:  # A log that was deleted in part must not hold up the later ones.
+                return
+            if batch.end == start:
+                return
+            try:
+                answer = await self.post(await asyncio.to_thread(copies.encode, batch))
+                self._sent[term] = msgspec.json.decode(answer, type=copies.Position)
+            except errors.ApiError as error:
+                if error.status != HTTPStatus.INSUFFICIENT_STORAGE:
+                    raise
+                log.error("the observer has no room for a decision log", term=term, remedy="raise record.size")
+                self._sent[term] = None
+                self.refused()
+
+
+FAILED = (*errors.FAILED, msgspec.MsgspecError)
+
+
+@contextlib.asynccontextmanager
+async def sending(observer: Observer, folder: Path, refused: Callable[[], None]) -> AsyncIterator[None]:
+    """Send the logs regularly while the context is open, and the rest of them when it closes."""
+    sender = Sender(folder, observer.post, refused)
+    regular = asyncio.create_task(_send_regularly(observer, sender), name="decision log sender")
+    try:
+        yield
+    finally:
+        regular.cancel()
+        await asyncio.wait([regular])
+    await _send_rest(observer, sender)
+
+
+async def _send_regularly(observer: Observer, sender: Sender) -> None:
+    failing = False
+    while True:
+        try:
+            await observer.find()  # Also as a standby, which may come to lead while an upgrade restarts the observer.
+            await sender.send()
+            failing = False
+        except FAILED as error:
+            if not failing:
+                log.warning("the decision log is not reaching the observer; retrying", problem=_words(error))
+            failing = True
+        await asyncio.sleep(INTERVAL_S)
+
+
+async def _send_rest(observer: Observer, sender: Sender) -> None:
+    """Send the last decisions. Do not wait for an observer that never ran, or once Muster has been uninstalled."""
+    deadline = time.monotonic() + LAST_WAIT_S
+    while True:
+        try:
+            return await asyncio.wait_for(sender.send(), deadline - time.monotonic())
+        except FAILED as error:
+            is_removed = isinstance(error, errors.ApiError) and error.status in (401, 403)
+            if is_removed or not observer.has_run or time.monotonic() >= deadline:
+                log.error("the last decisions have not reached the observer", problem=_words(error))
+                return None
+        await asyncio.sleep(INTERVAL_S / 5)
+
+
+def _words(error: Exception) -> str:
+    return str(error) or type(error).__name__

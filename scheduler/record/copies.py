@@ -1,0 +1,210 @@
+"""Copies a growing decision log from one folder to another, in batches that may be repeated or lost.
+
+The copy of a log is always a beginning of the original that replays: it has whole lines, and every topology that they
+name. It may be divided into other files than the original.
+"""
+
+import errno
+import gzip
+import os
+import shutil
+import threading
+import zlib
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+
+from scheduler.common import files
+from scheduler.record import journals
+
+BATCH_BYTES = 4 << 20
+"""A batch ends with the line or topology that exceeds this size."""
+
+MOST_BYTES = 128 << 20
+"""The size above which `decode` refuses a batch."""
+
+Term = Annotated[str, msgspec.Meta(pattern=r"^[0-9A-Za-z][-._0-9A-Za-z]*\Z")]
+Digest = Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{32}\Z")]
+Count = Annotated[int, msgspec.Meta(ge=0)]
+
+
+class Position(msgspec.Struct, frozen=True):
+    """A place in a log: after so many entries of its list of topologies, and so many bytes of its lines."""
+
+    fleets: Count = 0
+    offset: Count = 0
+
+
+class Batch(msgspec.Struct, frozen=True):
+    """What follows `start` in the log of a term: compressed topologies with their digests, and lines."""
+
+    term: Term
+    start: Position
+    fleets: tuple[tuple[Digest, bytes], ...] = ()
+    lines: bytes = b""
+
+    @property
+    def end(self) -> Position:
+        """The position after the batch."""
+        return Position(self.start.fleets + len(self.fleets), self.start.offset + len(self.lines))
+
+
+def encode(batch: Batch) -> bytes:
+    """Return a batch as compressed MessagePack."""
+    return zlib.compress(msgspec.msgpack.encode(batch), 1)
+
+
+def decode(data: bytes) -> Batch:
+    """Read what `encode` returned. Raise `ValueError` for anything else."""
+    try:
+        return msgspec.msgpack.decode(zlib.decompressobj().decompress(data, MOST_BYTES), type=Batch)
+    except (zlib.error, msgspec.MsgspecError) as error:
+        raise ValueError(f"not a part of a decision log: {error}") from error
+
+
+def read(folder: Path, term: str, start: Position) -> Batch:
+    """Return the next batch of a log, which is empty at its end. Raise `FileNotFoundError` if the log is being deleted."""
+    # The lines come first, because the log lists each topology before it writes a line that names it.
+    lines = _lines(folder, term, start.offset)
+    fleets: list[tuple[str, bytes]] = []
+    size = 0
+    for name in _fleet_names(folder, term)[start.fleets :]:
+        if size > BATCH_BYTES:
+            return Batch(term, start, tuple(fleets))
+        fleets.append((name, journals.packed_path(folder, name).read_bytes()))
+        size += len(fleets[-1][1])
+    return Batch(term, start, tuple(fleets), lines)
+
+
+def _lines(folder: Path, term: str, offset: int) -> bytes:
+    for path in journals.parts(folder, term):
+        if offset < (size := _size(path)):
+            with journals.open_part(path) as file:
+                file.seek(offset)
+                return b"".join(line for line in file.readlines(BATCH_BYTES) if line.endswith(b"\n"))
+        offset -= size
+    return b""
+
+
+def _size(part: Path) -> int:
+    """Return the uncompressed size of a part of a log. A gzip file ends with that number."""
+    if part.suffix != journals.COMPRESSED:
+        return part.stat().st_size
+    with part.open("rb") as file:
+        file.seek(-4, os.SEEK_END)
+        return int.from_bytes(file.read(), "little")
+
+
+def _fleet_names(folder: Path, term: str) -> list[str]:
+    path = journals.names_path(folder, term)
+    return path.read_text().split("\n")[:-1] if path.exists() else []
+
+
+class NoRoom(OSError):
+    """A log can't grow, although all older logs have been deleted."""
+
+
+@dataclass(slots=True, eq=False)
+class Collection:
+    """A folder of copied logs. Its methods may be called from several threads, and raise `OSError`.
+
+    Parameters
+    ----------
+    most_bytes : int or None
+        The size limit. To stay below it, logs are first compressed, and then the oldest are deleted.
+    spare_bytes : int
+        How much of the volume a collection with a limit leaves free.
+    """
+
+    folder: Path
+    most_bytes: int | None = None
+    spare_bytes: int = 0
+    _room: int = field(default=0, init=False)  # How much may be added before the folder is measured again.
+    _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
+
+    def terms(self) -> list[str]:
+        """Return the terms that have a log, oldest first."""
+        return journals.terms(self.folder) if self.folder.is_dir() else []
+
+    def read(self, term: str, start: Position) -> Batch:
+        """Return the next batch of a log."""
+        with self._lock:
+            return read(self.folder, term, start)
+
+    def add(self, batch: Batch) -> Position:
+        """Durably append a batch if it starts where the copy of its log ends, and return where the copy then ends."""
+        with self._lock:
+            files.make_folder(self.folder)
+            end = self._end(batch.term)
+            if batch.start != end or batch.end == end:
+                return end
+            names = "".join(f"{name}\n" for name, _ in batch.fleets).encode()
+            self._make_room(batch, len(names) + sum(len(packed) for _, packed in batch.fleets) + len(batch.lines))
+            fleets = {journals.packed_path(self.folder, name): packed for name, packed in batch.fleets}
+            files.replace_all({path: packed for path, packed in fleets.items() if not path.exists()})
+            _append(journals.names_path(self.folder, batch.term), names)
+            _append(self._open_part(batch.term), batch.lines)
+            return batch.end
+
+    def _end(self, term: str) -> Position:
+        """Remove the half line that a crash or a full volume has left, and return the end of a log."""
+        parts = journals.parts(self.folder, term)
+        for path in (journals.names_path(self.folder, term), *parts[-1:]):
+            if path.exists() and path.suffix != journals.COMPRESSED:
+                _remove_half_line(path)
+        return Position(len(_fleet_names(self.folder, term)), sum(map(_size, parts)))
+
+    def _open_part(self, term: str) -> Path:
+        parts = journals.parts(self.folder, term)
+        if parts and parts[-1].suffix != journals.COMPRESSED and _size(parts[-1]) <= journals.PART_BYTES:
+            return parts[-1]
+        return journals.part_path(self.folder, term, len(parts) + 1)
+
+    def _make_room(self, batch: Batch, size: int) -> None:
+        if self.most_bytes is None:
+            return
+        if size > self._room or batch.start == Position():
+            for pattern in ("decisions-*", "fleet-*"):
+                files.remove_temporaries(self.folder, pattern)
+            used = journals.size(self.folder, self.terms())
+            limit = wanted = min(self.most_bytes, used + shutil.disk_usage(self.folder).free - self.spare_bytes)
+            if used + size > limit:
+                self._compress()
+                wanted = limit * 3 // 4  # Otherwise ever smaller parts would be compressed.
+            kept = journals.clean(self.folder, journals.KEEP_TERMS, wanted - size, batch.term, keeps_newer=True)
+            self._room = min(limit - kept, size + journals.PART_BYTES)
+        if size > self._room:
+            raise NoRoom(errno.ENOSPC, f"the log {batch.term} does not fit on the volume")
+        self._room -= size
+
+    def _compress(self) -> None:
+        for path in sorted(self.folder.glob("decisions-*.jsonl")):
+            _remove_half_line(path)
+            with (
+                files.replacing(path.with_name(path.name + journals.COMPRESSED)) as fresh,
+                path.open("rb") as plain,
+                gzip.open(fresh, "wb", compresslevel=4) as packed,
+            ):
+                shutil.copyfileobj(plain, packed)
+            path.unlink()
+
+
+def _remove_half_line(path: Path) -> None:
+    with path.open("rb+") as file:
+        file.seek(max(0, path.stat().st_size - 1))
+        if file.read() not in (b"", b"\n"):
+            file.seek(0)
+            file.truncate(sum(len(line) for line in file if line.endswith(b"\n")))
+
+
+def _append(path: Path, data: bytes) -> None:
+    if data:
+        is_new = not path.exists()
+        with path.open("ab") as file:
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
+        if is_new:
+            files.sync_folder(path.parent)
