@@ -98,7 +98,7 @@ def of_pod(pod: JsonObject) -> findings.Finding:
     if (conditions.get("Ready") or {}).get("status") == "True":
         return findings.Finding("observer", "ok", f"{name} is recording")
     if (scheduled := conditions.get("PodScheduled") or {}).get("status") == "False":
-        remedy = "see record.storageClass, scheduler.nodeSelector and scheduler.tolerations in the chart's values"
+        remedy = "see the chart values record.storageClass, record.persistent, scheduler.nodeSelector and scheduler.tolerations"
         return findings.Finding("observer", "fail", f"{name} is not scheduled: {scheduled.get('message', '')}", remedy)
     logs = f"kubectl -n {pod['metadata']['namespace']} logs {name}"
     for container in status.get("containerStatuses") or ():
