@@ -15,7 +15,11 @@ async def admitted_steps(home: live.Cluster, name: str) -> list[str]:
     created = []
     for update in (await fake_kueue.state(home, name, "Ready"))["podSetUpdates"]:
         pod = live.pod(f"{name}-{update['name']}-0")
-        pod["metadata"] |= {"labels": update["labels"], "annotations": update["annotations"], "ownerReferences": [owner]}
+        pod["metadata"] |= {
+            "labels": update["labels"],
+            "annotations": update["annotations"],
+            "ownerReferences": [owner],
+        }
         await home.create(pod)
         created.append(pod["metadata"]["name"])
     return created

@@ -38,7 +38,9 @@ def test_a_job_from_before_the_label_costs_no_other_job_its_gpus_and_is_named():
         tenant(site, "default", nominal=16, borrowingLimit=0)
         proper = await site.train("a", 2, 8, ignores_disruptions=True)
         await site.cluster.home.stop()
+        site.managed = False
         over = await site.train("over", 20, 8, ignores_disruptions=True)
+        site.managed = True
         await site.label_again()
         await site.cluster.home.start(preempt="execute")
         assert len(over.running()) == 14

@@ -53,7 +53,7 @@ class Site:
         return self.services[service.name]
 
     def add_job(self, workload: cases.Workload) -> job_controllers.Submission:
-        self.jobs.append(job_controllers.Submission(self.cluster, workload, bool(self.gates())))
+        self.jobs.append(job_controllers.Submission(self.cluster, workload, self.managed))
         return self.jobs[-1]
 
     async def serve(self, name: str, replicas: int, gpus: int = 1, **more: Any) -> service_controllers.Controller:

@@ -17,7 +17,9 @@ async def outage(teams):
     """No pod gets the gate meanwhile, as on Kubernetes 1.34."""
     await teams.cluster.home.stop()
     await teams.site.wait(2)
+    teams.site.managed = False
     yield
+    teams.site.managed = True
     await teams.cluster.home.start(**teams.cluster.settings)
     for job in (job for each in teams.site.jobs for job in each.jobs):
         job.gated = True
@@ -160,7 +162,7 @@ def test_pods_from_before_the_label_count_and_stay():
             spaces.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: None}}})
             await teams.task("first", "a")
             await teams.task("second", "a")
-            await teams.site.manage()
+            await teams.cluster.home.manage()
             await teams.site.wait(2)
             await teams.task("third", "a")
         await teams.job("owner", "b", 2)
