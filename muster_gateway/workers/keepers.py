@@ -37,7 +37,6 @@ from muster_gateway.workers import (
 )
 from muster_gateway.workers.spans import startup
 from scheduler.common.apiserver import client
-from scheduler.common.http import listeners
 
 FILE_S = 0.5
 
@@ -99,11 +98,11 @@ class Keeper:
         audit_logs.watch_disk(self.registry, self.audit.folder)
         self.registry.register(trust_sources.FAILING)
         operations.ready_gauge(self.registry).set_function(lambda: self.supervisor.is_ready)
-        app = operations.app(self.supervisor, self.registry)
-        web = listeners.new(app, self.config.host, self.config.operations_port)
+        webs = operations.servers(self.config, self.api, self.supervisor, self.registry)
         try:
             async with asyncio.TaskGroup() as group:
-                group.create_task(web.serve())
+                for web in webs:
+                    group.create_task(web.serve())
                 group.create_task(self.audit.run(self.api))
                 rejected = policy_files.rejected_gauge(self.registry)
                 group.create_task(policy_files.follow(Path(self.config.policy), self._take_policy, rejected.set))
@@ -119,8 +118,9 @@ class Keeper:
                 group.create_task(self.accounts.run(self.run_folder, lambda: self._present().document.spec, workers))
                 group.create_task(certificates.publish_ca(self.config, self.api))
         finally:
-            for server in getattr(web, "servers", ()):  # its task was cancelled before it could close them
-                server.close()
+            for web in webs:
+                for server in getattr(web, "servers", ()):  # its task was cancelled before it could close them
+                    server.close()
             if self._trust is not None:
                 self._trust.cancel()
             self.audit.close()

@@ -6,7 +6,6 @@ import asyncio
 import base64
 import contextlib
 import datetime
-import os
 import re
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -15,6 +14,7 @@ from typing import Any
 
 import structlog
 
+from scheduler.common import files
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.certificates import authorities
 
@@ -173,13 +173,8 @@ class SecretCertificates:
         """
         for name in FILES:
             path, text = self.folder / name, _decoded(data, name)
-            if path.exists() and path.read_bytes() == text:
-                continue
-            fresh = self.folder / f".{name}"
-            fresh.unlink(missing_ok=True)
-            with os.fdopen(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
-                file.write(text)
-            fresh.replace(path)
+            if not path.exists() or path.read_bytes() != text:
+                files.replace(path, text, durable=False)
 
     async def _entrust(self, authority: str) -> None:
         """Set `caBundle` to `authority` in each of the webhook configurations that exists."""
