@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from scheduler.core.model import other_owners
 from scheduler.core.model.resource_slices import nvidia_reader
@@ -167,8 +167,12 @@ class Ownership:
 
     @property
     def message(self) -> str:
-        """Causes and remedies, for Events and errors."""
-        return f"Muster's driver stands by: {self.reason}. For Muster to serve the node, {self.remedy}"
+        """Causes and remedies, for Events and errors. Any team may read those, so users' pods are only counted."""
+        causes = (
+            replace(each, names=(f"{len(each.names)} in all",)) if each.kind is Kind.PODS else each
+            for each in self.causes
+        )
+        return f"Muster's driver stands by: {'; '.join(map(str, causes))}. For Muster to serve the node, {self.remedy}"
 
 
 UNOBSERVED = Ownership((Cause(Kind.UNKNOWN, names=("the API server has not answered",)),))

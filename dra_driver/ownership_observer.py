@@ -110,7 +110,7 @@ class _View:
             yield f"node {self._node_name} is not known to the API server; is --node-name what the kubelet calls it?"
         for pod in self._pods.items.values():
             if any((pod.uid, name) not in self._drivers for name in pod.claims):
-                yield f"the claims of pod {pod.pod.name} are not read"
+                yield f"the claims of the pod with the UID {pod.uid} are not read"
 
 
 async def observe(api: client.Client, node_name: str, driver: str = claims.DRIVER) -> ownership.Ownership:

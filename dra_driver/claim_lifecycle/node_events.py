@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable
 from typing import Any
 
@@ -13,6 +14,12 @@ from dra_driver.claims import allocated_claims
 from scheduler.common.apiserver import backoffs, client, errors, timestamps
 
 UNAUTHORIZED = 401  # passes with the next token
+
+NAMES = re.compile(r'\b(claim|pod) [a-z0-9-]+/[a-z0-9.-]+(?= \()|\b(resourceclaims|pods|namespace) "[^"]*"')
+"""Matches the name of a claim before its UID, and names that the API server quotes.
+
+A node's Events are in the namespace ``default``, where a team may work. The driver's log has the names.
+"""
 
 log = structlog.get_logger()
 
@@ -79,7 +86,7 @@ class NodeEvents:
             "metadata": {"generateName": f"{self._node_name}.", "namespace": "default"},
             "involvedObject": {"kind": "Node", "name": self._node_name, "uid": self._node_uid() or self._node_name},
             "reason": reason,
-            "message": message[:1024],
+            "message": NAMES.sub(r"\1\2", message)[:1024],
             "type": kind,
             "firstTimestamp": now,
             "lastTimestamp": now,

@@ -38,6 +38,10 @@ class Reference:
     def __str__(self) -> str:
         return f"claim {self.namespace}/{self.name} ({self.uid})"
 
+    def shown_to(self, namespace: str) -> str:
+        """Return the claim's name for an error that the kubelet records on a pod in `namespace`."""
+        return str(self) if namespace == self.namespace else f"a claim of another namespace ({self.uid})"
+
 
 def reference(namespace: str, name: str, uid: str) -> Reference:
     """Check what the kubelet says: the parts become names of files and paths of requests."""

@@ -322,8 +322,8 @@ def _refuse_held(entry: prepared_claims.Claim, checkpoint: prepared_claims.Check
     """Two claims can hold one device only if both have a share of it."""
     for mine, other, theirs in checkpoint.conflicts(entry):
         raise DeviceError(
-            f"device {mine.pool}/{mine.name} is held by {other.reference} as {theirs.name}; it is free once that"
-            " claim's pods have ended"
+            f"device {mine.pool}/{mine.name} is held by {other.reference.shown_to(entry.namespace)} as {theirs.name};"
+            " it is free once that claim's pods have ended"
         )
 
 
@@ -351,6 +351,6 @@ def _refuse_other_sharing(entry: prepared_claims.Claim, other: prepared_claims.C
             continue
         if mine.sharing_mode != held.sharing_mode:
             raise DeviceError(
-                f"device {mine.pool}/{mine.name} is shared with {other.reference}, whose sharing configuration differs;"
-                " all claims on one GPU need the same strategy and interval"
+                f"device {mine.pool}/{mine.name} is shared with {other.reference.shown_to(entry.namespace)}, whose"
+                " sharing configuration differs; all claims on one GPU need the same strategy and interval"
             )

@@ -17,6 +17,9 @@ LABEL = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
 KIND = re.compile(r"\b(?:[A-Z]\w+|gang|pod|claim) $")
 """Matches a text that ends with the kind of an object, which its name would follow."""
 
+NAMES = re.compile(r"\b(tenant|Reservation)s? ([\w.-]*\w(?:, [\w.-]*\w)*)")
+"""Matches tenants or Reservations as messages list them. They have no namespace that would say who may see them."""
+
 WORDS = re.compile(r"[a-z0-9-]+")
 
 Ask = Callable[[Iterable[str]], Awaitable[frozenset[str]]]
@@ -30,9 +33,12 @@ class ReadableNamespaces:
     ----------
     ask : callable or None
         Filters namespaces down to the readable ones. None means that the caller may read all.
+    hidden : collection of (str, str)
+        The tenants and Reservations of other teams, each as "tenant" or "Reservation" with its name.
     """
 
     ask: Ask | None = None
+    hidden: Collection[tuple[str, str]] = ()
     _allowed: set[str] = field(default_factory=set)
 
     def __contains__(self, namespace: str) -> bool:
@@ -65,7 +71,8 @@ class ReadableNamespaces:
         if self.ask is None:
             return value
         if isinstance(value, str):
-            return self._text(value, places) if "/" in value else value
+            text = NAMES.sub(self._names, value) if " " in value else value
+            return self._text(text, places) if "/" in text else text
         if isinstance(value, list):
             if value and isinstance(value[0], int):
                 return value
@@ -77,6 +84,15 @@ class ReadableNamespaces:
 
     def _is_open(self, item: Any) -> bool:
         return not isinstance(item, dict) or "namespace" not in item or item["namespace"] in self
+
+    def _names(self, match: re.Match[str]) -> str:
+        kind, listed = match[1], match[2].split(", ")
+        if not match[0].startswith(f"{kind}s") and kind == "tenant":  # After one tenant, a comma ends the clause.
+            return match[0].replace(f"tenant {listed[0]}", ANOTHER, 1) if (kind, listed[0]) in self.hidden else match[0]
+        rest = [word for word in listed if (kind, word) not in self.hidden]
+        if len(rest) == len(listed):
+            return match[0]
+        return ", ".join([f"other {kind}s" if kind == "tenant" else f"another {kind}", *rest])
 
     def _text(self, text: str, places: Collection[str]) -> str:
         def named(match: re.Match[str]) -> str:

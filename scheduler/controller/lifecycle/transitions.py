@@ -21,7 +21,7 @@ from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views.planning import plan_builder, write_checks
 from scheduler.core.gang import events
-from scheduler.core.gang.queries import node_pools, unplanned_victims
+from scheduler.core.gang.queries import node_pools, resumable_gangs, unplanned_victims
 from scheduler.core.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import plans
@@ -118,7 +118,8 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         return
     plan = ctx.pins.loosened(plan, gang.workload, ctx.machine.foreign.short)
     if (holding := ctx.holding(gang)) is not None:
-        hosts = " ".join(ctx.machine.records.of(gang.key).hosts)
+        own, keys = f"{plan.identity.namespace}/", ctx.machine.records.of(gang.key).hosts
+        hosts = " ".join(key if key.startswith(own) else resumable_gangs.alias(key) for key in keys)
         start, first = (
             timestamps.micro_timestamp(ctx.epoch_s + at) for at in (holding.started_at, holding.covered_from)
         )

@@ -27,9 +27,8 @@ def moment(at_s: float) -> str:
 
 def excluding(name: str, nodes: int, tenant: str, start: float | None, end: float) -> str:
     """Format the message that a Reservation excludes a gang from its nodes. `start` is None once it is active."""
-    held = (
-        f"Reservation {name} holds {reasons.counted(nodes, 'node')} for {'another tenant' if tenant else 'maintenance'}"
-    )
+    purpose = "another tenant" if tenant else "maintenance"
+    held = f"{wording.called('Reservation', name)} holds {reasons.counted(nodes, 'node')} for {purpose}"
     if start is None:
         return f"{held} until {moment(end)}: wait until then"
     remedy = f"set {names.EXPECTED_S} or {names.TIME_LIMIT} if it will end earlier"
@@ -38,9 +37,14 @@ def excluding(name: str, nodes: int, tenant: str, start: float | None, end: floa
     )
 
 
+def _reservations(reservations: Sequence[str]) -> str:
+    is_hidden = isinstance(reservations[0], wording.Hidden)
+    return reservations[0] if is_hidden else f"Reservation {reasons.some(reservations, NAMED)}"
+
+
 def _too_few(wanted: int, available: int, level: str, reservations: Sequence[str]) -> str:
     where = f"no {level} has more than" if level else "the cluster has only"
-    others = f" outside Reservation {reasons.some(reservations, NAMED)}" if reservations else ""
+    others = f" outside {_reservations(reservations)}" if reservations else ""
     lack = f"{where} {available} of the {wanted} GPUs on matching schedulable nodes{others}"
     return f"{lack}; request fewer GPUs{', or another time' if reservations else ''}"
 
@@ -53,8 +57,7 @@ wording.define(
     LevelNotFound=lambda level, levels: f"the cluster has no level {level}; write one of {', '.join(levels)}",
     NoMatchingNodes="no node with GPUs matches; check spec.nodeSelector, spec.domains and spec.gpuModel",
     Overlap=lambda reservations: (
-        f"Reservation {reasons.some(reservations, NAMED)} already holds some of the nodes at that time; choose "
-        "another time or other nodes"
+        f"{_reservations(reservations)} already holds some of the nodes at that time; choose another time or other nodes"
     ),
     BookingExceedsQuota="the quotas let the tenant use only {usable} of the {booked} GPUs that it has booked for "
     "that time, so the others would stay idle: raise its quota, or book fewer",

@@ -50,20 +50,26 @@ def _unused(claim: str, reserved: bool, deleting: bool) -> str:
         remedy = "delete the consumers in status.reservedFor" + (
             "" if deleting else ", and delete the claim if it stays allocated"
         )
-    return f"GPUs are allocated to ResourceClaim {claim}, which no pod uses: {remedy}"
+    return f"GPUs are allocated to {wording.called('ResourceClaim', claim)}, which no pod uses: {remedy}"
+
+
+def _shared(claim: str, pods: Sequence[str]) -> str:
+    """Format the message for a ResourceClaim of several gangs. The `pods` are in its namespace, and hidden with it."""
+    users = "several pods" if isinstance(claim, wording.Hidden) else f"pods {reasons.some(pods, FEW)}"
+    return (
+        f"GPUs are allocated to {wording.called('ResourceClaim', claim)}, which {users} share: some of them cannot be "
+        "preempted, so Muster preempts none"
+    )
 
 
 wording.define(
     FewSuitableGPUs=_few,
     UnusedClaim=_unused,
-    UnreleasedClaim=(
-        "GPUs are still allocated to ResourceClaim {claim}, whose pod has ended: kube-controller-manager has to "
-        "release it; check that it is running, and check the claim's finalizers"
+    UnreleasedClaim=lambda claim: (
+        f"GPUs are still allocated to {wording.called('ResourceClaim', claim)}, whose pod has ended: "
+        "kube-controller-manager has to release it; check that it is running, and check the claim's finalizers"
     ),
-    ClaimOfSeveralGangs=lambda claim, pods: (
-        f"GPUs are allocated to ResourceClaim {claim}, which pods {reasons.some(pods, FEW)} share: some of them "
-        "cannot be preempted, so Muster preempts none"
-    ),
+    ClaimOfSeveralGangs=_shared,
     ReservedGPUs=lambda count, gang, until: (
         f"{reasons.counted(count, 'GPU is', 'GPUs are')} reserved for {wording.gang(gang)}, which "
         + (

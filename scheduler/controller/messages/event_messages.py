@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from scheduler.controller.messages import audiences
 from scheduler.core.model import names, reasons
 from scheduler.inputs.cluster import double_allocation, ownership
 from scheduler.inputs.objects.pods import Pod
@@ -52,6 +53,7 @@ def unowned(own: Sequence[str]) -> str:
     )
 
 
-def given_twice(conflict: double_allocation.Conflict) -> str:
-    """Format the warning that a device is allocated to several claims."""
-    return f"device {conflict.device} is allocated twice, to {', '.join(conflict.claims)}: {conflict.why}; {CURE}"
+def given_twice(conflict: double_allocation.Conflict, namespace: str) -> str:
+    """Format the warning that a device is allocated to several claims, for the users of `namespace`."""
+    claims = ", ".join(audiences.Audience(namespace).objects("ResourceClaim", conflict.claims))
+    return f"device {conflict.device} is allocated twice, to {claims}: {conflict.why}; {CURE}"

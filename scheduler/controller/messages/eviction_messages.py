@@ -5,7 +5,14 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
-from scheduler.controller.messages import event_messages, gang_messages, report_messages, workload_names
+from scheduler.controller.messages import (
+    audiences,
+    event_messages,
+    gang_messages,
+    report_messages,
+    wording,
+    workload_names,
+)
 from scheduler.core.gang import effects
 from scheduler.core.model import divisions, names, reasons, time_limits
 from scheduler.inputs.objects.pods import Pod
@@ -40,6 +47,15 @@ class EvictionFacts:
     new_nodes: Collection[str] = ()
     lookup: workload_names.Lookup = lambda _: None
     may_fail: bool = False
+
+    @property
+    def audience(self) -> audiences.Audience:
+        """The users of the evicted gang. They know its tenant, and that of a claimant in their namespace."""
+        workload, by = self.gang.workload, self.by
+        namespace, tenants = workload.identity.namespace, [workload.gang.tenant] if workload.gang else []
+        if by and by.gang.startswith(f"{namespace}/"):
+            tenants.append(by.tenant)
+        return audiences.Audience(namespace, tenants, self.lookup)
 
 
 def of_gang(facts: EvictionFacts) -> str:
@@ -95,15 +111,20 @@ def _names(pods: Sequence[Pod]) -> str:
 
 
 def _for_whom(facts: EvictionFacts) -> str:
-    claimant = workload_names.of_claimant(facts.by, facts.lookup, facts.gang.workload)
-    return claimant and f" for {claimant}"
+    return f" for {facts.audience.claimant(facts.by)}" if facts.by else ""
+
+
+def _reservation(facts: EvictionFacts) -> str:
+    is_hidden = facts.by is not None and facts.audience.tenant(facts.by.tenant) is audiences.ANOTHER_TENANT
+    return "a Reservation" if is_hidden else f"Reservation {facts.detail}"
 
 
 def _why(facts: EvictionFacts) -> str:
     gang, by = facts.gang.workload.gang, facts.by
     is_exchanged = by and by.in_exchange and facts.reason is effects.Eviction.RECLAIMED
     because = gang_messages.EXCHANGED if is_exchanged else facts.reason.rule.because
-    tenant, other = f"tenant {gang.tenant}" if gang else "its tenant", f"tenant {by.tenant}" if by else "another tenant"
+    tenant = f"tenant {gang.tenant}" if gang else "its tenant"
+    other = wording.tenant(facts.audience.tenant(by.tenant) if by else audiences.ANOTHER_TENANT)
     return because.format(tenant=tenant, other=other) or facts.reason.rule.why
 
 
@@ -156,6 +177,7 @@ PLACEHOLDERS: dict[str, Callable[[EvictionFacts], str]] = {
     "why": _why,
     "pods": lambda facts: f"{reasons.counted(len(facts.pods), 'pod')} ({_names(facts.pods)})",
     "detail": lambda facts: facts.detail,
+    "reservation": _reservation,
     "names": lambda facts: _names(facts.pods),
     "nodes": lambda facts: ", ".join(sorted({pod.place or "a node that is gone" for pod in facts.pods})),
     "some_deleted": lambda facts: gang_messages.deleted(facts.gang, facts.pods),

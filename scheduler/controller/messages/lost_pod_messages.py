@@ -45,7 +45,7 @@ def outlook(ctx: Context, pod: pods.Pod) -> str:
 
 def stuck(ctx: Context, members: Sequence[pods.Pod]) -> str:
     """Return a message suffix about the pods of a gang that are stuck terminating or on an unready node, or ""."""
-    overdue = overdue_messages.text(ctx.overdue, members)
+    overdue = overdue_messages.text(ctx.overdue, members[0].namespace, members) if members else ""
     lost = next((pod for pod in members if is_stranded(ctx, pod)), None)
     if lost is None:
         return overdue

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from scheduler.controller.lifecycle.overdue_pods import OverduePods
-from scheduler.controller.messages import wording
+from scheduler.controller.messages import audiences, wording
 from scheduler.core.model import gangs, reasons
 from scheduler.core.model.causes import Cause
 from scheduler.core.snapshot import topologies
@@ -17,7 +17,7 @@ OUT_OF_SERVICE = "node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
 
 def _overdue(pod: str, ends: str, causes: Iterable[Cause], awaited_until: str) -> str:
     spares = f" (it was preempted, and no other pod will be preempted in its place before {awaited_until})"
-    keeps = f"pod {pod} should have terminated at {ends} and still holds its devices"
+    keeps = f"{wording.called('pod', pod)} should have terminated at {ends} and still holds its devices"
     return wording.describe(causes, keeps) + (awaited_until and spares)
 
 
@@ -43,19 +43,21 @@ wording.define(
 )
 
 
-def describe(overdue: OverduePods, members: Iterable[pods.Pod] | None = None) -> str:
-    """Describe the pods stuck terminating among `members` (None for all pods), with remedies, or return ""."""
+def describe(overdue: OverduePods, namespace: str, members: Iterable[pods.Pod] | None = None) -> str:
+    """Describe the pods stuck terminating among `members` (None for all pods), to the users of `namespace`, or return ""."""
     late = overdue.causes(members)
     others = reasons.counted(len(late) - NAMED, "more pod is", "more pods are")
-    return wording.describe(late[:NAMED]) + f"; {others} stuck terminating too" * (len(late) > NAMED)
+    return wording.describe(
+        map(audiences.Audience(namespace).cause, late[:NAMED])
+    ) + f"; {others} stuck terminating too" * (len(late) > NAMED)
 
 
-def text(overdue: OverduePods, members: Iterable[pods.Pod] | None = None) -> str:
+def text(overdue: OverduePods, namespace: str, members: Iterable[pods.Pod] | None = None) -> str:
     """Describe the pods stuck terminating among `members` as a message suffix that starts with "; ", or return ""."""
-    words = describe(overdue, members)
+    words = describe(overdue, namespace, members)
     return words and f"; {words}"
 
 
-def in_the_way(overdue: OverduePods, gang: gangs.Gang | None, fleet: topologies.Topology) -> str:
+def in_the_way(overdue: OverduePods, namespace: str, gang: gangs.Gang | None, fleet: topologies.Topology) -> str:
     """Return a message suffix about pods stuck terminating on nodes that `gang` may use, or on any node if it is None."""
-    return text(overdue, overdue.on_nodes_of(gang, fleet) if gang else None)
+    return text(overdue, namespace, overdue.on_nodes_of(gang, fleet) if gang else None)

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from scheduler.controller.lifecycle.views.planning import plugin_capacity
-from scheduler.controller.messages import deciding_causes, waits, wording
+from scheduler.controller.messages import audiences, deciding_causes, waits, wording
 from scheduler.core.gang.queries import competing_pods
 from scheduler.core.model import gangs, reasons
 from scheduler.core.model.causes import Cause
@@ -48,11 +48,11 @@ def bypassed(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         yield Cause.of("QueueBypassed", workloads=workloads)
 
 
-def taken(shortage: plugin_capacity.Shortage) -> str:
+def taken(shortage: plugin_capacity.Shortage, namespace: str) -> str:
     """Explain why a node lacks the device plugin resources that a gang needs: allocatable shrank, or other pods took them."""
     if not shortage.holders:
         return f"node {shortage.node} has less allocatable {shortage.resource} than was planned"
-    holders = reasons.first([pod.key for pod in shortage.holders], NAMED)
+    holders = reasons.first(audiences.Audience(namespace).objects("pod", [pod.key for pod in shortage.holders]), NAMED)
     return f"pods that Muster did not place took the {shortage.resource} of node {shortage.node} first ({holders})"
 
 
@@ -62,7 +62,7 @@ def outrun(cache: caches.ClusterCache, refused: Sequence[pods.Pod]) -> str:
     The text names a shortage of device plugin resources there, or else repeats kube-scheduler's message.
     """
     shortage = next(filter(None, (plugin_capacity.shortage_of(cache, pod) for pod in refused)), None)
-    why = taken(shortage) if shortage else refused[0].unbound
+    why = taken(shortage, refused[0].namespace) if shortage else refused[0].unbound
     return f"{why}, so {reasons.first([pod.name for pod in refused], NAMED)} can't be bound"
 
 

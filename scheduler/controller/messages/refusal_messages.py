@@ -292,7 +292,9 @@ wording.define(
     AssignedTooMany="{pods} pods are assigned to {domain}, which allows only {most}",
     # The queue and quotas.
     Behind=lambda gang: f"behind {wording.gang(gang)}",
-    BehindQuota=lambda gang, tenant: f"behind {wording.gang(gang)}, for which the quota of tenant {tenant} is reserved",
+    BehindQuota=lambda gang, tenant: (
+        f"behind {wording.gang(gang)}, for which the quota of {wording.tenant(tenant)} is reserved"
+    ),
     NodesReserved=lambda nodes: (
         f"nodes are reserved for it as they become free: {some(nodes, reserved_capacity.NAMED)}"
     ),

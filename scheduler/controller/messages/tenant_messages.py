@@ -23,7 +23,7 @@ def _gpus(model: str) -> str:
 
 
 def _who(tenant: str) -> str:
-    return "the group of the tenants in --quotas" if tenant == tenant_trees.FILE else f"tenant {tenant}"
+    return "the group of the tenants in --quotas" if tenant == tenant_trees.FILE else wording.tenant(tenant)
 
 
 def _borrows_first(rival: str) -> str:
@@ -32,7 +32,8 @@ def _borrows_first(rival: str) -> str:
 
 def _over_fair_share(tenant: str, rival: str, weight: float, rival_weight: float) -> str:
     weights = f", relative to their weights ({weight:g} and {rival_weight:g})" * (weight != rival_weight)
-    return f"{_borrows_first(rival)}, because {_who(tenant)} has recently borrowed more than {_who(rival)}{weights}"
+    again = "that tenant" if isinstance(rival, wording.Hidden) else _who(rival)
+    return f"{_borrows_first(rival)}, because {_who(tenant)} has recently borrowed more than {again}{weights}"
 
 
 WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the arguments of `wording.define`
@@ -50,7 +51,7 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
     ),
     OwnerWaits=lambda gang, tenant, nodes: (
         f"it has to borrow GPUs, but the idle GPUs of {counted(len(nodes), 'node')} are reserved for "
-        f"{wording.gang(gang)}, which is waiting within the quota of tenant {tenant}"
+        f"{wording.gang(gang)}, which is waiting within the quota of {wording.tenant(tenant)}"
     ),
     TenantHasChildren="tenant {tenant} is a parent tenant, and only its children can run workloads: choose a child "
     f"with the label {names.TENANT}",

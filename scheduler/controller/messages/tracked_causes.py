@@ -6,13 +6,13 @@ from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views import faulty_pods
 from scheduler.controller.messages import (
+    audiences,
     deciding_causes,
     gang_messages,
     health_messages,
     scale_up_messages,
     waits,
     wording,
-    workload_names,
 )
 from scheduler.core.gang.preemption import eviction_offers
 from scheduler.core.gang.queries import added_nodes
@@ -51,6 +51,6 @@ def _would_reclaim(ctx: Context, gang: TrackedGang, wait: waits.Wait) -> bool:
     return gang.lacks_nodes_since is not None and added_nodes.are_awaited(ctx.machine, asked)
 
 
-def offered(offer: eviction_offers.Offer, lookup: workload_names.Lookup) -> Cause:
+def offered(offer: eviction_offers.Offer, audience: audiences.Audience) -> Cause:
     """Return the cause that names the gangs whose preemption or move would let a gang start."""
-    return Cause.of("Offer", text=gang_messages.offered(offer, lambda key: workload_names.of_key(key, lookup)))
+    return Cause.of("Offer", text=gang_messages.offered(offer, audience.gang))

@@ -34,7 +34,12 @@ def _gpus(milli: int, model: str = "") -> str:
 
 
 def _tenants(names: Sequence[str]) -> str:
-    return f"tenant{'s' * (len(names) > 1)} {some(names, NAMED)}"
+    return wording.tenants(names, NAMED)
+
+
+def _lend(tenants: Sequence[str]) -> str:
+    has_hidden = any(isinstance(each, wording.Hidden) for each in tenants)
+    return f"raise the lendingLimit of {_tenants(tenants) if has_hidden else some(tenants, NAMED)}"
 
 
 def _do_not_lend(names: Sequence[str]) -> str:
@@ -117,6 +122,6 @@ wording.define(
     AllowBorrowing=f'set {names.MAY_BORROW}: "true" to accept that a reclaim would end it',
     RaiseQuota="raise the quota",
     RaiseLimit=lambda tenant, model, gpus: f"raise that limit by {counted(gpus, f'{model} GPU' if model else 'GPU')}",
-    Lend=lambda tenants: f"raise the lendingLimit of {some(tenants, NAMED)}",
+    Lend=_lend,
     EnablePreemption="enable preemption (--preempt execute)",
 )

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from scheduler.controller.messages import (
+    audiences,
     card_units,
     deciding_causes,
     refusal_messages,
@@ -52,7 +53,7 @@ class Summary:
 def summarize(
     wait: waits.Wait,
     found: Sequence[Cause],
-    lookup: workload_names.Lookup,
+    audience: audiences.Audience,
     outlook: Callable[[Rejection], str] | None = None,
 ) -> Summary:
     """Summarize a gang's rejection and the other causes `found`.
@@ -61,8 +62,8 @@ def summarize(
     """
     wait = replace(wait, refusal=card_units.named(wait.refusal, wait.gang, wait.cache.live))
     details, separate = _split(wait)
-    others = [workload_names.in_cause(each, lookup, wait.workload) for each in (*separate, *found, *wait.further)]
-    named = tuple(workload_names.in_cause(each, lookup, wait.workload) for each in details)
+    others = [audience.cause(each) for each in (*separate, *found, *wait.further)]
+    named = tuple(audience.cause(each) for each in details)
     refusal = replace(wait.refusal, gang=workload_names.of(wait.workload), causes=named)
     deciding = deciding_causes.choose(refusal, unavailable_nodes.without_incidental(wait, others))
     present = {each.reason for each in others}
@@ -70,9 +71,7 @@ def summarize(
     is_futile = reservation_advice.is_waiting_futile(wait, others)
     further = list(dict.fromkeys(_aside(each, others, is_futile) for each in rest))
 
-    checked = verdict_messages.remedies(
-        [workload_names.in_cause(each, lookup, wait.workload) for each in wait.remedies], others
-    )
+    checked = verdict_messages.remedies([audience.cause(each) for each in wait.remedies], others)
     remedy = "" if outlook else checked or deciding_causes.remedy(wait.refusal, wait.workload)
     headline = outlook or _headline
     words, remedy = _parts(deciding, others, is_futile, remedy) if deciding else ("", remedy)

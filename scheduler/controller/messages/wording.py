@@ -1,6 +1,6 @@
 """Render causes as text. No code parses the result."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from scheduler.core.model import reasons
 from scheduler.core.model.causes import Cause
@@ -16,6 +16,31 @@ class Named(str):
     """The name of a workload with its kind, such as "Job ml/train", in place of the key of its gang."""
 
     __slots__ = ()
+
+
+class Hidden(Named):
+    """A phrase such as "another tenant" in place of a name that the readers of a message may not see."""
+
+    __slots__ = ()
+
+
+def called(kind: str, name: str) -> str:
+    """Format an object, given its name or a `Hidden` phrase."""
+    return name if isinstance(name, Hidden) else f"{kind} {name}"
+
+
+def tenant(name: str) -> str:
+    """Format a tenant, given its name or a `Hidden` phrase."""
+    return called("tenant", name)
+
+
+def tenants(names: Sequence[str], most: int) -> str:
+    """Format at most `most` tenants, of which some may be `Hidden`."""
+    if len(names) == 1:
+        return tenant(names[0])
+    shown = [name for name in names if not isinstance(name, Hidden)][:most]
+    more = f" and {len(names) - len(shown)} more" * (len(shown) < len(names))
+    return f"tenants {', '.join(shown)}{more}" if shown else f"{len(names)} other tenants"
 
 
 def gang(name: str) -> str:

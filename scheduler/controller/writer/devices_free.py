@@ -14,7 +14,7 @@ from scheduler.common.apiserver import timestamps
 from scheduler.controller.lifecycle import overdue_pods
 from scheduler.controller.lifecycle.views.planning import occupied_devices, plugin_capacity
 from scheduler.controller.lifecycle.views.planning.occupied_devices import Holder
-from scheduler.controller.messages import plugin_messages
+from scheduler.controller.messages import audiences, plugin_messages
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.node_rules import inter_pod_affinity
 from scheduler.inputs.objects import pods
@@ -63,7 +63,7 @@ async def claim_plugin_devices(cache: caches.ClusterCache, new: plans.Plan) -> N
     await _await_admissions(cache, new)
     while (shortage := next(plugin_capacity.shortages(cache, new), None)) is not None:
         if not shortage.passing:
-            raise Taken(plugin_messages.taken(shortage))
+            raise Taken(plugin_messages.taken(shortage, new.identity.namespace))
         await wait(cache, new)
     for pod in new.pods:
         cache.live.plugins.begin_ungating(pod.uid, pod.node)
@@ -87,7 +87,7 @@ async def _await_admissions(cache: caches.ClusterCache, new: plans.Plan) -> None
 def taken_meanwhile(cache: caches.ClusterCache, new: plans.Plan) -> str:
     """Return a message if other pods took the plan's plugin devices while its GangPlacement was written, otherwise ""."""
     shortage = next(plugin_capacity.shortages(cache, new), None)
-    return plugin_messages.taken(shortage) if shortage else ""
+    return plugin_messages.taken(shortage, new.identity.namespace) if shortage else ""
 
 
 async def wait(
@@ -145,7 +145,8 @@ def _may_still_terminate(cache: caches.ClusterCache, holding: list[Holder]) -> b
 
 def _timeout_error(cache: caches.ClusterCache, new: plans.Plan, holding: list[Holder], is_final: bool) -> TimeoutError:
     """Return an error that names the pods or claims which block a plan. `is_final` means that the wait is abandoned."""
-    named = sorted({name for holder in holding for name in _holders_of(cache, holder)})
+    audience = audiences.Audience(new.identity.namespace)
+    named = sorted({name for holder in holding for name in _holders_of(cache, holder, audience)})
     if not occupied_devices.holders(cache, new):
         what = "its pods can run on their nodes"
     elif is_final:
@@ -225,7 +226,9 @@ def awaited_s(cache: caches.ClusterCache, pod: pods.Pod) -> float:
     return left_s(pod) + (overdue_pods.VICTIM_S - WAIT_S if overdue_pods.is_victim(cache, pod) else 0.0)
 
 
-def _holders_of(cache: caches.ClusterCache, holder: Holder) -> list[str]:
+def _holders_of(cache: caches.ClusterCache, holder: Holder, audience: audiences.Audience) -> list[str]:
     """Return display names for the pods that occupy some devices, or for the claim if it has no pods."""
-    users = [f"pod {pod.name}" for pod in occupied_devices.users(cache, [holder])]
-    return users or [f"claim {'/'.join(holder.key)}"]
+    users, claim = occupied_devices.users(cache, [holder]), "/".join(holder.key)
+    if not audience.may_read(claim):  # A claim's pods are in its namespace.
+        return [audience.object("pod" if users else "ResourceClaim", claim, several=True)]
+    return [f"pod {pod.name}" for pod in users] or [f"claim {claim}"]

@@ -152,9 +152,13 @@ class Evictor:
             change = {"metadata": {"uid": pod.uid}, "status": {"phase": "Failed"}}
             await self._reaches(pod, self.api.patch(f"{_path(pod)}/status", change, client.STRATEGIC))
 
-    def refusal(self, some: Iterable[pods.Pod]) -> str:
-        """Return the error message for the first of the pods that can't be deleted, or ""."""
-        return next((self._refusals[pod.uid] for pod in some if pod.uid in self._refusals), "")
+    def refusal(self, some: Iterable[pods.Pod], namespace: str) -> str:
+        """Return the message for the users of `namespace` about the first of the pods that can't be deleted, or ""."""
+        for pod in (pod for pod in some if pod.uid in self._refusals):
+            if pod.namespace == namespace:
+                return self._refusals[pod.uid]
+            return "a pod of another namespace can be neither evicted nor deleted; an administrator can see why in its Events"
+        return ""
 
     async def _until_done(
         self,

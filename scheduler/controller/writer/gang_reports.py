@@ -16,6 +16,7 @@ from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.controller.lifecycle.tracked_gangs import NO_FACTS, MessageFacts
 from scheduler.controller.messages import (
     annotation_advice,
+    audiences,
     gang_messages,
     job_advice,
     level_advice,
@@ -264,7 +265,9 @@ class GangReports:
         if _lacks_a_part(gang):
             return
         text, about = _refused(summary, gang_messages.running(gang))
-        about = replace(about, offer=gang_placement.offer(offer))
+        shown, audience = gang_placement.offer(offer), audiences.Audience(gang.workload.identity.namespace)
+        victims = [each | {"gang": str(audience.gang(each["gang"]))} for each in shown["gangs"]]
+        about = replace(about, offer=shown | {"gangs": victims})
         if not quiet and gang.status.about.offer is None:
             self.publish(
                 gang, Channel(kubernetes_events.Reason.ROOM_OFFERED, summary.refusal.reason.value), text, about

@@ -74,13 +74,13 @@ class Reason(enum.Enum):
 
     QUEUE_STOPPED = ("StartsStopped", "Normal", "Planning")
     """A QueueStop has taken effect, so new gangs of its tenant, or of the whole cluster, do not start. The Event is in
-    the namespace `default`.
+    the namespace `kube-system`.
 
     Object: QueueStop
     """
 
     QUEUE_RESUMED = ("StartsResumed", "Normal", "Planning")
-    """A QueueStop was removed, and no longer prevents gangs from starting. The Event is in the namespace `default`.
+    """A QueueStop was removed, and no longer prevents gangs from starting. The Event is in the namespace `kube-system`.
 
     Object: QueueStop
     """
@@ -378,8 +378,11 @@ class Subject:
 
     @property
     def place(self) -> str:
-        """Return the namespace for the object's Events, which is ``default`` for cluster-scoped objects."""
-        return self.namespace or "default"
+        """Return the namespace for the object's Events.
+
+        Kubernetes allows two for cluster-scoped objects. A team may work in ``default``, and Muster's objects name tenants.
+        """
+        return self.namespace or ("kube-system" if self.api_version == names.API_VERSION else "default")
 
     @property
     def reference(self) -> dict[str, str]:

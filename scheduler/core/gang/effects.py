@@ -400,8 +400,7 @@ class Eviction(Enum):
         EvictionRule(
             "a Reservation has started on its nodes",
             gang_message=(
-                "{workload} is being evicted{for_whom}, because Reservation {detail} has started on its nodes. "
-                "{outlook}."
+                "{workload} is being evicted{for_whom}, because {reservation} has started on its nodes. {outlook}."
             ),
             caps_grace=True,
             for_capacity=True,

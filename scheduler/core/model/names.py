@@ -599,7 +599,7 @@ long time. Muster evicts the resumable gang when that allows those gangs to star
 Kind: annotation
 Object: Pod, GangPlacement
 Set by: Muster
-Values: gangs as `namespace/name`, separated by spaces
+Values: gangs as `namespace/name`, separated by spaces; for a gang of another namespace, a hash of that name
 """
 
 QUEUED_AT = "muster.dev/queued-at"

@@ -6,16 +6,15 @@ from scheduler.endpoints.explain import answer_types, explain_gangs
 
 
 def calendar(explainer: explain_gangs.Explain) -> answer_types.Calendar:
-    """List all advance reservations by start time, masking the names of tenants that the caller may not see."""
-    loop, shown = explainer.loop, explainer.tenants()
-    lineages = {above for tenant in shown or () for above in loop.machine.lineage(tenant)}
+    """List all advance reservations by start time, masking the names of other teams' tenants and Reservations."""
+    loop, hidden = explainer.loop, explainer.hidden_names()
     reservations = [
         answer_types.Reservation(
-            name=each.name,
+            name="(hidden)" if ("Reservation", each.name) in hidden else each.name,
             phase=each.phase,
             start=each.start,
             end=each.end,
-            tenant=each.tenant if shown is None or each.tenant in ("", *lineages) else readable_namespaces.ANOTHER,
+            tenant=readable_namespaces.ANOTHER if ("tenant", each.tenant) in hidden else each.tenant,
             nodes=list(each.nodes),
             gpus=each.gpus,
             message=each.message,

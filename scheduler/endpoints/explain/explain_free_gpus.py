@@ -100,13 +100,11 @@ def _of_waiting(explainer: explain_gangs.Explain, why: Why, parts: Sequence[Part
 def _of_reservation(explainer: explain_gangs.Explain, part: Part, reserved: Reservation) -> answer_types.FreeGpus:
     loop, owner = explainer.loop, reserved.owner
     if reserved.purpose is Purpose.CALENDAR:
-        epoch_s, shown = loop.machine.calendar.epoch_s, explainer.tenants()
-        tenant = f"tenant {owner.tenant}" if shown is None or owner.tenant in shown else "another tenant"
+        epoch_s = loop.machine.calendar.epoch_s
+        tenant = f"tenant {owner.tenant}" if owner.tenant else "maintenance"
         start = f" from {timestamp(round(epoch_s + reserved.needed_at))}" if reserved.needed_at > loop.clock() else ""
         until = timestamp(round(epoch_s + reserved.until))
-        text = (
-            f"reserved for {tenant if owner.tenant else 'maintenance'} by Reservation {owner.name}{start} until {until}"
-        )
+        text = f"reserved for {tenant} by Reservation {owner.name}{start} until {until}"
     else:
         forecast = loop.expected.get(owner.name)
         ends = (forecast.median if forecast else reserved.needed_at, reserved.until)

@@ -220,6 +220,19 @@ class Explain:
         own = {gang.workload.gang.tenant for gang in self.listed() if gang.workload.gang}
         return own | {self._cache.tenant(namespace) for namespace in namespaces}
 
+    def hidden_names(self) -> set[tuple[str, str]]:
+        """Return the tenants that the caller may not see, and their Reservations, each after the word for its kind."""
+        machine, own = self.loop.machine, self.tenants()
+        if own is None:
+            return set()
+        shown = {"", *own, *(above for tenant in own for above in machine.lineage(tenant))}
+        bookings = {name: entry.wanted.tenant for name, entry in machine.calendar.entries.items()}
+        tenants = {*machine.ledger.quotas, *bookings.values(), *map(self._cache.tenant, self.namespaces())}
+        tenants |= {each.name for each in machine.config.tenants}
+        tenants |= {gang.workload.gang.tenant for gang in self.seen() if gang.workload.gang}
+        hidden = {("tenant", tenant) for tenant in tenants - shown}
+        return hidden | {("Reservation", name) for name, tenant in bookings.items() if tenant not in shown}
+
     def places(self) -> set[str]:
         """Return all node names and the domain names that contain a slash, which redaction must not mistake for gangs."""
         topology = self.loop.machine.snapshot.topology

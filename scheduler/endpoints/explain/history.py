@@ -181,7 +181,8 @@ def text(effect: effects.Effect) -> str:
             return refusal_messages.text(rejection)
         case effects.Evict(_, placement, reason, _, lost_gpu_s, spared):
             why = gang_messages.why_evicted(reason, lost_gpu_s, spared)
-            return f"{_with_detail(why, effect.detail)}; it held {_held(placement)}{gang_messages.for_whom(effect.by)}"
+            detail = f"Reservation {effect.detail}" if reason is effects.Eviction.RESERVED else effect.detail
+            return f"{_with_detail(why, detail)}; it held {_held(placement)}{gang_messages.for_whom(effect.by)}"
         case effects.EvictPods(_, pods, reason, _, detail):
             deleted = reasons.counted(len(pods), "pod was deleted", "pods were deleted")
             return f"{deleted}: {_with_detail(gang_messages.why_evicted(reason, 0), detail)}"

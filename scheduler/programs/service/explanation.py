@@ -264,8 +264,10 @@ class Explainer:
             except (problems.NotFound, extender_messages.BadRequest, bad_input.BadInput) as error:
                 kind = problems.NotFound if isinstance(error, problems.NotFound) else extender_messages.BadRequest
                 await readable.learn_named(str(error), with_pods)
+                readable.hidden = explainer.hidden_names()
                 raise kind(readable.shown(str(error), places)) from error
             await readable.learn_named(text := msgspec.json.encode(answer).decode(), with_pods)
+            readable.hidden = explainer.hidden_names()
 
             def redacted() -> msgspec.Struct:
                 return msgspec.convert(readable.shown(msgspec.to_builtins(answer), places), question.answer)

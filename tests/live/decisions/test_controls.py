@@ -80,7 +80,7 @@ async def test_rbac_alone_decides_who_steers_the_queue(team: teams.Team, capsys:
         team.kubectl("delete", "job", "raised")
         await team.phase("job-held", "Running")
         for reason in ("StartsStopped", "StartsResumed"):
-            await team.event_notes(reason, "default")
+            await team.event_notes(reason, "kube-system")
     finally:
         team.kubectl("delete", "queuestops,priorityoverrides", "--all")
         team.kubectl("delete", "clusterrolebinding", team.name)

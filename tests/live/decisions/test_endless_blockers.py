@@ -87,7 +87,7 @@ async def test_an_owners_gpus_are_lent_while_a_service_blocks_it(owner: teams.Te
 
     await owner.until(chat_is_gone)
     await guest.apply(job("late", 2))
-    await status_names(guest, "job-late", f"are reserved for a workload of tenant {owner.name}, which is waiting")
+    await status_names(guest, "job-late", "are reserved for a workload of another tenant, which is waiting")
     await guest.delete(work.BATCH, "jobs", "more")
     await owner.bound(8)
 
@@ -98,7 +98,7 @@ async def test_a_service_scales_up_beside_a_starving_job(team: teams.Team, guest
     await guest.apply(deployment("embed", 3, nodeSelector=rack), deployment("chat", 3, nodeSelector=rack))
     assert len({pod["spec"]["nodeName"] for pod in (await guest.bound(6)).values()}) == 2
     await team.apply(job("train", 2, {names.EXPECTED_S: "1"}, nodeSelector=rack))
-    await status_names(team, "job-train", f"workloads of tenant {guest.name}", "stop or move these", within_s=120)
+    await status_names(team, "job-train", "workloads of another tenant", "stop or move these", within_s=120)
     await guest.apply(deployment("chat", 12, nodeSelector=rack))
     await guest.bound(15)
     await guest.api.delete(guest.path("apps/v1", "deployments"), propagation="Background")

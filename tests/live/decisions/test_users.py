@@ -168,7 +168,7 @@ async def test_no_protection_outlasts_a_quota_or_a_maintenance_window(team: team
         assert (await team.placement("job-stays"))["spec"]["tenant"] == team.name
         await owner.apply(job("train", 1))
         await owner.bound(1)
-        await team.event_note("Job/stays", "GangEvicted", f"for a workload of tenant {owner.name}")
+        await team.event_note("Job/stays", "GangEvicted", "for a workload of another tenant")
     await team.bound(2, within_s=90)
     async with document(
         team, "Reservation", maintenance=True, domains=["cluster"], start=timestamps.timestamp(), duration="1h"

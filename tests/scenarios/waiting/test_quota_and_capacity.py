@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 
 from scheduler.common.apiserver import readable_namespaces, timestamps
-from scheduler.controller.messages import eviction_messages, workload_names
+from scheduler.controller.messages import audiences, eviction_messages
 from scheduler.core.gang import effects
 from scheduler.core.model import names
 from scheduler.core.model.causes import Cause
@@ -139,7 +139,7 @@ def test_without_preemption_a_team_learns_what_stands_between_it_and_its_quota()
     team_sites.run(play, preempt="never")
 
 
-def test_an_eviction_names_the_workload_and_of_another_team_only_the_tenant():
+def test_an_eviction_names_the_workload_but_not_that_of_another_team():
     async def play(teams):
         await teams.job("loan", "vision", 1)
         await teams.job("owner", "speech", 1)
@@ -156,8 +156,8 @@ def test_an_eviction_names_the_workload_and_of_another_team_only_the_tenant():
         for reason in effects.Eviction:
             facts = eviction_messages.EvictionFacts(loan, reason, by=by, lookup=lookup)
             for text in (eviction_messages.of_gang(facts), eviction_messages.of_notice(facts, 60)):
-                assert text.startswith("Job default/loan ") and text.count(". ") == 1 and "speech/" not in text
-        behind = workload_names.in_cause(Cause.of("Behind", gang=by.gang), lookup, loan.workload)
-        assert behind.fact("gang") == "a workload of tenant speech"
+                assert text.startswith("Job default/loan ") and text.count(". ") == 1 and "speech" not in text
+        behind = audiences.Audience("default", ("vision",), lookup).cause(Cause.of("Behind", gang=by.gang))
+        assert behind.fact("gang") == "a workload of another tenant"
 
     team_sites.run(play, nodes=1, vision=0, speech=8)

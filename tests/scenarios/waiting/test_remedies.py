@@ -214,7 +214,7 @@ def test_a_lending_limit_decides_only_if_it_withholds_enough(run):
             ("Quota", 4)
         ]
         await submit(cluster, "train", 1)
-        await reads(cluster, "tenant other does not lend 4 of the free GPUs", "wait for running workloads")
+        await reads(cluster, "another tenant does not lend 4 of the free GPUs", "wait for running workloads")
 
     run(play)
 

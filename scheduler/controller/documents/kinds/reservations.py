@@ -9,7 +9,7 @@ import pydantic
 from scheduler.common import bad_input, document
 from scheduler.common.apiserver import timestamps
 from scheduler.controller.documents import condition_reasons, definitions, interfaces
-from scheduler.controller.messages import calendar_messages, calendar_states
+from scheduler.controller.messages import calendar_messages, calendar_states, wording
 from scheduler.core.gang import events
 from scheduler.core.gang.reservations import calendars
 from scheduler.core.model import node_constraints, reasons
@@ -111,6 +111,11 @@ def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequ
             f"there is no Tenant {wanted.tenant}, and all other tenants would be excluded; check spec.tenant"
         )
     if entry:
+        if (refusal := entry.refusal) and refusal.fact(
+            "reservations"
+        ):  # Anyone who reaches the webhook gets this answer.
+            facts = dict(refusal.facts) | {"reservations": (wording.Hidden("another Reservation"),)}
+            entry = replace(entry, refusal=replace(refusal, facts=tuple(facts.items())))
         state = calendar_states.of(machine, entry, loop.clock(), today - loop.clock())
         warnings += [f"refused: {state.refusal}"] if state.refusal else state.warnings
     return warnings

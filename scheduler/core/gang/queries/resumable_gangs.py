@@ -1,5 +1,7 @@
 """Which resumable gangs may be restarted, and which of them backfill on the nodes of a starving gang."""
 
+import hashlib
+
 from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import holdings, queues
 from scheduler.core.gang.parts.reserved_capacity import Purpose
@@ -74,12 +76,19 @@ def hosts_at(state: state_views.StateView, entry: queues.Waiting, placement: pla
     return tuple(sorted(each.owner.name for each in against if not each.nodes.isdisjoint(nodes)))
 
 
+def alias(name: str) -> str:
+    """Return what stands for a gang on the pods of another namespace that backfill for it. An alias stays as it is."""
+    return f"sha256-{hashlib.sha256(name.encode()).hexdigest()[:16]}" if "/" in name else name
+
+
 def backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
     """Return the resumable gangs that have started on a waiting gang's reserved nodes, and that it may evict now."""
     entry = state.queue.waiting.get(name) if state.held.resumable else None
     if entry is None:
         return frozenset()
-    there = (state.held[other] for other, own in state.records.hosts.items() if name in own and other in state.held)
+    known_as = {name, alias(name)}  # A new leader has read the hosts from the pods.
+    guests = (other for other, own in state.records.hosts.items() if not known_as.isdisjoint(own))
+    there = (state.held[other] for other in guests if other in state.held)
     able = (each.gang for each in there if may_restart(state, each))
     willing = (gang for gang in able if gives_way(state, gang, entry.gang))
     return frozenset(gang.name for gang in willing if not _would_reclaim(state, gang, entry.gang))

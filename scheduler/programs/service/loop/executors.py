@@ -467,7 +467,9 @@ class Executor:
 
             async def report_overdue(holders: list[pods.Pod]) -> None:
                 nonlocal reported
-                if (text := self.evictor.refusal(holders) or overdue(holders)) and text != reported:
+                if (
+                    text := self.evictor.refusal(holders, new.identity.namespace) or overdue(holders)
+                ) and text != reported:
                     reported = text
                     await self.reports.report_occupied(gang, text, grows)
                     self.reports.mark_changed(gang.key)

@@ -57,7 +57,8 @@ class Interpreter:
             case actions.Postpone(gang, until):
                 registry.postpone(gang, until)
             case actions.Write(gang, plan, before):
-                executor.write(gang, plan, before, functools.partial(overdue_messages.describe, self.ctx.overdue))
+                overdue = functools.partial(overdue_messages.describe, self.ctx.overdue, plan.identity.namespace)
+                executor.write(gang, plan, before, overdue)
             case actions.IndexPlan(key, plan):
                 executor.remember(plan, key)
             case actions.UnindexPlan(plan, staying):

@@ -8,6 +8,7 @@ from scheduler.controller.lifecycle import context, cooldowns, tracked_gangs
 from scheduler.controller.lifecycle.holds import stale_gangs
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.controller.messages import (
+    audiences,
     cause_finders,
     control_messages,
     gang_messages,
@@ -119,14 +120,14 @@ class Reporter:
         self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection, offer: eviction_offers.Offer | None = None
     ) -> wait_summaries.Summary:
         """Find all causes that keep the gang waiting, and summarize them."""
-        wait = self._circumstances(gang, refusal)
+        wait, audience = self._circumstances(gang, refusal), self.audience(gang)
         found = (
-            *([tracked_causes.offered(offer, self._workload)] if offer else []),
+            *([tracked_causes.offered(offer, audience)] if offer else []),
             *gang.status.avoided,
             *cause_finders.find(wait, cause_finders.WAITING),
             *tracked_causes.find(self.ctx, gang, wait),
         )
-        return wait_summaries.summarize(wait, found, self._workload)
+        return wait_summaries.summarize(wait, found, audience)
 
     def shown(self, key: str) -> object:
         """Return the facts in a gang's status apart from the gang's own name, for comparison with other gangs."""
@@ -134,6 +135,10 @@ class Reporter:
         if gang is None or (about := gang.status.about).refusal is None:
             return key
         return replace(about.refusal, gang=""), about.found
+
+    def audience(self, gang: tracked_gangs.TrackedGang) -> audiences.Audience:
+        """Return those who can read the messages about a gang."""
+        return audiences.Audience.of(gang.workload, self.ctx.cache, self.ctx.machine, self._workload)
 
     def _workload(self, key: str) -> observed_gangs.ObservedGang | None:
         gang = self.ctx.registry.gangs.get(key)
@@ -162,7 +167,9 @@ class Reporter:
             idle=self.idle,
             cooldown_end=self._cooldown_end,
             epoch_s=self.epoch_s,
-            overdue=lambda asked: overdue_messages.in_the_way(self.ctx.overdue, asked, self.ctx.compiled.topology),
+            overdue=lambda asked: overdue_messages.in_the_way(
+                self.ctx.overdue, gang.workload.identity.namespace, asked, self.ctx.compiled.topology
+            ),
         )
 
     def update_idle(self) -> bool:
@@ -190,7 +197,8 @@ class Reporter:
             self.ctx.cache.admission.autoscaler,
         )
         advice, own = cause_finders.find(wait, cause_finders.REJECTED), tuple(tracked_causes.find(self.ctx, gang, wait))
-        summary = wait_summaries.summarize(wait, advice + own, self._workload)
+        audience = self.audience(gang)
+        summary = wait_summaries.summarize(wait, advice + own, audience)
         self.answer(gang, reservation_answer.Wait(summary.text))  # it may fit after the cluster changes
         if not scale_up.expected:
             self.reports.report_rejected(gang, summary)
@@ -200,11 +208,11 @@ class Reporter:
             if (
                 scale_up.held
             ):  # During a pause, advice would be about the nodes that the autoscaler has rightly removed.
-                summary = wait_summaries.summarize(wait, own, self._workload)
+                summary = wait_summaries.summarize(wait, own, audience)
         else:
             channel = report_channels.WAITS_FOR_NODES
             outlook = functools.partial(scale_up_messages.waiting, scale_up, autoscaler=autoscaler)
-            summary = wait_summaries.summarize(wait, own if autoscaler else advice + own, self._workload, outlook)
+            summary = wait_summaries.summarize(wait, own if autoscaler else advice + own, audience, outlook)
         about = tracked_gangs.MessageFacts(
             rejection, further=summary.further, cause=summary.cause, remedy=summary.remedy
         )

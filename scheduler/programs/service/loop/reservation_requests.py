@@ -291,6 +291,7 @@ class ReservationRequests:
         more = kueue_reservations.count_growth(self.core, gang, workload)
         if more:
             refusal = kueue_reservations.refusal_to_grow(self.core, gang, workload)
+            refusal = refusal and self.core.reporter.audience(gang).rejection(refusal)
             self.core.executor.reports.report_growth(gang, more, refusal)
             if refusal is not None:
                 self._growing[gang.key] = reserver

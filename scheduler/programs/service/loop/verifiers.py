@@ -120,9 +120,9 @@ class Verifier:
     def _report(self, conflict: double_allocation.Conflict, held: Iterable[claims.Claim]) -> None:
         self.conflicts += 1
         log.error("a device is allocated twice", device=conflict.device, claims=conflict.claims, why=conflict.why)
-        text = event_messages.given_twice(conflict)
         for claim in held:
             if claim.key in conflict.claims:
+                text = event_messages.given_twice(conflict, claim.namespace)
                 self.record(kubernetes_events.Subject.claim(claim), kubernetes_events.Reason.DEVICE_CONFLICT, text)
                 for pod in self._users(claim):
                     self.record(pod, kubernetes_events.Reason.DEVICE_CONFLICT, text)
