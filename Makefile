@@ -137,6 +137,7 @@ bench-week: ## ordinary weeks under the installed scheduler, beside three models
 bench-openb: ## the published packing experiment and our policy beside it
 bench-gangs: ## waits of gangs on public traces under three policies
 bench-placement: ## completion time and work per GPU-hour, beside models of Kueue and MostAllocated
+bench-devices: ## NVLink, sockets, NICs and MIG, beside the real allocators of Kubernetes and NVIDIA
 bench-lending: ## utilisation and waits of three tenants that lend to each other
 bench-serving: ## redundancy of services and free nodes, beside kube-scheduler's scoring
 bench-health: ## interruptions on recorded faults, with and without node health

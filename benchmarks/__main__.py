@@ -14,6 +14,8 @@ from rich import console
 from benchmarks import assess, core, figure, first_answers, forecasts, gangs, host, inputs, node_health, openb, room
 from benchmarks.busy import backlogs, event_times, preemption, statuses
 from benchmarks.cluster import churn, full_clusters, live, node_changes, starts, stock
+from benchmarks.devices import cases, streams
+from benchmarks.devices import results as device_results
 from benchmarks.gateway import defaults, hooks
 from benchmarks.node import driver
 from benchmarks.queues import lending, mixed_fleets, placement, resumable_waits, steady_waits
@@ -146,6 +148,31 @@ def run_placement(traces: Path | None, seeds: tuple[int, ...], only: str | None,
         raise click.ClickException(str(error)) from error
     figures = list(figure.take("placement", made.measurements(settings)))
     finish(f"placement-{only}" if only else "placement", figures, check, cells=made.as_json())
+
+
+@bench.command("devices")
+@click.option("--quick", is_flag=True, help="One short stream for each case: a look, not a verdict.")
+@click.option("--tuning", is_flag=True, help="Take the mixes and seeds for choosing rules, not the held-out ones.")
+@click.option(
+    "--seed", "seeds", type=click.IntRange(1), multiple=True, help="Instead of the usual one; may be repeated."
+)
+@click.option("--only", type=click.Choice(list(cases.ALL)), help="Take one case, and write devices-CASE.json.")
+@click.option("--processes", type=click.IntRange(1), help="By default, one for each core.")
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with the public traces.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_devices(quick: bool, tuning: bool, only: str | None, check: bool, **given: Any) -> None:
+    """Count poorly connected devices beside the real allocators of Kubernetes and of NVIDIA's device plugin."""
+    drawn = streams.TUNING if tuning else streams.HELD_OUT
+    drawn = drawn._replace(seeds=given["seeds"] or drawn.seeds)
+    wanted = [case for name, case in cases.ALL.items() if only in (None, name)]
+    try:
+        traces, processes = inputs.traces(given["traces"]), given["processes"] or workers.default()
+        made = device_results.Bench(wanted, streams.quick(drawn) if quick else drawn, traces, processes)
+    except figure.Missing as error:
+        raise click.ClickException(str(error)) from error
+    print_sheet(made.table())
+    name = "-".join(filter(None, ("devices", "quick" * quick, "tuning" * tuning, only)))
+    finish(name, list(figure.take("devices", made.measurements())), check, runs=made.as_json())
 
 
 @bench.command("lending")
