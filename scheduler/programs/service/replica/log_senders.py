@@ -30,20 +30,29 @@ log = structlog.get_logger()
 
 @dataclass(slots=True, eq=False)
 class Observer:
-    """The way to the observer's pod. `has_run` says whether this replica has ever seen one running."""
+    """The way to the observer's pod."""
 
     api: client.Client
     namespace: str
-    has_run: bool = False
     _pod: str = ""
+    _is_current: bool = False
+
+    @property
+    def has_run(self) -> bool:
+        """Whether this replica has ever seen an observer running."""
+        return bool(self._pod)
 
     async def find(self) -> None:
-        """Look for the running pod, unless it is known. Raise `Broken` if there is none."""
-        if not self._pod:
+        """Look for the running pod, unless it is known. Raise `Broken` if there has never been one.
+
+        Without a running pod the last one is tried, because the response shows whether the permission was withdrawn.
+        """
+        if not self._is_current:
             pods = await observer_findings.pods(self.api, self.namespace)
-            if not pods or observer_findings.phase(pods[0]) != "Running":
-                raise port_forwards.Broken(f"no observer is running in namespace {self.namespace}")
-            self._pod, self.has_run = pods[0]["metadata"]["name"], True
+            if pods and observer_findings.phase(pods[0]) == "Running":
+                self._pod, self._is_current = pods[0]["metadata"]["name"], True
+        if not self._pod:
+            raise port_forwards.Broken(f"no observer is running in namespace {self.namespace}")
 
     async def post(self, body: bytes) -> bytes:
         """Send an encoded batch, and return the response."""
@@ -52,7 +61,7 @@ class Observer:
         try:
             return await port_forwards.request(self.api, self.namespace, self._pod, port, path, body)
         except errors.FAILED:
-            self._pod = ""
+            self._is_current = False
             raise
 
 
@@ -93,7 +102,7 @@ class Sender:
                 self.refused()
 
 
-FAILED = (*errors.FAILED, msgspec.MsgspecError)
+FAILED = (*errors.FAILED, ValueError, msgspec.MsgspecError)
 
 
 @contextlib.asynccontextmanager
@@ -124,7 +133,7 @@ async def _send_regularly(observer: Observer, sender: Sender) -> None:
 
 
 async def _send_rest(observer: Observer, sender: Sender) -> None:
-    """Send the last decisions. Do not wait for an observer that never ran, or once Muster has been uninstalled."""
+    """Send the last decisions. Do not wait for an observer that never ran, or that has been uninstalled."""
     deadline = time.monotonic() + LAST_WAIT_S
     while True:
         try:
