@@ -53,12 +53,14 @@ async def built(case: Case, folder: Path) -> AsyncIterator["Site"]:
         await _install(home, case)
         await _furnish(home, case, hosts)
         quotas = folder / "quotas.yaml"
-        others = "{name: default, nominal: 32}, {name: guest, nominal: 0, borrow: 32}"
+        others = "{name: earlier, nominal: 32}, {name: guest, nominal: 0, borrow: 32}"
         tenants = f"[{others}, {{name: research, nominal: {case.quota}, borrow: 0}}]"
         quotas.write_text(f"apiVersion: {names.API_VERSION}\nkind: Quotas\nspec: {{tenants: {tenants}}}\n")
         await home.start(port=asker.port, preempt="execute", quotas=str(quotas) if case.quota else "")
         for number, (node, template) in enumerate(case.running):
             pod = _pod(f"old-{number}", template)
+            if case.quota:
+                pod["metadata"]["labels"] = {names.TENANT: "earlier"} | pod["metadata"].get("labels", {})
             planned = "resourceClaims" in pod["spec"]
             place = {"nodeSelector": {cases.HOST: hosts[node]}} if planned else {"nodeName": hosts[node]}
             pod["spec"] |= {"tolerations": [cases.TAINT], **place}

@@ -218,13 +218,13 @@ def test_a_queue_is_the_tenant_once_the_quotas_name_it(lived: Play, kind: str) -
             await asyncio.sleep(10)
 
         await serve(cluster, kind)
-        await allow(default=4)
+        await allow(other=4)
         cluster.create(STORAGE[kind], {"metadata": {"name": "g"}, "spec": {"minMember": 2, "queue": "production"}})
         for name in ("a-0", "a-1"):
             make(cluster, name, marked(kind))
         await asyncio.sleep(10)
         assert not started(cluster) and unread_keys.QUEUE_REMEDY in said(cluster)
-        await allow(default=4, production=16)
+        await allow(other=4, production=16)
         assert started(cluster) == "aa"
 
     lived(play, 2)
@@ -616,7 +616,8 @@ def test_what_is_non_preemptible_in_the_words_of_kai_borrows_nothing(
         cluster.create(STORAGE[KAI], {"metadata": {"name": name}, "spec": {"minMember": size, "queue": "a", **spec}})
         for index in range(size):
             pod = live.pod(f"{name}-{index}")
-            pod["metadata"] |= {"annotations": {kai.GROUP: name}, "labels": {"gang": name}}
+            notes = {kai.GROUP: name} | ({} if "preemptibility" in spec else {names.MAY_BORROW: "true"})
+            pod["metadata"] |= {"annotations": notes, "labels": {"gang": name}}
             pod["spec"]["priority"] = 9 if "preemptibility" in spec else 0
             cluster.create("pods", pod)
         await asyncio.sleep(30)

@@ -24,7 +24,7 @@ def test_the_pods_and_their_successors_count_for_the_queue(
         async def used() -> dict[str, int]:
             assert cluster.home.scheduler and cluster.home.scheduler.loop
             loop = cluster.home.scheduler.loop
-            quota_changes.set_quotas(loop, (queue_config.Quota("q", 16), queue_config.Quota("default", 16)))
+            quota_changes.set_quotas(loop, (queue_config.Quota("q", 16),))
             await asyncio.sleep(20)
             return {tenant: milli // 1000 for tenant, milli in loop.machine.ledger.used.items() if milli}
 

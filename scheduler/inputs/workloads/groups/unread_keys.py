@@ -15,8 +15,8 @@ INSTEAD = f"instead, Muster uses the pods' tenant, their priorityClassName and t
 QUEUE = "spec.queue"
 
 QUEUE_REMEDY = (
-    "to give a queue a quota, list the queue as a tenant in --quotas, and do not select another tenant with the "
-    f"label {names.TENANT}"
+    "to give a queue a quota, create a Tenant with the queue's name that lists this namespace, and do not select "
+    f"another tenant with the label {names.TENANT}"
 )
 
 LEVEL_REMEDY = (
