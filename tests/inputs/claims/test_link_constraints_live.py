@@ -6,7 +6,9 @@ the pod must be bound. Otherwise it publishes all free devices, and kube-schedul
 
 import asyncio
 
-from scheduler.common.apiserver import paths
+import pytest
+
+from scheduler.common.apiserver import client, paths
 from tests.inputs.claims import link_claims
 from tests.inputs.claims.pod_requests import GPU, NIC
 from tests.support import live
@@ -16,6 +18,16 @@ from tests.testbed.fleet import nodes, vendor_slices
 
 LABEL = "example.com/oracle"
 KINDS = "hgx-h100", "dgx-1v", "dgx-a100", "a100-pcie-pairs-crossed", "l40s-8", "ports"
+
+
+@pytest.fixture
+async def here(control_plane):
+    """Binding needs no kubelet, so the nodes are bare objects."""
+    async with (
+        await client.Client.connect(control_plane.kubeconfig) as api,
+        world.World.open(control_plane, api) as made,
+    ):
+        yield made
 
 
 async def offer(here, name, case, entries):
