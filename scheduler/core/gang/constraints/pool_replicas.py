@@ -5,7 +5,7 @@ this replica. The preferences, strongest first:
 
 1. No zone, rack or node has all replicas of the service.
 2. A small domain that has more partners than replicas of the same stage.
-3. A zone with a partner, unless this replica begins a new pair.
+3. A rack with a partner, or else a zone with one.
 4. No zone, rack or node has more than a third of the stage's replicas, or half if there are only two domains. Below
    the zone, that is no reason to break up an idle node.
 5. GPUs or nodes where the same model runs or ran, or nodes that have its image, unless that breaks up an idle node.
@@ -33,7 +33,7 @@ PARTS = 3
 """A domain should get at most 1/`PARTS` of a stage's replicas."""
 
 ZONE = "zone"
-"""The level whose domains are too far apart for cooperating replicas to be split across them."""
+"""The level down to which spreading replicas is worth breaking up an idle node."""
 
 TRIES = 8
 """The maximum number of node sets that are tried for one replica, best first."""
@@ -288,16 +288,17 @@ def _near(tree: trees.CompiledTree, rivals: _Stage, partners: _Stage) -> Ints:
     """Score each node for a new inference replica by its closeness to the replicas that it works with.
 
     For a decode replica, `partners` are the prefill replicas, and `rivals` the other decode replicas that use them. The
-    score is 1 plus the finest level at which the node's domain has more `partners` than `rivals`. Otherwise it is 1 if
-    the node's zone has a partner, and 0 if not. A replica that begins a new pair may go to any zone.
+    finest level at which the node's domain has more `partners` than `rivals` counts first. Then comes the finest level
+    above the node at which it has any partner, so that surplus replicas still spread over the nodes of a rack.
     """
-    near = np.zeros(tree.ancestor.shape[1], dtype=np.int64)
-    for level in range(1, len(tree.levels)):
+    levels = len(tree.levels)
+    outnumbered, accompanied = np.zeros((2, tree.ancestor.shape[1]), dtype=np.int64)
+    for level in range(1, levels):
         theirs, ours = partners.counts(tree, level), rivals.counts(tree, level)
-        if _is_zone(tree, level) and len(rivals) != len(partners):
-            near[theirs > 0] = np.maximum(near[theirs > 0], 1)
-        near[theirs > ours] = level + 1
-    return near
+        outnumbered[theirs > ours] = level
+        if level < levels - 1:
+            accompanied[theirs > 0] = level
+    return np.asarray(outnumbered * levels + accompanied)
 
 
 def _is_zone(tree: trees.CompiledTree, level: int) -> bool:
