@@ -1,4 +1,4 @@
-"""Solves the linear program that serves a set of fractional or MIG requests with the fewest GPUs.
+"""Solves the linear program that serves a set of fractional requests with the fewest GPUs.
 
 The program is small, and is solved for twenty similar demands whenever the pod mix changes. A revised simplex method that
 keeps its columns between them takes a fraction of the time that the calls of a general solver would.

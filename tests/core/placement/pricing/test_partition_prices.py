@@ -1,11 +1,7 @@
 """MIG partitions: what a cut GPU is worth, and that the price is that of the very slices which the device rule gives."""
 
-from itertools import combinations
-
 import numpy as np
-import pytest
 from hypothesis import given, settings, strategies
-from scipy import optimize
 
 from scheduler.core.model import devices, nodes, requests
 from scheduler.core.model.machine_models import gpu_models
@@ -69,31 +65,14 @@ def test_what_the_target_does_not_ask_for_is_valued_by_its_slices() -> None:
     assert partition_prices.values(A100, other).tolist() == table.tolist()
 
 
-def fillings(places: partition_prices.Places) -> set[tuple[int, ...]]:
-    """Return every filling of one GPU, as instances per profile."""
-    every = [(i, mask) for i, masks in enumerate(places) for mask in masks]
-    states = {(0,) * len(places)}
-    for size in range(1, 8):
-        for chosen in combinations(every, size):
-            if sum(mask for _, mask in chosen) == int(np.bitwise_or.reduce([mask for _, mask in chosen])):
-                states.add(tuple(sum(p == i for p, _ in chosen) for i in range(len(places))))
-    return states
-
-
-@settings(max_examples=15)
-@given(strategies.lists(strategies.sampled_from((2, 3, 4, 7)), min_size=1, max_size=3, unique=True), strategies.data())
-def test_the_duals_solve_the_covering_programme_over_all_fillings(
-    kinds: list[int], data: strategies.DataObject
-) -> None:
-    places = tuple(tuple(A100.slices(profile(k), start) for start in profile(k).starts) for k in kinds)
-    pods = np.array(data.draw(strategies.lists(strategies.integers(1, 30), min_size=len(kinds), max_size=len(kinds))))
-    duals = partition_prices._covering(places).duals(pods)
-    matrix = np.array(sorted(fillings(places)), dtype=np.float64)
-    best = optimize.linprog(np.ones(len(matrix)), A_ub=-matrix.T, b_ub=-pods, method="highs")
-    assert duals @ pods == pytest.approx(best.fun, abs=1e-6)
-    assert (matrix @ duals).max() <= 1 + 1e-6
-    empty = partition_prices._completions(places, duals)[0]
-    assert empty == pytest.approx((matrix @ duals).max(), abs=1e-9)
+def test_small_partitions_have_a_price_where_large_ones_dominate() -> None:
+    """Each 4g leaves three slices, which is more than the 1g and 3g need on average. They still compete for them."""
+    table = partition_prices.values(A100, wants(_1g=5, _3g=10, _4g=50, _7g=30))
+    large = A100.slices(profile(4), 0)
+    first, second = (A100.slices(profile(1), start) for start in (4, 5))
+    spoils_a_half = table[large] - table[large | first]
+    fills_a_gap = table[large | first] - table[large | first | second]
+    assert spoils_a_half > fills_a_gap > 0
 
 
 @settings(max_examples=20)
