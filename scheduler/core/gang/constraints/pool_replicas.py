@@ -5,7 +5,7 @@ this replica. The preferences, strongest first:
 
 1. No zone, rack or node has all replicas of the service.
 2. A small domain that has more partners than replicas of the same stage.
-3. A rack with a partner, or else a zone with one.
+3. A rack with a partner, or else a zone with one. A replica that begins a new pair may also go to a new zone.
 4. No zone, rack or node has more than a third of the stage's replicas, or half if there are only two domains. Below
    the zone, that is no reason to break up an idle node.
 5. GPUs or nodes where the same model runs or ran, or nodes that have its image, unless that breaks up an idle node.
@@ -33,7 +33,10 @@ PARTS = 3
 """A domain should get at most 1/`PARTS` of a stage's replicas."""
 
 ZONE = "zone"
-"""The level down to which spreading replicas is worth breaking up an idle node."""
+"""The level whose domains are too far apart for cooperating replicas to be split across them."""
+
+DECODE = "decode"
+"""The stage that never begins a new pair, because pools usually have more of these replicas than of their partners."""
 
 TRIES = 8
 """The maximum number of node sets that are tried for one replica, best first."""
@@ -266,7 +269,8 @@ def _others(peers: Iterable[Peer], replica: gangs.Replica) -> _Others:
 def _spread(search: searches.Search, gang: gangs.Gang, others: _Others, free: NDArray[np.bool_]) -> Ints:
     """Score each node by the service's redundancy, then by closeness to partners, then by the shares of its domains."""
     tree, none = search.tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
-    near = _near(tree, others.rivals, others.partners) if others.partners else none
+    begins_pair = len(others.rivals) == len(others.partners) and bool(gang.replica and gang.replica.stage != DECODE)
+    near = _near(tree, others.rivals, others.partners, begins_pair) if others.partners else none
     if not (others.own and gang.replica and gang.replica.spread):
         return near
     levels = len(tree.levels)
@@ -284,12 +288,13 @@ def _redundant(tree: trees.CompiledTree, siblings: _Stage) -> Ints:
     return np.asarray(np.sum([siblings.counts(tree, level) < len(siblings) for level in levels], axis=0))
 
 
-def _near(tree: trees.CompiledTree, rivals: _Stage, partners: _Stage) -> Ints:
+def _near(tree: trees.CompiledTree, rivals: _Stage, partners: _Stage, begins_pair: bool) -> Ints:
     """Score each node for a new inference replica by its closeness to the replicas that it works with.
 
     For a decode replica, `partners` are the prefill replicas, and `rivals` the other decode replicas that use them. The
     finest level at which the node's domain has more `partners` than `rivals` counts first. Then comes the finest level
-    above the node at which it has any partner, so that surplus replicas still spread over the nodes of a rack.
+    above the node at which it has any partner, so that surplus replicas still spread over the nodes of a rack. For
+    a replica that `begins_pair`, a zone without partners is as good as a rack with one.
     """
     levels = len(tree.levels)
     outnumbered, accompanied = np.zeros((2, tree.ancestor.shape[1]), dtype=np.int64)
@@ -298,6 +303,8 @@ def _near(tree: trees.CompiledTree, rivals: _Stage, partners: _Stage) -> Ints:
         outnumbered[theirs > ours] = level
         if level < levels - 1:
             accompanied[theirs > 0] = level
+    for zone in (level for level in range(1, levels) if begins_pair and _is_zone(tree, level)):
+        accompanied[partners.counts(tree, zone) == 0] = accompanied.max()
     return np.asarray(outnumbered * levels + accompanied)
 
 

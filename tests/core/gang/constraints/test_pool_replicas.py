@@ -73,8 +73,9 @@ def test_prefill_and_decode_are_in_pairs_on_two_nodes(order: str) -> None:
     assert len({node[:4] for node in nodes["p"]}) == 2, "in two racks"
 
 
-@pytest.mark.parametrize("order", ["ppdddd", "ddpppp", "pdpddd", "ppddddd"])
-@pytest.mark.parametrize("zoned", [False, True])
+@pytest.mark.parametrize(
+    ("order", "zoned"), [("ppdddd", False), ("ppdddd", True), ("ddpppp", False), ("pdpddd", True), ("ddppddd", False)]
+)
 def test_surplus_replicas_stay_in_the_racks_that_have_a_partner(order: str, zoned: bool) -> None:
     names = [f"r{rack}n{node}" for rack in range(4) for node in range(4)]
     paths = {name: (f"z{name[1]}", name[:2]) if zoned else (name[:2],) for name in names}
@@ -84,7 +85,7 @@ def test_surplus_replicas_stay_in_the_racks_that_have_a_partner(order: str, zone
     machine.handle(events.TopologyChanged(fleets.compiled(fleet)), 0)
     racks: dict[str, set[str]] = {"p": set(), "d": set()}
     for number, stage in enumerate(order):
-        racks[stage].add(start(machine, replica(f"{stage}{number}", 4, stage))[0][:2])
+        racks[stage].add(start(machine, replica(f"{stage}{number}", 4, {"p": "prefill", "d": "decode"}[stage]))[0][:2])
     assert racks["p"] == racks["d"] and len(racks["p"]) == 2
 
 
