@@ -227,7 +227,7 @@ class Decider:
             return case.refused("unavailable", f"the endpoints are not known: {AWAY}", 1.0)
         choice = self.knowledge.hint(pool, tenant)
         if not choice.endpoints and choice.owner not in ("", tenant):
-            denied = case.refused("denied", f"pool {pool} belongs to another tenant")
+            denied = case.refused("denied", "the pool of this request belongs to another tenant")
             return dataclasses.replace(denied, rule=FOREIGN_POOL, cause="other-tenants")
         # Without a hint, a request can reach a pod that starts later. That pod has to be the caller's, or be confirmed.
         if choice.known and envoy_configs.is_extended(request.context):
@@ -354,7 +354,8 @@ def _lack(choice: hints.Choice, pool: str, tenant: str) -> tuple[Cause, str]:
         cause, why = "other-tenants", "its pods belong to other tenants; to share them, set its `callers` in the policy"
     else:
         cause, why = "unknown-pool", "there is no such InferencePool"
-    return cause, f"pool {pool} has no healthy endpoint for tenant {tenant or 'none'}: {why}"
+    named = "the pool of this request" if cause == "other-tenants" else f"pool {pool}"  # The client reads this.
+    return cause, f"{named} has no healthy endpoint for tenant {tenant or 'none'}: {why}"
 
 
 def _unidentified(number: str, request: GatewayRequest, error: UnknownPrincipal) -> Decision:

@@ -130,7 +130,7 @@ class CompiledPolicy:
                     reason = rule.reason or f"this needs the scope {' and '.join(missing)}"
                     return Verdict(rule, tenant, reason, is_about_principal=True)
                 if not (denied or self.pools.admits(request.pool, tenant)):
-                    reason = f"tenant {tenant or 'none'} is not among the callers of pool {request.pool}"
+                    reason = f"tenant {tenant or 'none'} is not among the callers of the pool of this request"
                     return Verdict(NO_CALLER, tenant, reason, is_about_principal=True)
                 reason = (rule.reason or "the rule denies it") if denied else ""
                 return Verdict(rule, tenant, reason, expression.reads_principal)

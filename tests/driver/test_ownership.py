@@ -79,12 +79,14 @@ def test_causes(case):
     assert kinds(ownership.decide(given)) == expected
 
 
-def test_the_message_names_owner_pods_and_remedy():
+def test_the_message_names_owner_and_remedy_and_counts_the_pods():
     pods = [pod(f"train-{rank}", {GPU: "1"}) for rank in range(5)]
-    message = ownership.decide(facts({GPU: "8"}, pods=pods)).message
+    decision = ownership.decide(facts({GPU: "8"}, pods=pods))
+    message = decision.message
+    assert "ml/" not in message and "ml/train-2 and 2 more" in decision.reason
     for part in (
         "a device plugin serves nvidia.com/gpu",
-        "ml/train-2 and 2 more",
+        "a device plugin: 5 in all",
         f"{other_owners.DEPLOY_PLUGIN}=false",
     ):
         assert part in message

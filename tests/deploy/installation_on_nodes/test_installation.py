@@ -116,8 +116,14 @@ def test_the_dashboards_show_data(installed: clusters.Cluster, site: Site, tmp_p
     """By the manual's way for a Prometheus without the operator; this one runs outside the cluster."""
     page, title = "docs/reference/monitoring.md", "Prometheus and Grafana"
     site.outside.submit(build.binary, "prometheus").result()
-    manuals.run(manuals.commands(page, title)[-1], installed)
+    *_, upgrade, binding = manuals.commands(page, title)
+    manuals.run(upgrade, installed)
+    installed.kubectl("-n", "default", "create", "serviceaccount", "prometheus")
+    manuals.run(binding.replace("NAMESPACE:NAME", "default:prometheus"), installed)
+    (tmp_path / "token").write_text(installed.kubectl("-n", "default", "create", "token", "prometheus").strip())
     jobs = [job for block in manuals.blocks(page, title, "yaml") for job in yaml.safe_load(block)]
+    for job in jobs:
+        job["authorization"]["credentials_file"] = str(tmp_path / "token")
     for discovery in (each for job in jobs for each in job["kubernetes_sd_configs"]):
         discovery["kubeconfig_file"] = str(installed.kubeconfig)
     rules = [manifests.CHART / f"files/{part}-alerts.yaml" for part in ("common", "scheduler", "driver")]

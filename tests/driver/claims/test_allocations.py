@@ -55,6 +55,9 @@ async def test_a_second_claim_for_a_whole_gpu_is_told_who_holds_it(allocate: Any
     first = decided(await allocate(TRAY, minor, Wanted(4, config=MPS)))
     with pytest.raises(preparation.DeviceError, match=f"is held by claim default/{first.name}"):
         decided(await allocate(TRAY, minor, Wanted(1), 2), EMPTY.having(first))
+    with pytest.raises(preparation.DeviceError, match="is held by a claim of another namespace") as refused:
+        decided(await allocate(TRAY, minor, Wanted(1), 2), EMPTY.having(replace(first, namespace="birch")))
+    assert "birch" not in str(refused.value)
 
 
 @pytest.mark.parametrize(("first", "second"), [(0, 250), (250, 0)])

@@ -9,7 +9,7 @@ from typing import Any
 import aiohttp
 
 from dra_driver.claim_lifecycle import claims_api, node_events
-from dra_driver.claims import prepared_claims
+from dra_driver.claims import allocated_claims, prepared_claims
 from dra_driver.kubelet import instances, sockets
 from scheduler.common.apiserver import errors
 from scheduler.common.apiserver.json_objects import JsonDict
@@ -107,6 +107,13 @@ async def test_events_wait_for_the_api_server_and_one_that_is_refused_holds_up_n
         api.away.clear()
         await until(lambda: api.events == ["CheckpointCorrupt", "NotServing"])
     assert api.tried.count("Refused") == 1
+
+
+def test_events_about_the_node_name_no_claim_and_no_namespace() -> None:
+    claim = allocated_claims.reference("birch", "birch-0", "1234")
+    text = f'{claim}: resourceclaims "birch-0" is forbidden in the namespace "birch"'
+    event = node_events.NodeEvents(Api(), host.DRIVER, "node-a")._event("RebuildFailed", text, "Warning")
+    assert event["message"] == "claim (1234): resourceclaims is forbidden in the namespace"
 
 
 async def test_prepared_claims_are_told_after_a_start_a_reboot_and_a_lost_checkpoint(

@@ -80,6 +80,7 @@ def command() -> Iterator[Command]:
         given |= {"host-root": folder / "root", "health-s": 0.2, "http": f"127.0.0.1:{made.port}"}
         argv = [sys.executable, "-c", "from dra_driver import cli; cli.main()", "run", f"--node-name={NAME}"]
         argv += [f"--{each}={value}" for each, value in given.items()]
+        argv.append("--no-protect-metrics")  # no API server can check a token
         environment = os.environ | {"LD_LIBRARY_PATH": str(library.folder()), "MUSTER_NVML_STATE": str(made.state)}
         with (folder / "log").open("wb") as log:
             child = subprocess.Popen(argv, env=environment, stdout=log, stderr=log)

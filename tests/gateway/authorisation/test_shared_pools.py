@@ -66,6 +66,7 @@ async def test_who_pays_for_a_pool_need_not_be_who_calls_it(tmp_path, entry, lab
         assert (decision.status, decision.tenant) == (status, tenant)
         if status == 200 == statuses[1]:
             assert not (decision.endpoints or decision.subset), "a hint would keep a waiting request from new pods"
+        assert "chat" not in decision.sentence(), "a refusal does not name the pool of another team"
 
 
 @pytest.mark.parametrize(

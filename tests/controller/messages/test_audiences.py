@@ -1,0 +1,64 @@
+"""Causes that the scenarios with several teams rarely produce are worded without another team's names."""
+
+import pytest
+
+from scheduler.common.apiserver import readable_namespaces
+from scheduler.controller.messages import audiences, cause_finders, event_messages, wording  # noqa: F401 - defines the words
+from scheduler.core.model.causes import Cause
+from scheduler.inputs.cluster import double_allocation
+
+KEY, TENANTS = "birch/birch-0", ("birch", "birch-two")
+CAUSES = [
+    Cause.of("UnusedClaim", claim=KEY, reserved=False, deleting=False),
+    Cause.of("UnreleasedClaim", claim=KEY),
+    Cause.of("ClaimOfSeveralGangs", claim=KEY, pods=("birch-0", "birch-1")),
+    Cause.of("FewSuitableGPUs", count=1, total=8, held=(("gpu-0", "node", (f"pod {KEY}",)),)),
+    Cause.of("HeldByUnplannedPods", pods=(KEY, "birch/birch-1"), obstacle="tenant"),
+    Cause.of("HeldByPodsWithoutGPUs", resource="CPUs", pods=(KEY,)),
+    Cause.of("QueueBypassed", workloads=(f"Job {KEY}",)),
+    Cause.of("PodOverdue", pod=KEY, ends="noon", causes=(), awaited_until=""),
+    Cause.of("MinRuntime", ends=((KEY, 0.0),)),
+    Cause.of("QuotaAndSize", causes=(Cause.of("BehindQuota", gang=KEY, tenant="birch"),)),
+    Cause.of("OwnerWaits", gang=KEY, tenant="birch", nodes=("node",)),
+    Cause.of("OverFairShare", tenant="amber", rival="birch", weight=1, rival_weight=1),
+    Cause.of("QuotaLent", tenant="amber", borrowers=TENANTS),
+    Cause.of("BlockedByRequests", tenants=TENANTS, resources=("cpu",), is_charged=True),
+    Cause.of("Lend", tenants=TENANTS[:1]),
+    Cause.of("AdvanceReservation", name="birch-run", nodes=1, tenant="birch", start=None, end=0.0),
+]
+
+
+@pytest.mark.parametrize("cause", CAUSES, ids=lambda cause: cause.reason)
+def test_only_its_own_team_reads_a_name(cause):
+    hidden = wording.describe([audiences.Audience("amber", {"amber"}).cause(cause)])
+    assert "birch" not in hidden and "other" in hidden
+    assert not any(
+        f"{kind} {article} " in hidden for kind in ("tenant", "pod", "Claim") for article in ("a", "another")
+    )
+    own = audiences.Audience("birch", {"amber", *TENANTS})
+    assert wording.describe([own.cause(cause)]) == wording.describe([cause])
+
+
+def test_a_device_conflict_names_only_the_claim_of_the_reader():
+    text = event_messages.given_twice(
+        double_allocation.Conflict("node/gpu-0", ("amber/a", KEY), "both are whole"), "amber"
+    )
+    assert "to amber/a, a ResourceClaim of another namespace:" in text
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("for tenant birch, because tenant amber borrows", "for another tenant, because tenant amber borrows"),
+        ("tenants birch, birch-two do not lend", "other tenants do not lend"),
+        ("tenants amber, birch do not lend", "other tenants, amber do not lend"),
+        (
+            "Reservation birch-run holds it, and Reservation pdu too",
+            "another Reservation holds it, and Reservation pdu too",
+        ),
+        ("its tenant is waiting", "its tenant is waiting"),
+    ],
+)
+def test_answers_hide_tenants_and_reservations(text, shown):
+    hidden = {*(("tenant", name) for name in TENANTS), ("Reservation", "birch-run")}
+    assert readable_namespaces.ReadableNamespaces(lambda _: None, hidden).shown(text) == shown
