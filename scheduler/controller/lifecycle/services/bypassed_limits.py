@@ -34,6 +34,7 @@ def find(ctx: Context, adopted: Iterable[str]) -> list[Excess]:
     """Return the pending pods that have to go, and then the running ones among the UIDs `adopted`."""
     trial, keys = ctx.machine.ledger.trial(), {ctx.cache.plans.holders.get(uid, "") for uid in adopted}
     held = [ctx.registry.gangs[key] for key in sorted(keys) if key in ctx.machine.held and key in ctx.registry.gangs]
+    held = [gang for gang in held if exceeded_limits.is_beyond_limit(trial, ctx.machine.held[gang.key].counted())]
     bypassed = {gang.key: own for gang in held if (own := _bypassed(ctx, gang))}
     for holding in ctx.machine.held if bypassed else ():
         if ranks := _leaving(ctx, ctx.registry.gangs.get(holding.gang.name)):

@@ -59,7 +59,8 @@ def needed(state: state_views.StateView, remembers: bool = False) -> dict[str, R
     Each tenant gets at most two: for its first quota-blocked gang, and for the first earlier one that lacks capacity.
     """
     tree, fifo = state.ledger.tree, state.config.rules.is_strict
-    if not state.ledger.quotas:
+    has_tasks = any(line.guaranteed for lines in state.queue.lines.values() for line in lines.values())
+    if not state.ledger.quotas or not (tree.limited or fifo or has_tasks):
         return {}
     late: dict[str, list[queues.Waiting]] = {}
     limited = {tenant for tenant in state.queue.of_tenant if fifo or tree.has_ceiling(tenant)}
