@@ -1,4 +1,4 @@
-"""The examples of docs/reference/python.md run, and print what the page shows."""
+"""The examples of docs/reference/python.md run, also those of the last release, and print what the page shows."""
 
 import re
 import subprocess
@@ -8,16 +8,16 @@ from pathlib import Path
 import pytest
 
 from scheduler.core.placement import scorings
+from tests.released import stored
 
-PAGE = (Path(__file__).parents[2] / "docs/reference/python.md").read_text(encoding="utf-8")
-
-
-def blocks(language: str) -> list[str]:
-    return re.findall(rf"^```{language}\n(.*?)^```$", PAGE, re.M | re.S)
+PAGES = {"today": Path(__file__).parents[2] / "docs/reference/python.md", "released": stored.LATEST / "python.txt"}
 
 
-def test_the_examples_print_what_the_page_shows(tmp_path: Path) -> None:
-    """With warnings as errors, so that the page teaches no former name."""
+@pytest.mark.parametrize("page", PAGES)
+def test_the_examples_print_what_the_page_shows(page: str, tmp_path: Path) -> None:
+    def blocks(language: str) -> list[str]:
+        return re.findall(rf"^```{language}\n(.*?)^```$", PAGES[page].read_text(encoding="utf-8"), re.M | re.S)
+
     assert len(blocks("python")) == len(blocks("text")) > 0
     command = [sys.executable, "-W", "error", "-c", "\n".join(blocks("python"))]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)

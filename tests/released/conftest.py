@@ -6,10 +6,8 @@ import pytest
 
 from tests.released import stored
 
-collect_ignore_glob = ["*/write*.py"]  # they need the code of their release
-
 
 @pytest.fixture(params=stored.RELEASES, ids=lambda folder: folder.name)
 def release(request: pytest.FixtureRequest) -> Path:
-    """The folder with what a release wrote and offered."""
+    """The folder with what a release has stored."""
     return request.param

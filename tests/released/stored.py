@@ -9,13 +9,15 @@ from typing import Any
 import pytest
 
 RELEASES = tuple(
-    Path(__file__).parent / name for name in ("0.1.0", "f5088670", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0")
+    Path(__file__).parent / name for name in ("0.1.0", "f5088670", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0")
 )
 """The folders of the releases, oldest first. The first two call themselves 0.1.0, so the second goes by its commit."""
-RELEASE = RELEASES[0]
+
+LATEST = RELEASES[-1]
+"""The only release whose commands, routes, metrics and chart values are promised."""
 
 
-def load(name: str, release: Path = RELEASE) -> Any:
+def load(name: str, release: Path) -> Any:
     """Read a JSON file of a release."""
     return json.loads((release / name).read_text())
 

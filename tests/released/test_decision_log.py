@@ -18,9 +18,9 @@ from scheduler.core.placement.packing import several_roles
 from scheduler.record import gang_records, journals, ledger, lines, logs, replays
 from tests.released import former_rules, stored
 
-FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH = (release / "decisions" for release in stored.RELEASES)
+FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH = (release / "decisions" for release in stored.RELEASES)
 WRITERS = {FIRST: lines.FIRST_RELEASE, SECOND: lines.SECOND_RELEASE}
-WRITERS |= {folder: folder.parent.name for folder in (THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)}
+WRITERS |= {folder: folder.parent.name for folder in (THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH)}
 LOGS = [
     pytest.param(folder, term, id=f"{folder.parent.name}-{term}")
     for folder in WRITERS
@@ -38,6 +38,7 @@ LOGS = [
         (FIFTH, (45, 10)),
         (SIXTH, (54, 10)),
         (SEVENTH, (56, 10)),
+        (EIGHTH, (58, 10)),
     ],
 )
 def test_the_logs_have_every_event_and_every_effect_of_their_release(folder: Path, kinds: tuple[int, int]) -> None:
@@ -131,9 +132,14 @@ CHANGED_SINCE_SEVENTH: dict[str, tuple[int, str, int]] = {
 }
 """The same for the logs of 0.6.0."""
 
+CHANGED_SINCE_EIGHTH: dict[str, tuple[int, str, int]] = {}
+"""The same for the logs of 0.7.0."""
+
 
 def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     """Undo intended changes, since the first difference in a log hides later ones."""
+    if folder == EIGHTH:
+        return
     former_rules.use_former_overrides(monkeypatch)
     # Nobody backfilled once a starving gang's predicted start had passed (g72 in events-calendar).
     monkeypatch.setattr(overdue_starts, "backfill_limit", lambda _, reserved: reserved.predicted_at)
@@ -174,46 +180,24 @@ def check_decisions(folder: Path, term: str) -> None:
         FIFTH: CHANGED_SINCE_FIFTH,
         SIXTH: CHANGED_SINCE_SIXTH,
         SEVENTH: CHANGED_SINCE_SEVENTH,
+        EIGHTH: CHANGED_SINCE_EIGHTH,
     }.get(folder, CHANGED)
     number, decided, count = changed.get(term, (0, "", 0))
     assert replayed.starts > 0 and len(replayed.differences) == count, replayed.difference
     assert all(first.number == number and first.decided.endswith(decided) for first in replayed.differences[:1])
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("term", journals.terms(SECOND))
-def test_the_second_release_started_and_evicted_as_today_s_rules_do(term: str) -> None:
-    check_decisions(SECOND, term)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("term", journals.terms(THIRD))
-def test_the_events_of_the_third_release_give_the_same_decisions(term: str) -> None:
-    check_decisions(THIRD, term)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("term", journals.terms(FOURTH))
-def test_the_events_of_the_fourth_release_give_the_same_decisions(term: str) -> None:
-    check_decisions(FOURTH, term)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("term", journals.terms(FIFTH))
-def test_the_events_of_the_fifth_release_give_the_same_decisions(term: str) -> None:
-    check_decisions(FIFTH, term)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("term", journals.terms(SIXTH))
-def test_the_events_of_the_sixth_release_give_the_same_decisions(term: str) -> None:
-    check_decisions(SIXTH, term)
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize("term", journals.terms(SEVENTH))
-def test_the_events_of_the_seventh_release_give_the_same_decisions(term: str) -> None:
-    check_decisions(SEVENTH, term)
+@pytest.mark.parametrize(
+    ("folder", "term"),
+    [
+        pytest.param(*log.values, id=log.id, marks=() if log.values[0] == EIGHTH else pytest.mark.long)
+        for log in LOGS
+        if log.values[0] != FIRST
+    ],
+)
+def test_the_events_of_a_release_give_the_same_decisions(folder: Path, term: str) -> None:
+    check_decisions(folder, term)
 
 
 def test_the_first_release_decided_otherwise_where_rules_were_corrected_since() -> None:

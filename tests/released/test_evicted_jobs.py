@@ -61,6 +61,31 @@ def test_a_moved_job_keeps_its_first_start(release: Path) -> None:
     take_over(stored.load("cluster/moved.json", release), story)
 
 
+@stored.having("cluster/yielded.json")
+def test_a_job_that_has_yielded_keeps_its_deadline_before_that_of_a_shorter_job(release: Path) -> None:
+    async def story(site: sites.Site) -> None:
+        await site.wait(30)
+        waiting = scenarios.machine(site.cluster).queue.waiting
+        assert waiting["default/job-long"].deadline < waiting["default/job-medium"].deadline
+
+    take_over(stored.load("cluster/yielded.json", release), story)
+
+
+@stored.having("cluster/delayed.json")
+def test_a_job_gets_its_replacement_policy_back_when_its_evicted_pod_has_ended(release: Path) -> None:
+    was = stored.load("cluster/delayed.json", release)
+    [train] = (job for job in was["jobs"] if names.REPLACEMENT_DELAYED in job["metadata"].get("annotations", {}))
+    assert train["spec"]["podReplacementPolicy"] == "Failed"
+
+    async def story(site: sites.Site) -> None:
+        await site.wait(120)
+        job = site.cluster.get("jobs.batch", "train")
+        assert job["spec"]["podReplacementPolicy"] == "TerminatingOrFailed"
+        assert names.REPLACEMENT_DELAYED not in job["metadata"]["annotations"]
+
+    take_over(was, story)
+
+
 @stored.having("cluster/node_limits.json")
 def test_the_limits_of_node_groups_are_still_known(release: Path) -> None:
     was = stored.load("cluster/node_limits.json", release)

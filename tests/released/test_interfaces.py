@@ -1,10 +1,8 @@
-"""Command lines, routes, metrics, annotations, Event reasons, custom resources and chart values that people use."""
+"""The commands, routes, metrics, annotations, reasons, custom resources and chart values of the last release still work."""
 
 import ast
 import functools
-import importlib
 import json
-import pkgutil
 import re
 from collections import defaultdict
 from collections.abc import Iterator
@@ -24,18 +22,12 @@ from muster_gateway.scaling import room_metrics
 from muster_gateway.workers import operations
 from scheduler.controller.writer import kubernetes_events
 from tests.released import schemas, stored
+from tests.released.writers import interfaces
 from tests.support import live
 from tests.testbed.machine import ports
 from tools.manual import registries
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
-PROGRAMS = {
-    "muster-sim": "simulator.cli:group",
-    "muster-dra-driver": "dra_driver.cli:main",
-    "muster-scheduler": "scheduler.programs.service.cli:group",
-    "muster-gateway": "muster_gateway.cli:group",
-    "kubectl-muster": "scheduler.kubectl.cli:group",
-}
 
 
 def lost(command: click.Command, was: dict[str, Any], path: str) -> Iterator[str]:
@@ -68,25 +60,20 @@ def lost(command: click.Command, was: dict[str, Any], path: str) -> Iterator[str
             yield from lost(inner, below, f"{path} {name}")
 
 
-def test_every_command_takes_the_options_that_it_took(release: Path) -> None:
-    programs = stored.load("commands.json", release)
-    problems = [problem for name, was in programs.items() for problem in lost(resolve_name(PROGRAMS[name]), was, name)]
+def test_every_command_takes_the_options_that_it_took() -> None:
+    programs = stored.load("commands.json", stored.LATEST)
+    problems = [
+        problem
+        for name, was in programs.items()
+        for problem in lost(resolve_name(interfaces.PROGRAMS[name]), was, name)
+    ]
     assert not problems, "\n".join(problems)
 
 
-@functools.cache
-def constants() -> set[str]:
-    """Return the values of the product's string constants."""
-    packages = map(importlib.import_module, ("scheduler", "dra_driver", "simulator", "muster_gateway"))
-    found = (each.name for top in packages for each in pkgutil.walk_packages(top.__path__, f"{top.__name__}."))
-    modules = (importlib.import_module(name) for name in found if not name.endswith("__main__"))
-    return {value for module in modules for value in vars(module).values() if isinstance(value, str)}
-
-
-def test_annotations_labels_and_event_reasons_are_called_as_they_were(release: Path) -> None:
-    was = stored.load("names.json", release)
+def test_annotations_labels_and_event_reasons_are_called_as_they_were() -> None:
+    was, constants = stored.load("names.json", stored.LATEST), interfaces.constants()
     manifests = "".join(path.read_text() for path in (DEPLOY / "driver").glob("*.yaml"))  # They name the DeviceClasses.
-    assert [value for value in was.get("values", ()) if value not in constants() and value not in manifests] == []
+    assert [value for value in was["values"] if value not in constants and value not in manifests] == []
     reasons = [list(reason.value) for reason in kubernetes_events.Reason]
     assert [reason for reason in was["reasons"] if reason not in reasons] == []
 
@@ -98,14 +85,13 @@ def literals(package: str) -> set[object]:
     return {node.value for tree in trees for node in ast.walk(tree) if isinstance(node, ast.Constant)}
 
 
-@stored.having("reasons.json")
-def test_the_programs_have_their_reason_codes(release: Path) -> None:
-    for package, codes in stored.load("reasons.json", release).items():
+def test_the_programs_have_their_reason_codes() -> None:
+    for package, codes in stored.load("reasons.json", stored.LATEST).items():
         assert codes and [code for code in codes if code not in literals(package)] == []
 
 
-async def test_the_routes_of_the_scheduler_answer(release: Path, tmp_path: Path) -> None:
-    was = stored.load("routes.json", release)
+async def test_the_routes_of_the_scheduler_answer(tmp_path: Path) -> None:
+    was = stored.load("routes.json", stored.LATEST)
     port = ports.one()
     async with live.cluster(tmp_path, "hgx-h100=1") as home, aiohttp.ClientSession(f"http://127.0.0.1:{port}") as web:
         await home.start(port=port)
@@ -121,8 +107,8 @@ async def test_the_routes_of_the_scheduler_answer(release: Path, tmp_path: Path)
     assert list(stored.differences(outline(schema), outline(was["openapi"]))) == []
 
 
-def test_the_driver_and_the_gateway_have_their_routes(release: Path) -> None:
-    was = stored.load("routes.json", release)
+def test_the_driver_and_the_gateway_have_their_routes() -> None:
+    was = stored.load("routes.json", stored.LATEST)
     probes = server.Server(("", 0), None, {}, {}, None)._app().router.routes()
     gateway = {
         "evaluations": evaluations.Evaluations(None).routes(),
@@ -132,16 +118,13 @@ def test_the_driver_and_the_gateway_have_their_routes(release: Path) -> None:
     }
     now = {name: [[row.path, method] for row in routes for method in row.methods] for name, routes in gateway.items()}
     now["driver"] = [[route.resource.canonical, route.method] for route in probes]
-    assert [
-        (name, row) for name, routes in was.get("others", {}).items() for row in routes if row not in now[name]
-    ] == []
-    assert set(was.get("scaler_metrics", ())) <= room_metrics.GAUGES.keys()
+    assert [(name, row) for name, routes in was["others"].items() for row in routes if row not in now[name]] == []
+    assert set(was["scaler_metrics"]) <= room_metrics.GAUGES.keys()
 
 
-async def test_metrics_have_their_types_and_labels(release: Path, tmp_path: Path) -> None:
-    scheduler = await registries.scheduler(tmp_path)
-    families = {registries.shown(row): row for row in (*scheduler, *registries.driver(), *registries.gateway(tmp_path))}
-    for name, metric in stored.load("metrics.json", release).items():
+async def test_metrics_have_their_types_and_labels(tmp_path: Path) -> None:
+    families = await interfaces.collect_metrics(tmp_path)
+    for name, metric in stored.load("metrics.json", stored.LATEST).items():
         assert name in families and families[name].type == metric["type"], name
         labels = registries.labels(families[name])
         assert labels is None or set(metric["labels"]) <= labels, name
@@ -159,28 +142,29 @@ def custom_resources(*files: Path) -> dict[str, schemas.Outline]:
     }
 
 
-def test_custom_resources_take_the_fields_that_they_took(release: Path) -> None:
+def test_custom_resources_take_the_fields_that_they_took() -> None:
     now = custom_resources(
         DEPLOY / "scheduler/crd.yaml", DEPLOY / "scheduler/document-crds.yaml", DEPLOY / "gateway/approvals.yaml"
     )
-    were = custom_resources(release / "manifests.yaml")
+    were = custom_resources(stored.LATEST / "manifests.yaml")
     assert "gangplacements.muster.dev/v1alpha1" in were
     assert [name + problem for name, was in were.items() for problem in schemas.narrowed(now[name], was)] == []
 
 
-@stored.having("chart.json")
-def test_the_chart_takes_the_values_that_it_took(release: Path) -> None:
-    was, schema = stored.load("chart.json", release), json.loads((DEPLOY / "chart/values.schema.json").read_text())
+def test_the_chart_takes_the_values_that_it_took() -> None:
+    was, schema = (
+        stored.load("chart.json", stored.LATEST),
+        json.loads((DEPLOY / "chart/values.schema.json").read_text()),
+    )
     assert list(schemas.narrowed(schemas.outline(schema), was["values"])) == []
     jsonschema.validate(was["defaults"], schema)
 
 
-@stored.having("config_maps.json")
-def test_the_chart_keeps_its_config_maps(release: Path) -> None:
+def test_the_chart_keeps_its_config_maps() -> None:
     """An upgrade would delete one that the chart no longer has, with its data."""
     text = "".join(path.read_text() for path in (DEPLOY / "chart/templates").rglob("*.yaml"))
     now = re.findall(r"kind: ConfigMap\nmetadata:\n  name: (\S+)", text)
-    assert set(stored.load("config_maps.json", release)["names"]) - set(now) == set()
+    assert set(stored.load("config_maps.json", stored.LATEST)["names"]) - set(now) == set()
 
 
 def outline(document: dict[str, Any]) -> dict[str, Any]:

@@ -1,6 +1,7 @@
 """The record of a released observer can be read and continued, and is served where it was."""
 
 import asyncio
+import csv
 import json
 import shutil
 from pathlib import Path
@@ -15,15 +16,16 @@ from tests.released import stored
 from tests.support import live
 from tests.testbed.machine import ports
 
-pytestmark = stored.having("observer")
 LIMIT_BYTES = 1 << 20
 
 
+@stored.having("observer")
 def test_the_volume_and_its_export_have_the_same_history(release: Path, tmp_path: Path) -> None:
     was = stored.load("observer/read.json", release)
     record = record_folder.RecordFolder(shutil.copytree(release / "observer/volume", tmp_path / "volume"), LIMIT_BYTES)
     state, written = json.loads(msgspec.json.encode(record.state)), stored.load("observer/volume/state.json", release)
     assert set(state["finished_pods"]) == set(written.pop("finished_pods"))
+    written.pop("columns", None)  # Opening the record adds the columns of today.
     assert list(stored.differences(state, written)) == []
     exported = histories.read({path.name: path.read_bytes() for path in release.glob("observer/export/*")})
     assert list(stored.differences(exported, was["history"])) == []
@@ -31,6 +33,7 @@ def test_the_volume_and_its_export_have_the_same_history(release: Path, tmp_path
     assert exported.jobs == histories.read(record.export()).jobs
 
 
+@stored.having("observer")
 def test_the_observer_continues_the_record(release: Path, tmp_path: Path) -> None:
     was = stored.load("observer/read.json", release)
     cluster = clusters.Cluster(shutil.copytree(release / "observer/volume", tmp_path / "volume"), racks={})
@@ -41,6 +44,7 @@ def test_the_observer_continues_the_record(release: Path, tmp_path: Path) -> Non
     assert [job[1:] for job in jobs if "admitted" in job[0]] == [("ended", 4000, 4100, 4103, 4600)]
 
 
+@stored.having("observer")
 async def test_the_routes_of_the_observer_answer(release: Path, tmp_path: Path) -> None:
     routes = stored.load("observer/read.json", release)["routes"]
     port = dict(zip(routes, ports.free(2), strict=True))
@@ -60,3 +64,10 @@ async def test_the_routes_of_the_observer_answer(release: Path, tmp_path: Path) 
                 async with web.get(f"http://127.0.0.1:{port[server]}{path}") as answer:
                     assert answer.status == 200, path
         running.cancel()
+
+
+@stored.having("observer/rejections")
+def test_rejected_jobs_stay_rejected(release: Path, tmp_path: Path) -> None:
+    record = record_folder.RecordFolder(shutil.copytree(release / "observer/rejections", tmp_path / "volume"), 1 << 20)
+    rows = csv.DictReader(record.export()["trace.csv"].decode().splitlines())
+    assert {row["template"]: row["outcome"] for row in rows} == {"Job/deleted": "rejected", "Job/exists": "rejected"}
