@@ -19,6 +19,7 @@ from simulator.trace import samples, synthetic
 from simulator.trace.formats import muster_columns
 from tests.deploy.installation_on_nodes import former_release
 
+FORMER = "458c109b"
 ROOT = Path(__file__).parents[1]
 PARTS = ("example", "demo", "large")
 JOBS, GPUS, LOAD = 50_000, 640, 0.8
@@ -33,7 +34,7 @@ def measurements(former: Path | None, parts: Sequence[str]) -> Iterator[tuple[st
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)
         if former is None:
-            former_release.unpack(former_release.FOURTH, former := folder / "former")
+            former_release.unpack(FORMER, former := folder / "former")
         share = functools.partial(_share, folder, former)
         if "example" in parts:
             yield "first example of the capacity guide", lambda: share("example")

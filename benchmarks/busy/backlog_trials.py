@@ -2,7 +2,7 @@
 
     python -P backlog_trials.py sweep|jobs SIZE REPEATS
 
-The whole scheduler runs against the embedded API server, in virtual time. This also runs on the code of release 0.4.0.
+The whole scheduler runs against the embedded API server, in virtual time.
 """
 
 import asyncio

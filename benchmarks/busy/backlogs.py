@@ -16,13 +16,16 @@ from collections.abc import Callable, Iterator
 from concurrent import futures
 from pathlib import Path
 
-from benchmarks import figure, former_layout
+from benchmarks import figure
 from benchmarks.busy import backlog_trials
 from scheduler.endpoints.webhook import webhook
 from tests.deploy.installation_on_nodes import former_release
 from tests.support import live, mock_clusters
 
 RELEASE = "9960d510"
+SCRIPT, FORMER_TRIALS = "benchmarks/busy/backlog_trials.py", "8547f7f9"
+"""The release has no such script. That of 0.6.0 runs the same trials, and imports the modules by their former paths."""
+
 SIZES = {"sweep": 10_000, "jobs": 5000}
 EVENTS = {
     "label on a waiting pod": "sweep",
@@ -44,9 +47,10 @@ def _trial(play: str, size: int, release: str) -> dict[str, float]:
             if problem := former_release.lacking(release):
                 raise figure.Missing(problem)
             former_release.unpack(release, Path(folder))
-            former_layout.adapt(Path(folder))
-        argv = [sys.executable, "-P", backlog_trials.__file__, play, str(size), str(1 if release else REPEATS)]
-        env = os.environ | {"PYTHONPATH": folder if release else str(Path(__file__).parents[2])}
+            former_release.unpack(FORMER_TRIALS, Path(folder), SCRIPT)
+        source = Path(folder) if release else Path(__file__).parents[2]
+        argv = [sys.executable, "-P", str(source / SCRIPT), play, str(size), str(1 if release else REPEATS)]
+        env = os.environ | {"PYTHONPATH": str(source)}
         return dict(json.loads(subprocess.run(argv, env=env, stdout=subprocess.PIPE, check=True).stdout))
 
 

@@ -10,11 +10,13 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from benchmarks import figure, former_layout
-from benchmarks.busy import trials
+from benchmarks import figure
 from tests.deploy.installation_on_nodes import former_release
 
 RELEASE = "458c109b"
+SCRIPT, FORMER_TRIALS = "benchmarks/busy/trials.py", "8547f7f9"
+"""The release has no such script. That of 0.6.0 runs the same trials, and imports the modules by their former paths."""
+
 SEEDS = 5
 OF_DAY = {
     "evictions for each 100 finished gangs": "evictions",
@@ -26,7 +28,7 @@ Result = dict[str, float]
 
 
 def _trial(source: Path, package: str, kind: str, number: int) -> Result:
-    argv = [sys.executable, "-P", trials.__file__, package, kind, str(number)]
+    argv = [sys.executable, "-P", str(source / SCRIPT), package, kind, str(number)]
     done = subprocess.run(argv, env=os.environ | {"PYTHONPATH": str(source)}, stdout=subprocess.PIPE, check=True)
     return dict(json.loads(done.stdout))
 
@@ -37,7 +39,7 @@ def _now_and_before(kind: str, number: int) -> tuple[Result, Result]:
         raise figure.Missing(problem)
     with tempfile.TemporaryDirectory() as folder:
         former_release.unpack(RELEASE, Path(folder))
-        former_layout.adapt(Path(folder))
+        former_release.unpack(FORMER_TRIALS, Path(folder), SCRIPT)
         now = _trial(Path(__file__).parents[2], "benchmarks.busy", kind, number)
         return now, _trial(Path(folder), "tests.bench.busy", kind, number)
 

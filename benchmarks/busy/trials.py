@@ -1,9 +1,9 @@
-"""One trial on the busy cluster, as a program that prints JSON. It also runs on the code of an earlier release.
+"""One trial on the busy cluster, as a program that prints JSON.
 
     python -P trials.py PACKAGE day SEED
     python -P trials.py PACKAGE passes EVENTS
 
-PACKAGE is the one that has the modules `clusters` and `event_times` in that release.
+PACKAGE is the one that has the modules `clusters` and `event_times`.
 """
 
 import importlib

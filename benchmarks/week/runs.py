@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 from unittest import mock
 
-from benchmarks import figure, former_layout
+from benchmarks import figure
 from benchmarks.week import clusters, demand, measures
 from benchmarks.week.checker import complaints
 from benchmarks.week.schedulers import MUSTER, PEERS, SCHEDULERS
@@ -166,7 +166,6 @@ def workers(commit: str, processes: int) -> Iterator[futures.Executor]:
         if commit:
             try:
                 former_release.unpack(commit, Path(folder), "scheduler", "simulator", clusters.RECOMMENDED)
-                former_layout.adapt(Path(folder))
             except subprocess.CalledProcessError as error:
                 raise figure.Missing(f"this clone has no commit {commit!r}: check the name, or fetch it") from error
         pool = futures.ProcessPoolExecutor(processes, multiprocessing.get_context("spawn"), _begin, (folder,))

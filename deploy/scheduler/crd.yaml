@@ -81,9 +81,7 @@ spec:
                     which nodes are reserved for the gang.
                 runTimeUnknown:
                   type: boolean
-                  description: >-
-                    True if the gang's run time is unknown, so that `expectedSeconds` was derived from its number of
-                    GPUs.
+                  description: True if Muster has no estimate of the gang's run time.
                 deadlinePercent:
                   type: integer
                   minimum: 0

@@ -36,9 +36,6 @@ webhooks:
     # The scheduler's own pods must start while nobody answers.
     - {key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, muster-system]}
   matchConditions:
-  # 0.1.0 had conditions of these names. They would stay, and pods without claims, or with a node, would not come here.
-  - {name: has-claims, expression: "true"}
-  - {name: has-no-node, expression: "true"}
   - name: is-pod-or-dry-run
     expression: request.resource.resource == 'pods' || (has(request.dryRun) && request.dryRun)
   # A kubelet reports its static pods. They run already, and can't have claims.

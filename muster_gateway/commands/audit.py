@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import glob
+import io
 import itertools
 import math
 import re
@@ -16,7 +17,7 @@ from typing import Any, BinaryIO
 
 import click
 
-from scheduler.common import bad_input, lazy_imports, outputs
+from scheduler.common import bad_input, lazy_imports, outputs, saved_files
 
 with lazy_imports.deferred():
     import orjson
@@ -258,7 +259,7 @@ def confirm(file: BinaryIO, key: Path) -> int:
     """
     public = checkpoints.public_key(key)
     faults = 0
-    for number, line in enumerate(file, 1):
+    for number, line in enumerate(io.StringIO(saved_files.decode(file.read(), file.name)), 1):
         try:
             entry = orjson.loads(line)
             proved = proofs.is_proved(entry["record"], entry["proof"], public)
@@ -318,7 +319,7 @@ def _key_beside(log: logs.Log) -> Any:
 
 def _read_checkpoints(path: Path) -> list[checkpoints.Checkpoint]:
     """Return the checkpoints of a file; each ends with its signatures and an empty line."""
-    parts = path.read_text().split("\n\n")
+    parts = saved_files.decode(path.read_bytes(), str(path)).replace("\r\n", "\n").split("\n\n")
     return [checkpoints.read(text) for text in parts[::2] if text.strip()]
 
 

@@ -21,14 +21,15 @@ def make_folder(folder: Path) -> None:
 
 
 @contextlib.contextmanager
-def replacing(path: Path, *, mode: int = 0o600, durable: bool = True) -> Iterator[Path]:
+def replacing(path: Path, *, mode: int = 0o600, durable: bool = True, is_only_writer: bool = False) -> Iterator[Path]:
     """Yield a new, empty file beside `path`. It replaces `path` atomically, unless the block raises.
 
     Its name begins with a dot and ends in ``.tmp``, so readers of CDI folders ignore it. The umask applies to `mode`.
-    If `durable`, the new contents also survive a power cut.
+    If `durable`, the new contents also survive a power cut. The only writer of a file always uses the same temporary
+    name, so its next attempt removes what a crash has left.
     """
-    temporary = path.with_name(f".{path.name}.{os.urandom(4).hex()}.tmp")
-    temporary.touch(mode, exist_ok=False)
+    temporary = path.with_name(f".{path.name}.{'own' if is_only_writer else os.urandom(4).hex()}.tmp")
+    temporary.touch(mode, exist_ok=is_only_writer)
     try:
         yield temporary
         if durable:
@@ -57,9 +58,12 @@ def replace(path: Path, data: bytes, *, mode: int = 0o600, durable: bool = True)
 
 
 def replace_all(contents: Mapping[Path, bytes]) -> None:
-    """Durably replace several files, each atomically. They share a disk flush, so 100 cost little more than one."""
+    """Durably replace several files that nobody else writes, each atomically.
+
+    They share a disk flush, so 100 cost little more than one.
+    """
     with contextlib.ExitStack() as stack:
-        temporaries = [stack.enter_context(replacing(path, durable=False)) for path in contents]
+        temporaries = [stack.enter_context(replacing(path, durable=False, is_only_writer=True)) for path in contents]
         for temporary, data in zip(temporaries, contents.values(), strict=True):
             write(temporary, data)
         for temporary in temporaries if len(temporaries) > 1 else ():
@@ -72,7 +76,7 @@ def replace_all(contents: Mapping[Path, bytes]) -> None:
 
 def write(temporary: Path, data: bytes) -> None:
     """Fill the file that `replacing` has yielded."""
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CLOEXEC)
+    descriptor = os.open(temporary, os.O_WRONLY | os.O_TRUNC | os.O_CLOEXEC)
     try:
         write_all(descriptor, data)
     finally:

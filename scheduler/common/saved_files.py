@@ -1,8 +1,10 @@
 """Reads the files that people save: compressed with gzip or not, and in UTF-8, UTF-16, UTF-32 or Windows-1252."""
 
+import contextlib
 import gzip
 import io
 import re
+from collections.abc import Iterator
 from typing import BinaryIO, cast
 
 from scheduler.common import bad_input, lazy_imports
@@ -22,15 +24,18 @@ _OTHER_ALPHABET = re.compile(r"[À-ÖØ-öø-ÿ]{3}")
 """No Western word has three accented letters in a row. Reading on would give a tenant a wrong name."""
 
 
-def decompressed(stream: BinaryIO) -> io.BufferedReader:
-    """Return the contents of a stream, which may be compressed with gzip.
+@contextlib.contextmanager
+def decompressed(stream: BinaryIO) -> Iterator[io.BufferedReader]:
+    """Yield the contents of a stream, which may be compressed with gzip. The stream stays open.
 
     Reading damaged data raises `OSError`, `EOFError` or `zlib.error`.
     """
     buffered = io.BufferedReader(cast(io.RawIOBase, stream), HEAD_BYTES)
-    if buffered.peek().startswith(b"\x1f\x8b"):
-        return io.BufferedReader(cast(io.RawIOBase, gzip.GzipFile(fileobj=buffered)), HEAD_BYTES)
-    return buffered
+    try:
+        is_compressed = buffered.peek().startswith(b"\x1f\x8b")
+        yield io.BufferedReader(gzip.GzipFile(fileobj=buffered), HEAD_BYTES) if is_compressed else buffered
+    finally:
+        buffered.detach()
 
 
 def encoding_of(data: bytes) -> str:

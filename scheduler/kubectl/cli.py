@@ -19,7 +19,7 @@ from urllib import parse
 
 import click
 
-from scheduler.common import bad_input, duration_flags, lazy_imports, scheduler_client
+from scheduler.common import bad_input, duration_flags, lazy_imports, saved_files, scheduler_client
 from scheduler.common.apiserver import priorities
 from scheduler.kubectl.assess import options
 
@@ -523,7 +523,8 @@ def whatif(files: Sequence[BinaryIO], policy: str | None, priority: int, replica
     if not files and (policy is None or replicas or priority):
         raise click.UsageError("specify a manifest with -f, a scoring policy with --policy, or both")
     proposed = [] if policy is None else _policies(policy)
-    body = b"\n---\n".join([*(file.read(MAX_MANIFEST + 1) for file in files), *proposed])
+    manifests = (saved_files.decode(file.read(MAX_MANIFEST + 1), file.name).encode() for file in files)
+    body = b"\n---\n".join([*manifests, *proposed])
     if not files:
         tried = call.ask("/explain/policy", body=body)
         call.write(tried, lambda paper: policy_views.trial(paper, tried))
@@ -558,8 +559,7 @@ def _count(call: Call, params: Mapping[str, str], body: bytes) -> None:
     ) as problem:  # their usual codes mean something else here
         raise click.exceptions.Exit(_fail(problem, FAILED)) from problem
     call.write(answer, lambda paper: views.capacity(paper, answer))
-    together = answer.get("starts", "now")  # older schedulers omit this field
-    starts = [together, *(gang["starts"] for gang in answer["gangs"])]
+    starts = [answer["starts"], *(gang["starts"] for gang in answer["gangs"])]
     raise click.exceptions.Exit(max(STARTS[each] for each in starts))
 
 

@@ -16,7 +16,7 @@ HELD = {
     "heldByDriver": "held by another driver",
     "inMaintenance": "in maintenance",
 }
-"""Labels for the counts of healthy GPUs that no gang can get. Older schedulers omit these fields."""
+"""Labels for the counts of healthy GPUs that no gang can get."""
 
 SHARE = (
     "SHARE decides which tenant may borrow next: the lowest goes first. It is the GPUs borrowed now plus a moving "
@@ -41,7 +41,7 @@ def gangs(paper: tables.Paper, answer: Answer, everywhere: bool) -> None:
 
 
 def gang_briefly(paper: tables.Paper, answer: Answer) -> None:
-    """Print a gang's state, and why it waits and what helps, or where it runs. Older schedulers do not split `why`."""
+    """Print a gang's state, and why it waits and what helps, or where it runs."""
     gang, further = answer["gang"], answer["gang"].get("furtherCauses") or ()
     nodes = list(dict.fromkeys(member["node"] for member in answer["members"] if member["node"]))
     cause, is_placed = gang.get("cause"), bool(gang["domain"])
@@ -231,7 +231,7 @@ def top(paper: tables.Paper, answer: Answer) -> None:
     )
     paper.line("USED OUTSIDE MUSTER counts the GPUs in use by pods that Muster did not schedule.")
     paper.line(f"Free GPUs that pods of a given size cannot use: {', '.join(shares)}.")
-    if free := answer.get("freeGpus"):  # An older scheduler and a standby do not split them.
+    if free := answer["freeGpus"]:  # A standby does not split them.
         paper.line()
         paper.line(
             f"Why {reasons.counted(sum(each['gpus'] for each in free), 'GPU is', 'GPUs are')} not allocated:", "bold"
@@ -303,12 +303,12 @@ def capacity(paper: tables.Paper, answer: Answer) -> None:
             "maximum at once": _most(gang, answer["wanted"]),
             "next copy starts": _next_start(gang),
             "after the end of": ", ".join(gang["after"]),
-            "or by stopping": ", ".join(gang.get("without", ())),
-            "would evict": ", ".join(gang.get("evicts", ())),
+            "or by stopping": ", ".join(gang["without"]),
+            "would evict": ", ".join(gang["evicts"]),
             "why": gang["refusal"]["text"] if gang["refusal"] else "",
         }
         _facts(paper, facts)
-    if answer.get("starts") == "later" and all(gang["starts"] == "now" for gang in answer["gangs"]):
+    if answer["starts"] == "later" and all(gang["starts"] == "now" for gang in answer["gangs"]):
         paper.line("Each of these workloads fits by itself, but they do not all fit together.", "bold red")
     _ignored(paper, answer["ignored"])
 
@@ -334,13 +334,13 @@ def _next_start(gang: Answer) -> str:
 
 def _most(gang: Answer, wanted: int) -> str:
     """Describe how many copies of a gang an empty cluster could hold, if that is nonzero but below `wanted`, else ""."""
-    never = gang["starts"] == "never" and 0 < gang.get("atOnce", 0) < wanted
+    never = gang["starts"] == "never" and 0 < gang["atOnce"] < wanted
     return f"{gang['atOnce']}, even in an empty cluster" if never else ""
 
 
 def _gang_row(gang: Answer, now: str) -> list[object]:
     domain = f"{gang['level']} {gang['domain']}".strip()
-    pods = f"{gang.get('placed', gang['pods'])}/{gang['wanted']}"  # an older scheduler does not count placed pods
+    pods = f"{gang['placed']}/{gang['wanted']}"
     return [
         gang["name"],
         gang["kind"],
@@ -355,19 +355,19 @@ def _gang_row(gang: Answer, now: str) -> list[object]:
 
 
 def _starts(gang: Answer) -> str:
-    """Return the text of a gang's start time forecast, or "". Older schedulers omit it."""
+    """Return the text of a gang's start time forecast, or "". A row from a GangPlacement has none."""
     return str((gang.get("starts") or {}).get("text", ""))
 
 
 def _left_out(paper: tables.Paper, answer: Answer) -> None:
-    if answer.get("leftOut"):  # an older scheduler leaves it out of `top`
+    if answer["leftOut"]:
         paper.line()
         paper.line("Nodes that Muster can't use:", "bold")
         paper.table(["NODE", "WHY"], [[node["node"], node["why"]] for node in answer["leftOut"]])
 
 
 def _bandwidth(gang: Answer) -> str:
-    assumed = wording.links(bool(gang.get("linksAssumed")))
+    assumed = wording.links(bool(gang["linksAssumed"]))
     return f"{gang['bandwidthMbS'] / 1000:.0f} GB/s predicted{assumed}" if gang["bandwidthMbS"] else ""
 
 
@@ -394,7 +394,7 @@ def _blockers(keys: Sequence[str]) -> str:
 
 
 def _further_causes(paper: tables.Paper, gang: Answer) -> None:
-    """Print the causes that a gang's message only counts. Older schedulers put all into the message."""
+    """Print the causes that a gang's message only counts."""
     if further := gang.get("furtherCauses"):
         paper.line()
         paper.line("Other causes:", "bold")
@@ -415,7 +415,7 @@ def _clearing(paper: tables.Paper, clearing: Answer | None) -> None:
 
 
 def _kept(paper: tables.Paper, nodes: Sequence[Answer]) -> None:
-    """Print the nodes reserved for a gang, if any. A 0.1.0 scheduler reports none."""
+    """Print the nodes reserved for a gang, if any."""
     if nodes:
         paper.line()
         paper.line("Reserved nodes (gangs that finish in time can still run there):", "bold")
@@ -471,13 +471,13 @@ def _passed_over(paper: tables.Paper, passed: Sequence[Answer]) -> None:
 
 def _held(counts: Sequence[Answer]) -> dict[str, str]:
     """Return {field: column heading} for the nonzero counts of healthy GPUs that no gang can get."""
-    return {name: words.upper() for name, words in HELD.items() if any(each.get(name) for each in counts)}
+    return {name: words.upper() for name, words in HELD.items() if any(each[name] for each in counts)}
 
 
 def _node(node: Answer) -> list[object]:
     cpu = f"{(node['cpuMilli'] - node['cpuFreeMilli']) / 1000:g}/{node['cpuMilli'] / 1000:g}"
     memory = f"{(node['memoryMib'] - node['memoryFreeMib']) >> 10}/{node['memoryMib'] >> 10}Gi"
     notes = ", ".join(node["gangs"]) + (f" unschedulable: {node['closed']}" if node["closed"] else "")
-    notes += "".join(f" ({node[name]} {words})" for name, words in HELD.items() if node.get(name))
+    notes += "".join(f" ({node[name]} {words})" for name, words in HELD.items() if node[name])
     counts = [node[name] for name in ("gpus", "free", "whole", "shared", "partitioned", "failed")]
     return [node["node"], node["domain"], *counts, cpu, memory, notes.strip()]

@@ -61,8 +61,7 @@ def read(path: Path, check: Callable[[bytes], object] | None = None, most: int =
         if size > most:
             remedy = "split it, or convert it to Parquet"
             raise jobs.TraceError(f"{size} bytes, at most {most} are read", file=file, remedy=remedy)
-        with path.open("rb") as stream:
-            contents = saved_files.decompressed(stream)
+        with path.open("rb") as stream, saved_files.decompressed(stream) as contents:
             if check and len(start := contents.peek()[:HEAD_BYTES]) == HEAD_BYTES:
                 check(_whole_lines(start))
             whole = io.BytesIO()

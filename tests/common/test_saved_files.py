@@ -42,7 +42,9 @@ def test_another_alphabet_is_refused_with_its_line():
 @pytest.mark.parametrize("data", [b"", b"\x1f", b"plain" * 300_000], ids=len)
 def test_a_stream_is_read_alike_with_and_without_gzip(data):
     for stored in (data, gzip.compress(data)):
-        assert saved_files.decompressed(io.BytesIO(stored)).read() == data
+        with saved_files.decompressed(stream := io.BytesIO(stored)) as contents:
+            assert contents.read() == data
+        assert not stream.closed
 
 
 @pytest.mark.parametrize("encoding", ["utf-16", "cp1252"])

@@ -290,9 +290,12 @@ def test_the_next_copy_is_told_also_where_nothing_says_when_it_starts(starts: st
         "expectedAt": at,
         "after": [],
         "refusal": None,
+        "evicts": [],
+        "without": [],
+        "atOnce": 0,
     }
     out = io.StringIO()
-    views.capacity(tables.Paper(out, rich=False), {"wanted": 2, "gangs": [gang], "ignored": []})
+    views.capacity(tables.Paper(out, rich=False), {"wanted": 2, "gangs": [gang], "ignored": [], "starts": starts})
     assert words in out.getvalue() and ("next copy starts" in out.getvalue()) is bool(words)
 
 

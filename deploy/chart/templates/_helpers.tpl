@@ -1,8 +1,7 @@
 {{/* Which programs the release has. Templates ask these, not `enabled`: mode=observe has the observer alone. */}}
 {{- define "muster.observes" }}{{ if eq (toString .Values.mode) "observe" }}yes{{ end }}{{ end }}
 {{- define "muster.schedules" }}{{ if and .Values.scheduler.enabled (not (include "muster.observes" .)) }}yes{{ end }}{{ end }}
-{{- /* An upgrade with --reuse-values from 0.5.0 has no record.enabled. */}}
-{{- define "muster.hasObserver" }}{{ if or (include "muster.observes" .) (and (include "muster.schedules" .) (ne (toString (.Values.record).enabled) "false")) }}yes{{ end }}{{ end }}
+{{- define "muster.hasObserver" }}{{ if or (include "muster.observes" .) (and (include "muster.schedules" .) .Values.record.enabled) }}yes{{ end }}{{ end }}
 {{- define "muster.hasWebhook" }}{{ if has .Values.gate (list "webhook" "both") }}yes{{ end }}{{ end }}
 {{- define "muster.hasDriver" }}{{ if and .Values.driver.enabled (not (include "muster.observes" .)) }}yes{{ end }}{{ end }}
 

@@ -20,7 +20,7 @@ annotations:
 {{/*
 Whether a program of this release has left records: (list $ "one of its ConfigMaps" "one of its custom kinds")
 
-They stay in the release after the program is turned off. Those of 0.3.0 lack the annotations and would be deleted, and
+They stay in the release after the program is turned off, because
 Helm 3 can't roll back to a revision with an object that exists outside the present one.
 Argo CD looks nothing up, but passes the cluster's kinds to `helm template`.
 */}}

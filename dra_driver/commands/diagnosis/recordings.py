@@ -127,5 +127,5 @@ def write(recording: Recording, path: Path) -> None:
 
 def read(path: Path) -> Recording:
     """Read what `write` wrote; raises `OSError` or `msgspec.DecodeError`."""
-    with path.open("rb") as file:
-        return msgspec.json.decode(saved_files.decompressed(file).read(), type=Recording)
+    with path.open("rb") as file, saved_files.decompressed(file) as contents:
+        return msgspec.json.decode(contents.read(), type=Recording)

@@ -15,9 +15,9 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.lifecycle import gang_histories
 from scheduler.controller.writer import status_reasons
 from scheduler.core.forecast import start_times
-from scheduler.core.gang.parts import deadlines, sweeps
+from scheduler.core.gang.parts import sweeps
 from scheduler.core.gang.preemption import eviction_offers
-from scheduler.core.model import claims, gangs, names
+from scheduler.core.model import claims, names
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs, plans
 
@@ -105,8 +105,6 @@ def body(
     if lasts_s:
         spec["expectedSeconds"] = lasts_s
     elif lasts_s is not None:
-        # After a rollback, release 0.1.0 would take a run time of 0 literally, and put the gang before all others.
-        spec["expectedSeconds"] = _for_first_release_s(gang.gang) if gang.gang else deadlines.UNKNOWN_S
         spec["runTimeUnknown"] = True
     if gang.gang is not None:
         spec["tenant"], spec["priority"] = gang.gang.tenant, gang.gang.priority
@@ -124,11 +122,6 @@ def body(
         if first_start := next((pod.first_start for pod in planned.pods), ""):
             metadata.setdefault("annotations", {})[names.FIRST_START] = first_start
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": metadata, "spec": spec}
-
-
-def _for_first_release_s(gang: gangs.Gang) -> float:
-    """Return the run time from which release 0.1.0 computes the deadline that a gang without one has today."""
-    return float(round(deadlines.deadline(0.0, gang, None) * max(1, gang.gpus) ** 0.25 / 8))
 
 
 def _owners(gang: observed_gangs.ObservedGang) -> list[JsonDict]:
@@ -278,7 +271,7 @@ def read_deadline_percents(items: Iterable[Mapping[str, Any]]) -> dict[str, int]
             "deadlinePercent", sweeps.USUAL_PERCENT
         )
         for item in items
-        if "expectedSeconds" in item["spec"] or "deadlinePercent" in item["spec"]
+        if not item["spec"].keys().isdisjoint(("expectedSeconds", "runTimeUnknown", "deadlinePercent"))
     }
 
 

@@ -203,7 +203,7 @@ def _asks_plugin(lookup: ClusterLookup, spec: admission_review.Spec) -> bool:
         return False
     # The API server has written the amounts in their canonical form.
     asked = (resource for resource, amount in _extended(spec) if str(amount) != "0")
-    return any(lookup.plans_on_plugin(resource, spec.scheduler_name) for resource in asked)
+    return any(lookup.plans_on_plugin(resource, spec.scheduler_name or "") for resource in asked)
 
 
 def _with_claims(
@@ -244,7 +244,7 @@ def _is_scored(lookup: ClusterLookup, namespace: str, spec: admission_review.Spe
     return any(
         lookup.owned(namespace, CLAIM, claim.resource_claim_name)
         if claim.resource_claim_name
-        else lookup.owned(namespace, TEMPLATE, claim.resource_claim_template_name)
+        else lookup.owned(namespace, TEMPLATE, claim.resource_claim_template_name or "")
         for claim in claims
     )
 

@@ -104,8 +104,10 @@ def _opened(path: Path) -> Iterator[io.TextIOWrapper]:
     try:
         with contextlib.ExitStack() as stack:
             stream = sys.stdin.buffer if str(path) == "-" else stack.enter_context(path.open("rb"))
-            raw = saved_files.decompressed(stream)
-            yield io.TextIOWrapper(raw, saved_files.encoding_of(raw.peek()), newline="")
+            raw = stack.enter_context(saved_files.decompressed(stream))
+            text = io.TextIOWrapper(raw, saved_files.encoding_of(raw.peek()), newline="")
+            stack.callback(text.detach)
+            yield text
     except UnicodeError as error:
         raise bad_input.BadInput(
             "is not text in UTF-8, UTF-16 or Windows-1252", file=_called(path), remedy=f"save {COMMAND}"

@@ -171,15 +171,9 @@ AFTER_A_WIDE_GANG = (
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("cluster", "jobs", "rule"),
-    [
-        (clusters.LIMITED, FROZEN_TEAM, Rule.WITHIN_QUOTA),
-        (clusters.SIXTEEN, RECLAIMED, Rule.FAILS),
-        (clusters.NVL72, AFTER_A_WIDE_GANG, Rule.SPLIT),
-    ],
+    ("cluster", "jobs"),
+    [(clusters.LIMITED, FROZEN_TEAM), (clusters.SIXTEEN, RECLAIMED), (clusters.NVL72, AFTER_A_WIDE_GANG)],
 )
-def test_it_finds_the_known_faults_of_release_0_5_and_not_in_kueue(cluster, jobs, rule):
+def test_weeks_that_once_froze_a_team_failed_a_job_or_split_a_gang_give_no_complaint(cluster, jobs):
     week = demand.Week(cluster, HOUR_S, jobs)
-    with runs.workers("63ab2f87", 1) as pool:
-        assert rule in {each.rule for each in pool.submit(weeks.run, week).result().complaints}
-    assert weeks.run(week, PLAIN).complaints == []
+    assert weeks.run(week).complaints == weeks.run(week, PLAIN).complaints == []

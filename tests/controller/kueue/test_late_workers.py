@@ -212,7 +212,7 @@ async def test_nor_when_its_pods_have_ended_at_once_and_the_next_ones_are_not_th
     pod, failed = paths.of("v1", "pods", "default", "first-0"), {"status": {"phase": "Failed"}}
     if end == "failed before the eviction":
         await home.api.patch(f"{pod}/status", failed)
-        await until(lambda: shell(home).tracked["default/lws-first-0"].gone_since is not None)
+        await until(lambda: getattr(shell(home).tracked["default/lws-first-0"].phase, "since", None) is not None)
         assert "default/lws-first-0" in shell(home).machine.held
     evicted = {"conditions": [{"type": "Evicted", "status": "True"}], "admission": None}
     await home.api.patch(workload_path("first", "status"), {"status": evicted})

@@ -3,7 +3,6 @@
 import pytest
 
 from scheduler.controller.writer import gang_placement
-from scheduler.core.gang.parts import deadlines
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs
 from tests.core.placement import fleets
@@ -16,13 +15,8 @@ def test_a_run_time_is_read_as_the_decision_log_replays_it(written, read):
     assert repr(queued["ml/train"].lasts_s) == read
 
 
-@pytest.mark.parametrize("size", [1, 2, 5, 64])
-def test_a_gang_without_a_run_time_keeps_its_deadline_after_a_rollback(size):
-    """Release 0.1.0 computes every deadline from `expectedSeconds`, has no rule for 0, and none beyond a week."""
-    gang = fleets.workers(size, gpus=1)
+def test_an_unknown_run_time_is_read_back_as_unknown():
+    gang = fleets.workers(2, gpus=1)
     observed = observed_gangs.ObservedGang(observed_gangs.Identity("ml", "train", "Job"), pods.Owner(), gang)
     item = gang_placement.body(observed, None, 1, queued_s=1000.0, lasts_s=0.0)
     assert gang_placement.read_queued([item])["ml/train"].lasts_s == 0
-    week_s = 7 * 24 * 3600
-    rolled_back = min(week_s, 8 * item["spec"]["expectedSeconds"] / size**0.25)
-    assert rolled_back == pytest.approx(min(week_s, deadlines.deadline(0.0, gang, 0.0)), abs=4)

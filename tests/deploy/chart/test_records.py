@@ -1,6 +1,6 @@
 """No installer deletes the records, on a real API server. Only the manual's command does.
 
-The records are those that 0.3.0 wrote; tests/released shows that a leader goes on with them. No pod runs here, so Helm
+The records are those that the last release wrote; tests/released shows that a leader goes on with them. No pod runs here, so Helm
 runs no hooks.
 """
 
@@ -23,7 +23,7 @@ from tools import manifests
 
 pytestmark = fixtures.NEWEST_ONLY
 
-CHART, WRITTEN = manifests.CHART, stored.RELEASES[3]
+CHART, WRITTEN = manifests.CHART, stored.LATEST
 DOCUMENTS = ("tenants", "reservations", "scoringpolicies")
 VOLUME = "--set=scheduler.decisions.storageClass=nfs"
 EVERYTHING = (VOLUME, "--set=gateway.enabled=true,gateway.policy.kind=GatewayPolicy")
@@ -33,10 +33,10 @@ REFERENCE = "docs/reference/installation.md"
 
 @pytest.fixture(scope="module")
 def former(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The chart of 0.3.0."""
-    if missing := former_release.lacking(former_release.FOURTH):
+    """The chart of the last release."""
+    if missing := former_release.lacking(former_release.COMMIT):
         pytest.skip(missing)
-    former_release.unpack(former_release.FOURTH, folder := tmp_path_factory.mktemp("former"), "deploy/chart")
+    former_release.unpack(former_release.COMMIT, folder := tmp_path_factory.mktemp("former"), "deploy/chart")
     return folder / "deploy/chart"
 
 

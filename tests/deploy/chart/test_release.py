@@ -23,7 +23,8 @@ from tests.deploy.chart.releases import SPACE, helm
 from tests.gateway import replicas
 from tests.kubectl import plugin
 from tests.patience import patient
-from tests.released.stored import RELEASE
+from tests.released import stored
+from tests.released.writers import interfaces
 from tests.testbed import clusters, crds, fixtures
 from tests.testbed.machine import process
 from tools import manifests
@@ -194,10 +195,11 @@ def said(value: Any) -> Any:
 
 
 @pytest.mark.regression
-def test_an_upgrade_from_the_first_release_leaves_nothing_of_it(home: clusters.Cluster) -> None:
+def test_an_upgrade_from_the_manifests_to_the_chart_leaves_nothing_of_them(home: clusters.Cluster) -> None:
     """Server-side apply keeps fields that others have written, unless the chart names them."""
     crds.delete(home, *chart_defaults.DEFINITIONS)
-    home.kubectl("apply", "-f", "-", stdin=(RELEASE / "manifests.yaml").read_text())
+    for applied in ((stored.LATEST / "manifests.yaml").read_text(), interfaces.manifests()):
+        home.kubectl("apply", "-f", "-", stdin=applied)
     install = ("upgrade", "--install", "muster", str(manifests.CHART), "--take-ownership", "--force-conflicts")
     install += ("--set", "certificates.source=secret")
     helm(home, *install)

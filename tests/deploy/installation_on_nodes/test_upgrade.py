@@ -1,4 +1,4 @@
-"""From each released commit, installed as its own manual says, to the chart of today and back.
+"""From the last release, installed as its own manual says, to the chart of today and back.
 
 The commands are those of the upgrade guides. Gangs run meanwhile: some on real kubelets, where each driver takes over
 the devices of the one before, the others on simulated nodes. Further gangs wait, and must start in their order. Their names
@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import re
 import time
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -22,6 +21,7 @@ import psutil
 import pytest
 
 from scheduler.common.apiserver import client
+from scheduler.core.model import names
 from tests.deploy.chart.releases import SPACE, helm
 from tests.deploy.installation_on_nodes import former_release, gangs, images, installations, manuals, waiting_gangs
 from tests.deploy.installation_on_nodes.bystanders import listed
@@ -29,7 +29,7 @@ from tests.deploy.installation_on_nodes.conftest import PROGRAMS, TAGS, Site, sa
 from tests.live import allocations
 from tests.support import live, transcripts
 from tests.testbed import clusters
-from tests.testbed.fleet import presets
+from tests.testbed.fleet import create, presets
 
 pytestmark = [
     pytest.mark.testbed,
@@ -38,73 +38,53 @@ pytestmark = [
     pytest.mark.xdist_group("installation"),
 ]
 
-GUIDES = {
-    "Upgrade a Helm release": "docs/guides/upgrade.md",
-    "Roll back": "docs/guides/upgrade.md",
-    "Move from the manifests to the chart": "CHANGELOG.md",
-    "Roll back to the manifests": "CHANGELOG.md",
-}
-INSTALLATIONS = {
-    former_release.SECOND: ("README.md", "Install it"),
-    former_release.THIRD: ("docs/guides/install.md", "Exact devices with Muster's driver"),
-    former_release.FOURTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
-    former_release.FIFTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
-    former_release.SIXTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
-    former_release.SEVENTH: ("docs/guides/install.md", "Exact devices with Muster's driver"),
-}
-"""The page and the section in which each release with a chart shows how to install it."""
+GUIDE = "docs/guides/upgrade.md"
+WITH_DRIVER, RECOMMENDED = "Exact devices with Muster's driver", "Gangs on the device plugin"
+"""The sections of the release's installation guide."""
 NEW = TAGS[1]
 ON_REAL, ELSEWHERE = 4, 46
+PLUGIN = "plugin"
 REAL = {"muster.dev/testbed": "real"}
 RUN_TIMES = "configmap", "muster-run-times", "-n", SPACE
 LEARNED = {"kind": {"tenant": "red", "size": 16, "template": "Job/nightly"}, "seconds": [600, 900, 7200]}
-"""Run times as the releases with a chart store them. They are another tenant's, so they do not affect the queue."""
+"""Run times as the release stores them. They are another tenant's, so they do not affect the queue."""
 
 
-def fetch(site: Site, commit: str, folder: Path, registry: str) -> None:
-    """Write the files of a release into a folder, and give the nodes its images as if they came from a registry."""
-    if missing := former_release.lacking(commit):
+def fetch(site: Site, folder: Path, registry: str) -> None:
+    """Write the files of the release into a folder, and give the nodes its images as if they came from a registry."""
+    if missing := former_release.lacking(former_release.COMMIT):
         pytest.skip(missing)
-    former_release.unpack(commit, folder)
+    former_release.unpack(former_release.COMMIT, folder)
     with images.with_sources():
-        archive = site.outside.submit(former_release.archive, commit, folder, say).result()
-    images.load(site.home, archive, tuple(f"{registry}/{name}:{former_release.VERSIONS[commit]}" for name in PROGRAMS))
+        archive = site.outside.submit(former_release.archive, folder, say).result()
+    images.load(site.home, archive, tuple(f"{registry}/{name}:{former_release.VERSION}" for name in PROGRAMS))
 
 
 def apply_manifests(home: clusters.Cluster, release: Path) -> None:
-    """Follow the first release's own documentation, but for cert-manager."""
-    [certificates] = re.findall(
-        r"^```sh\n# certificates\n(.*?)^```$", (release / "docs/workloads.md").read_text(), re.M | re.S
-    )
-    manuals.run(certificates, home, release)
-    manuals.run(
-        f"""
-        kubectl label node {" ".join(home.nodes)} muster.dev/gpu=true
-        kubectl apply -k deploy/driver
-        kubectl -n muster-system create secret generic muster-scheduler-tls \\
-          --from-file=tls.crt --from-file=tls.key --from-file=ca.crt
-        kubectl apply -k deploy/scheduler
-        kubectl -n muster-system rollout status deployment muster-scheduler
-        kubectl -n muster-system rollout status daemonset muster-dra-driver
-        kubectl apply -f deploy/scheduler/webhook.yaml
-        kubectl patch mutatingwebhookconfiguration muster-scheduler --type=json -p \\
-          '[{{"op": "add", "path": "/webhooks/0/clientConfig/caBundle", "value": "'$(base64 -w0 ca.crt)'"}}]'
-        kubectl apply -f deploy/scheduler/ownership.yaml
-        """,
-        home,
-        release,
-    )
+    """Follow the release's own reference, with certificates that are not cert-manager's."""
+
+    def blocks(title: str) -> list[str]:
+        return manuals.blocks(str(release / "docs/reference/installation.md"), title, "sh")
+
+    steps = [*blocks("The driver"), *blocks("Certificates")[1:], blocks("The scheduler")[0], *blocks("The webhook")]
+    steps += ["kubectl -n muster-system rollout status daemonset muster-dra-driver", blocks("Device ownership")[0]]
+    manuals.run(manuals.filled("\n".join(steps), {"NODE": " ".join(home.nodes)}), home, release)
+
+
+def install_chart(site: Site, release: Path, title: str) -> str:
+    """Install the release as a section of its guide says, and return the command that submits the first gang."""
+    fetch(site, release, site.registry)
+    _, install, first_gang, _ = manuals.commands(str(release / "docs/guides/install.md"), title)
+    manuals.run(manuals.filled(install, {"REGISTRY": site.registry}), site.home, release)
+    return first_gang
 
 
 @pytest.fixture
-def with_chart(commit: str, site: Site, fleet: presets.Fleet, tmp_path: Path) -> Iterator[waiting_gangs.Queue]:
-    """A release that has a chart, installed by its own manual, with running and waiting gangs."""
+def with_chart(site: Site, fleet: presets.Fleet, tmp_path: Path) -> Iterator[waiting_gangs.Queue]:
+    """The release with its driver, installed by its own manual, with running and waiting gangs."""
     home, began = site.home, time.monotonic()
-    fetch(site, commit, tmp_path, site.registry)
-    page, title = INSTALLATIONS[commit]
-    _, install, first_gang, _ = manuals.commands(str(tmp_path / page), title)
     try:
-        manuals.run(f"{manuals.filled(install, {'REGISTRY': site.registry})} --wait && {first_gang}", home, tmp_path)
+        manuals.run(install_chart(site, tmp_path, WITH_DRIVER), home, tmp_path)
         stays, ends = (gangs.job(name, selector=REAL) for name in ("stays", "ends"))
         stays["spec"]["template"]["spec"]["restartPolicy"] = "OnFailure"
         gangs.start(home, live.template("one", 1), stays, ends)
@@ -113,17 +93,17 @@ def with_chart(commit: str, site: Site, fleet: presets.Fleet, tmp_path: Path) ->
         )
         queue = waiting_gangs.Queue.on_a_free_node(home, fleet)
         queue.join("walnut", "spruce", "alder")
-        say(f"{time.monotonic() - began:6.1f} s  until commit {commit} runs its gangs")
+        say(f"{time.monotonic() - began:6.1f} s  until the release runs its gangs")
         yield queue
     finally:
         installations.remove_muster(home)
 
 
 @pytest.fixture
-def first(site: Site, fleet: presets.Fleet, tmp_path: Path) -> waiting_gangs.Queue:
-    """The first release, with 50 running gangs beside those of the queue."""
+def with_manifests(site: Site, fleet: presets.Fleet, tmp_path: Path) -> waiting_gangs.Queue:
+    """The release without Helm, with 50 running gangs beside those of the queue."""
     home, began = site.home, time.monotonic()
-    fetch(site, former_release.FIRST, tmp_path, "docker.io/library")
+    fetch(site, tmp_path, "docker.io/library")
     apply_manifests(home, tmp_path)
     home.kubectl("apply", "-f", str(manuals.ROOT / "deploy/scheduler/examples/namespace.yaml"))
     queue = waiting_gangs.Queue.on_a_free_node(home, fleet)
@@ -135,7 +115,7 @@ def first(site: Site, fleet: presets.Fleet, tmp_path: Path) -> waiting_gangs.Que
     gangs.until("all gangs run", lambda: len(running(home)) == pods)
     assert len(gangs.lives(home)) == len(gangs.devices(home)) == pods
     queue.join("walnut", "spruce", "alder")
-    say(f"{time.monotonic() - began:6.1f} s  until commit {former_release.FIRST} runs its gangs")
+    say(f"{time.monotonic() - began:6.1f} s  until the release runs its gangs")
     return queue
 
 
@@ -154,10 +134,10 @@ async def unharmed(home: clusters.Cluster, name: str) -> AsyncIterator[None]:
 
 async def follow(site: Site, title: str, tag: str, folder: Path = manuals.ROOT) -> None:
     """Run the commands of a section of the guide, except the build, until only the images of a tag run."""
-    commands = [line for line in manuals.commands(GUIDES[title], title) if not line.startswith("deploy/images.sh")]
+    commands = [line for line in manuals.commands(GUIDE, title) if not line.startswith("deploy/images.sh")]
     script = manuals.filled("\n".join(commands), {"REGISTRY": site.registry, "TAG": tag})
     said = await asyncio.to_thread(manuals.run, script.replace("deploy/chart", installations.CHART), site.home, folder)
-    for shown in manuals.blocks(GUIDES[title], title, "text"):
+    for shown in manuals.blocks(GUIDE, title, "text"):
         assert transcripts.missing(shown.splitlines(), said) == [], said
     await asyncio.to_thread(gangs.until, f"only {tag} runs", lambda: gangs.tags(site.home) == {tag})
 
@@ -190,20 +170,8 @@ def restart_container(home: clusters.Cluster, prefix: str) -> Path:
     return Path("/proc", str(second.pid), "root", "usr/lib/x86_64-linux-gnu/libcuda.so.1")
 
 
-@pytest.mark.parametrize(
-    "commit",
-    [
-        former_release.SECOND,
-        former_release.THIRD,
-        former_release.FOURTH,
-        former_release.FIFTH,
-        former_release.SIXTH,
-        pytest.param(former_release.SEVENTH, marks=pytest.mark.proof),
-    ],
-)
-async def test_gangs_outlive_helm_upgrade_and_rollback(
-    commit: str, with_chart: waiting_gangs.Queue, site: Site
-) -> None:
+@pytest.mark.proof
+async def test_gangs_outlive_helm_upgrade_and_rollback(with_chart: waiting_gangs.Queue, site: Site) -> None:
     home, queue = site.home, with_chart
     home.kubectl("patch", *RUN_TIMES, "--type=merge", "-p", json.dumps({"data": {"runs.json": json.dumps([LEARNED])}}))
     async with unharmed(home, "helm upgrade, while a gang comes"):
@@ -220,18 +188,71 @@ async def test_gangs_outlive_helm_upgrade_and_rollback(
     assert restart_container(home, "stays-0").is_symlink(), "the hook of today's image has made the link"
 
     async with unharmed(home, "helm rollback"):
-        await follow(site, "Roll back", former_release.VERSIONS[commit])
+        await follow(site, "Roll back", former_release.VERSION)
     replace_gang(home, "upgraded", "back")  # first: a gang whose write fails while Muster settles is overtaken
     queue.advance()
     queue.advance()
     assert restart_container(home, "stays-1").exists()
 
 
+@pytest.fixture
+async def plugin_nodes(site: Site, fleet: presets.Fleet) -> AsyncIterator[None]:
+    """Three simulated nodes of eight GPUs with a device plugin. Afterwards they are removed, and so is Muster."""
+    home, nodes = site.home, presets.Fleet(PLUGIN, presets.blocks(1, 1, "hgx-h100", 3), presets.DEVICE_PLUGIN)
+    async with await client.Client.connect(home.kubeconfig) as api:
+        await create.create(api, nodes, home.kubernetes.minor)
+    yield
+    installations.remove_muster(home)
+    home.kubectl("delete", "nodes", *(member.name for member in nodes.members()))
+
+
+def plugin_job(name: str, tenant: str, pods: int, gpus: int, memory: str = "1Gi") -> dict:
+    job = gangs.job(name, "", {"muster.dev/simulated": PLUGIN})
+    job["spec"] |= {"parallelism": pods, "completions": pods}
+    template = job["spec"]["template"]
+    template["metadata"]["labels"] = {names.TENANT: tenant}
+    template["spec"]["containers"][0]["resources"] = {"limits": {"nvidia.com/gpu": gpus, "memory": memory}}
+    return job
+
+
+def tenant(name: str, nominal: int) -> dict:
+    spec = {"namespaces": [gangs.TEAM], "quotas": [{"nominal": nominal}]}
+    return {"apiVersion": names.API_VERSION, "kind": "Tenant", "metadata": {"name": name}, "spec": spec}
+
+
+@pytest.mark.usefixtures("plugin_nodes")
+@pytest.mark.parametrize(("title", "counted"), [(WITH_DRIVER, 2), (RECOMMENDED, 16)], ids=["plain", "recommended"])
+async def test_after_the_upgrade_an_owner_evicts_the_borrower_and_no_job_within_its_quota(
+    site: Site, tmp_path: Path, title: str, counted: int
+) -> None:
+    """The job `hog` fills the memory of two nodes with two GPUs. Its team's quota is what the release counts for it."""
+    home = site.home
+    install_chart(site, tmp_path, title)
+    home.kubectl("apply", "-f", str(tmp_path / "deploy/scheduler/examples/namespace.yaml"))
+    gangs.start(home, tenant("early", counted), tenant("late", 16), plugin_job("hog", "early", 2, 1, "1900Gi"))
+    gangs.until("the hog runs", lambda: gangs.running(home, "hog"))
+    gangs.start(home, plugin_job("borrower", "early", 1, 8))
+    gangs.until("the borrower runs", lambda: gangs.phases(home, "borrower") == ["Running"])
+    before = gangs.lives(home)
+
+    await follow(site, "Upgrade a Helm release", NEW)
+    assert gangs.lives(home) == before
+    gangs.start(home, plugin_job("owner", "late", 1, 8, "512Gi"))
+    gangs.until("the owner has the borrower's node", lambda: gangs.phases(home, "owner") == ["Running"])
+    gangs.start(home, plugin_job("second", "late", 1, 8, "512Gi"))
+    phase = "-n", gangs.TEAM, "get", "gangplacement", "job-second", "--ignore-not-found", "-o=jsonpath={.status.phase}"
+    gangs.until("the owner's second job waits", lambda: home.kubectl(*phase) == "Waiting")
+    assert {name for name, life in gangs.lives(home).items() if before.get(name) == life} == {
+        name for name in before if name.startswith("hog-")
+    }
+    assert not any(pod["metadata"].get("deletionTimestamp") for name, pod in gangs.pods(home).items() if "hog" in name)
+
+
 async def test_fifty_gangs_outlive_every_change_of_muster(
-    first: waiting_gangs.Queue, site: Site, tmp_path: Path
+    with_manifests: waiting_gangs.Queue, site: Site, tmp_path: Path
 ) -> None:
     """The commands run in the folder of the release, which has its manifests and its CA."""
-    home, queue = site.home, first
+    home, queue = site.home, with_manifests
     async with unharmed(home, "from the manifests to the chart"):
         await follow(site, "Move from the manifests to the chart", NEW, tmp_path)
     queue.join("birch")
@@ -239,10 +260,10 @@ async def test_fifty_gangs_outlive_every_change_of_muster(
     replace_gang(home, "real0", "upgraded")
 
     async with unharmed(home, "back to the manifests"):
-        await follow(site, "Roll back to the manifests", former_release.VERSIONS[former_release.FIRST], tmp_path)
+        await follow(site, "Roll back to the manifests", former_release.VERSION, tmp_path)
         home.kubectl("-n", SPACE, "rollout", "status", "daemonset", "muster-dra-driver")
     replace_gang(home, "upgraded", "back")
-    queue.check()  # this release keeps no order through a restart
+    queue.check()
 
     async with unharmed(home, "to the chart again"):
         await follow(site, "Move from the manifests to the chart", NEW, tmp_path)

@@ -17,7 +17,7 @@ from scheduler.core.model.machine_models import catalog
 from scheduler.core.placement import engine, placements
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.claims import constraints, device_assignment, pod_requests
-from scheduler.inputs.cluster import fleet
+from scheduler.inputs.cluster import fleet, subscriptions
 from scheduler.inputs.objects.claims import Spec
 from tests.core.placement.fleets import compiled
 from tests.inputs.claims.gpu_shares import by_kube_scheduler, share, template
@@ -205,7 +205,7 @@ async def test_a_pod_that_waits_gets_the_gpus_that_suit_it_of_a_new_node(tmp_pat
         await home.create(live.pod("late", claim="numa"))
         await home.until(lambda: notes(home, "late"))
         assert home.scheduler is not None and home.scheduler.loop is not None
-        by_node = home.scheduler.loop.cache.gangs.by_node
+        by_node = home.scheduler.loop.cache.gangs.subscriptions.subscribers(subscriptions.DEVICES)
         assert by_node == {"default/pod-late"}
         await live.furnish(home.api, [tuple(body for body in second if body.path == nodes.NODES)])
         node = f"{nodes.NODES}/sim-b00-r00-n01"

@@ -317,7 +317,7 @@ async def test_nothing_is_reported_of_an_object_that_is_seen_a_moment_after_the_
     await home.create(late)
     assert home.scheduler and home.scheduler.loop
     tracked = home.scheduler.loop.tracked
-    await until(lambda: any(gang.unserved_since is not None for gang in tracked.values()))
+    await until(lambda: any(getattr(gang.phase, "since", None) is not None for gang in tracked.values()))
     await home.api.create(paths.of(paths.RESOURCE, kind, "" if kind == "deviceclasses" else "default"), later)
     await home.bound("late")
     assert not await events_with_reason(home, "GangInvalid", "Pod")

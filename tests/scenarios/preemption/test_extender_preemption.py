@@ -46,7 +46,7 @@ async def test_preempt_frees_what_the_victims_hold(home: live.Cluster) -> None:
         assert answer in ({}, {node: [uid[victim] for victim in victims]})
         return bool(answer)
 
-    await home.until(lambda: statuses.true(f"pod/{uid['plain']}" in now.foreign.told))
+    await home.until(lambda: statuses.true(f"pod/{uid['plain']}" in now.foreign.reported))
     await home.until(lambda: statuses.true(all(uid[name] in now.cache.by_uid for name in uid)))
     await home.until(lambda: statuses.true(len(now.tracked) >= 2 and helps("late", "alone")))
     before = now.machine.snapshot.version

@@ -697,7 +697,12 @@ def test_kept_nodes_are_not_promised_before_more_important_gangs() -> None:
     machine.handle(events.GangSubmitted(gang("important", 6, priority=5)), 20)
     refusal = diagnoses.why(machine, "due")
     assert refusal and "reserved for it" in refusal_messages.detail(refusal)
-    assert diagnoses.diagnose(machine, refusal).detail.count("higher-priority workloads can still go first") == 1
+    assert (
+        refusal_messages.detail(diagnoses.diagnose(machine, refusal)).count(
+            "higher-priority workloads can still go first"
+        )
+        == 1
+    )
 
 
 def test_a_gang_does_not_run_while_none_of_its_pods_can_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
