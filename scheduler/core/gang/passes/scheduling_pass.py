@@ -346,7 +346,7 @@ class SchedulingPass:
         """
         state = self.state
         started = [state.held[name] for name in state.outbox.started if state.config.preempt and name in state.held]
-        if not started:
+        if not started or self.shortcuts.nobody_evicts():
             return False
         every = (
             rights.Rights(gang, state.eviction_context(self.now, gang), state.config.shrink)

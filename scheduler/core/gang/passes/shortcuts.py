@@ -4,6 +4,7 @@ They rely on knowing every ground for preemption, and turn themselves off if the
 """
 
 import itertools
+import math
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 
@@ -44,6 +45,7 @@ class Shortcuts:
     _failed_turns: set[object] = field(default_factory=set)
     _in_vain: set[object] = field(default_factory=set)
     _prospects: tuple[tuple[int, int], prospects.Prospects] | None = None
+    _outranks: tuple[int, bool] | None = None
     _longer: tuple[tuple[int, int], longer_jobs.LongerJobs] | None = None
 
     # Gangs that need no turn.
@@ -182,7 +184,21 @@ class Shortcuts:
         state = self.state
         if state.now < state.notices.takes_ending_until:
             return True
-        return state.config.preempt or state.config.defragment or bool(state.held.past_soft_or_idle_limit)
+        return state.config.defragment or bool(state.held.past_soft_or_idle_limit) or self._may_any_preempt()
+
+    def _may_any_preempt(self) -> bool:
+        """Return False if preemption is off, or if it has no ground: no quota, no resumable job and no lower priority.
+
+        Without evictions, a pass only moves gangs from the queue to the nodes, so the first answer holds until it ends.
+        """
+        state = self.state
+        if not state.config.preempt:
+            return False
+        if state.ledger.quotas or state.ledger.tree.has_tenant_objects or state.held.resumable:
+            return True
+        if self._outranks is None or self._outranks[0] != state.held.removal_count:
+            self._outranks = state.held.removal_count, _outranks_any(state)
+        return self._outranks[1]
 
     def _may_evict_resumable(self, entry: queues.Waiting) -> bool:
         """Return False if counts of GPUs prove that a gang cannot start by moving or evicting resumable gangs."""
@@ -244,3 +260,15 @@ class Shortcuts:
             claimed, exempt = state.records.claimed_share, exclusions.out_of_others_reach(state)
             self._prospects = version, prospects.of(state.ledger, state.held, state.now, claimed, exempt)
         return self._prospects[1]
+
+
+def _outranks_any(state: StateView) -> bool:
+    """Return whether a waiting gang has a higher priority than another gang, or than a pod that could be preempted."""
+    first = next(state.queue.in_order(), None)
+    if first is None:
+        return False
+    top, foreign = first.gang.priority, min(state.foreign.least, state.foreign.least_on_plugins)
+    if state.queue.lowest_priority() < top or any(each.gang.priority < top for each in state.held):
+        return True
+    heads = (each.head() for each in state.queue.shapes.values())  # The gangs of a shape have one `pod_priority`.
+    return foreign < math.inf and any(foreign < each.gang.kube_priority for each in heads if each)

@@ -18,6 +18,7 @@ from scheduler.core.gang.passes import pass_reservations
 from scheduler.core.gang.preemption import candidates, rights
 from scheduler.core.gang.queries import gang_times, queue_order
 from scheduler.core.gang.reservations import reserved_nodes
+from scheduler.core.gang.ways import victims
 from scheduler.core.placement.evictions import pod_counts, victim_search
 from tests.core.gang.tenants import teams
 from tests.support import small_core
@@ -93,6 +94,13 @@ class Autoscaled(Varied):
         return super().next_event()
 
 
+class OnePriority(clusters.Cluster):
+    """Only a rare gang could preempt, so the pass often finds that nobody needs to search."""
+
+    def draw(self, tenant, priority=None):
+        return replace(super().draw(tenant), priority=int(self.dice.random() < 0.04))
+
+
 def with_teams(change):
     return {
         "tenants": tuple(change(row, each) if each.parent else each for row, each in enumerate(clusters.tenants(SIZE)))
@@ -116,6 +124,7 @@ CASES = {
     "skip": (clusters.Cluster, {"mode": "skip", "patience_s": 3600.0, "shrink": False, "awaits_pods": False}),
     "no preemption": (Resumable, {"preempt": False, "awaits_pods": False, "patience_s": 3600.0}),
     "no tenants": (Varied, {"tenants": ()}),
+    "one priority": (OnePriority, {"tenants": ()}),
     "unequal rights": (Unequal, {}),
     "unequal rights without tenants": (Unequal, {"tenants": ()}),
     "defragment": (Resumable, {"defragment": True}),
@@ -138,8 +147,8 @@ def compare(case, seed, count):
             expected = cluster.machine.copy().handle(event, now)
         with mock.patch.object(gang_times, "MANY", 1):
             decided = cluster.machine.handle(event, now)
-        # Without preemption, only the first of identical gangs reports anew why it waits.
-        compared = list if cluster.machine.config.preempt else decisions
+        # Where nobody can preempt, only the first of identical gangs reports anew why it waits.
+        compared = list if cluster.machine.config.preempt and case != "one priority" else decisions
         assert compared(decided) == compared(expected), event
         cluster.follow(decided)
         seen.update(map(type, decided))
@@ -223,3 +232,14 @@ def test_a_gang_with_fewer_rights_does_not_stand_for_its_equal(mode, tenants, la
     assert "first" not in machine.held
     machine.handle(events.GangSubmitted(urgent), 101)
     assert "urgent" in machine.held
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(("priority", "searches"), [(0, False), (1, True)])
+def test_a_gang_searches_for_victims_only_if_it_outranks_another(priority, searches):
+    machine = small_core.core()
+    with mock.patch.object(victims, "VictimSearch", wraps=victims.VictimSearch) as spy:
+        for number in range(4):
+            machine.handle(events.GangSubmitted(small_core.gang(f"job-{number}", 6)), number)
+        machine.handle(events.GangSubmitted(small_core.gang("last", 6, priority=priority)), 10)
+    assert machine.queue.waiting and spy.called == searches
