@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from scheduler.controller.messages import waits, wording
 from scheduler.core.gang import state_views
+from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import blocked_gpus, quotas
 from scheduler.core.model import gangs, reasons
 from scheduler.core.model.causes import Cause
@@ -23,6 +24,7 @@ wording.define(
         f"{pods} counts as {_gpus(charged)} in the quota, because it requests {_amount(resource, requested)}, and the "
         f"proportional share of {_gpus(own)} on a node is only {_amount(resource, share)}"
     ),
+    RequestLessOf=lambda resources: "request less " + " and ".join(resources).replace("cpu", "CPU"),
     QuotaOfBlocked=lambda tenant, milli: (
         f"tenant {tenant} is also charged for {_gpus(milli)} that nobody else can use, because its running pods take "
         "the CPU or memory of those nodes"
@@ -39,7 +41,7 @@ def _causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[Cause]:
     for role in state.charged(gang).roles:
         pod = max((role.request, *role.request.alternatives), key=lambda each: each.blocked_milli)
         is_charged = pod.blocked_milli > quotas.requested_pods_milli(1, role.request)
-        if is_charged and (found := blocked_gpus.of(pod, state.scoring.topology)):
+        if is_charged and (found := blocked_gpus.of(pod, state.scoring.topology, state.earlier_charge(gang.name))):
             by_cpu, own = found.resource == "cpu", quotas.devices_milli(1, pod)
             allocatable = found.node.cpu_milli if by_cpu else found.node.memory_mib
             yield Cause.of(
@@ -64,5 +66,5 @@ def of_gang(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def of_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if a gang is beyond a quota of which its tenant's running pods use a part only by blocking GPUs."""
     ledger = wait.machine.ledger
-    if (milli := ledger.blocked[gang.tenant]) and not ledger.is_within_unused(gang):
+    if (milli := ledger.use.blocked.get((gang.tenant, ANY), 0)) and not ledger.is_within_unused(gang):
         yield Cause.of("QuotaOfBlocked", tenant=gang.tenant, milli=milli)

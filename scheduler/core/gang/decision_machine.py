@@ -79,8 +79,10 @@ class Machine(machine_state.MachineState):
         """
         self.outbox = outboxes.Outbox(events.describe(event))
         self.now = now
-        if isinstance(event, events.WithGang) and (gang := self.charged(event.gang)) is not event.gang:
-            event = replace(event, gang=gang)
+        if isinstance(event, events.WithGang):
+            started_at = now - event.ran_s if isinstance(event, events.GangHidden) else None
+            if (gang := self.charged(event.gang, started_at)) is not event.gang:
+                event = replace(event, gang=gang)
         idle_budget.charge(self, now)
         free_gpus = calendars.before_event(self)
         freed = gang_events.expire(self, now) | replica_handovers.end_if_due(self, event, now)
@@ -217,6 +219,8 @@ class Machine(machine_state.MachineState):
                 return False
             case events.StartRestored(name, ago_s):
                 gang_events.restore_start(self, name, now - ago_s)
+                if self.earlier_charge(name) and quota_charges.update(self):
+                    self.count_tenants()
                 return False
             case events.PodsAwaited():
                 return gang_repairs.await_pods(self, event, now)

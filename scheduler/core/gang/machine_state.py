@@ -191,12 +191,26 @@ class MachineState:
             self._best[asks] = paces.best(gang, self.scoring, self.tiers)
         return self._best[asks]
 
-    def charged(self, gang: gangs.Gang) -> gangs.Gang:
-        """Return a gang as the quotas count it now. The ledger needs this for a gang that the machine does not have."""
+    def charged(self, gang: gangs.Gang, started_at: float | None = None) -> gangs.Gang:
+        """Return a gang as the quotas count it now. The ledger needs this for a gang that the machine does not have.
+
+        `started_at` is when a running gang first started, if the machine does not know that yet.
+        """
         config, gang = self.config, followed_gangs.with_survivors(gang, (each.gang for each in self.held))
         if not config.charge_blocked_gpus:
             return gang
-        return blocked_gpus.charged(gang, self.scoring.topology if config.quotas or config.tenants else None)
+        if not (config.quotas or config.tenants):
+            return blocked_gpus.charged(gang, None)
+        return blocked_gpus.charged(gang, self.scoring.topology, self.earlier_charge(gang.name, started_at))
+
+    def earlier_charge(self, name: str, started_at: float | None = None) -> queue_config.EarlierCharge | None:
+        """Return the rule by which a gang is charged if it has been running since before today's came into force."""
+        if started_at is None:
+            hidden = self.records.hidden.get(name)
+            started_at = (
+                self.held[name].covered_from if name in self.held else hidden.started_at if hidden else math.inf
+            )
+        return self.config.earlier_charge if started_at < self.config.charged_from else None
 
     def usable(self, gang: gangs.Gang) -> drain_debts.Usable:
         """Return what "the cluster" means for a gang."""
@@ -311,6 +325,8 @@ class MachineState:
 
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Add a gang to the queue. If it does not start, its wait reason is emitted at the end of the current event."""
+        if self.config.earlier_charge:  # A gang that has lost its devices has lost its former charge too.
+            gang = self.charged(gang)
         percent = self.deadline_percent(gang)
         if self.config.rules.by_deadline:
             self.records.set_deadline_percent(gang.name, percent)
@@ -386,14 +402,14 @@ class MachineState:
 
         An unconfirmed allocation expires after `config.reservation_s`.
         """
-        if (gang := self.charged(holding.gang)) is not holding.gang:
-            holding = replace(holding, gang=gang)
         if not confirmed and self.config.reservation_s:
             holding = replace(holding, expires=holding.since + self.config.reservation_s)
         if holding.expires == math.inf:
             self.drains.end(holding.number, holding.gang.tenant)
         if (first_start := self.records.of(holding.gang.name).first_start) != holding.first_start:
             holding = replace(holding, first_start=first_start)
+        if (gang := self.charged(holding.gang, holding.covered_from)) is not holding.gang:
+            holding = replace(holding, gang=gang)
         self._book(holding)
         if holding.gang.notice_s:
             self.notices.check(holding.gang.name)

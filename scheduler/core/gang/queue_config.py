@@ -57,6 +57,9 @@ MODES: dict[Mode, Rules] = {
     "backfill": Rules(Overtaking.UNLESS_ANY_DELAYED),
 }
 
+EarlierCharge = Literal["requested", "most-generous"]
+"""A former rule for what a pod costs: its GPUs, or what it would block on the most generous node, as in release 0.7.0."""
+
 OfferKind = Literal["preempt", "defragment"]
 """How capacity is freed for a gang: by evicting other gangs, or by moving them."""
 
@@ -126,6 +129,8 @@ class QueueConfig:
         `preempt`, they also yield to much shorter jobs; see `longer_jobs`.
     charge_blocked_gpus : bool
         Quotas also charge a pod for the GPUs that it blocks with its CPU and memory; see `blocked_gpus`.
+    earlier_charge, charged_from : str or None, float
+        If set, the rule that gangs keep if they started before the time `charged_from`, until they end or are evicted.
     """
 
     mode: Mode = "skip"
@@ -148,6 +153,8 @@ class QueueConfig:
     fair_share_after_s: float = time_limits.FAIR_SHARE_AFTER_S
     evicts_resumable: bool = True
     charge_blocked_gpus: bool = False
+    earlier_charge: EarlierCharge | None = None
+    charged_from: float = 0.0
 
     def __post_init__(self) -> None:
         if self.mode not in MODES:

@@ -39,7 +39,9 @@ def group() -> None:
 @settings
 def run(**values: Any) -> None:
     """Run the scheduler until SIGTERM."""
-    validated = options.validated(config.Config, values)
+    source = click.get_current_context().get_parameter_source
+    given = {name: value for name, value in values.items() if source(name) is not click.core.ParameterSource.DEFAULT}
+    validated = options.validated(config.Config, given)  # Its `model_fields_set` then has only the explicit settings.
     logs.to_stderr(validated.log_level)
     heap.collect_seldom()
     heap.share_between_threads()

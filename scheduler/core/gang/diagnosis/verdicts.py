@@ -189,7 +189,7 @@ class _Check:
             limit = self._limits[0]
             refusal = refusal.replacing(limit, limit, Cause.of("HeldBy", gangs=self._own_gangs))
         borrow = (Cause("AllowBorrowing"),) if refusal.fact("CannotRestart", "tenant") else ()
-        return Verdict(refusal, (wait, *borrow, more), further)
+        return Verdict(refusal, (wait, *self._less_cpu_or_memory(), *borrow, more), further)
 
     def _beside_free_gpus(self, stated: Cause) -> Verdict:
         """Return the verdict on a gang that fits on the nodes, but not under a limit that it shares with other tenants."""
@@ -197,7 +197,7 @@ class _Check:
         if self._is_within:
             reason = Reason.TOO_LARGE if refusal.permanent else Reason.GPUS
             refusal = replace(refusal, reason=reason, nearest=self.machine.scoring.topology.tree.names[0])
-        first = self._request_less() if refusal.permanent else (WAIT,)
+        first = self._request_less() if refusal.permanent else (WAIT, *self._less_cpu_or_memory())
         if self._limits:
             limit, *further = self._limits
             shared = Cause.of("SharedLimit", tenant=tenant, causes=(limit,))
@@ -368,7 +368,17 @@ class _Check:
         return Cause.of("WaitForGangs", gangs=tuple(sorted(found.names)))
 
     def _request_less(self) -> tuple[Cause, ...]:
-        return (Cause("RequestLess"),) if self._need > self.refusal.missing * WHOLE else ()
+        fewer_gpus = (Cause("RequestLess"),) if self._need > self.refusal.missing * WHOLE else ()
+        return self._less_cpu_or_memory() or fewer_gpus
+
+    def _less_cpu_or_memory(self) -> tuple[Cause, ...]:
+        """Return that remedy if the quotas would allow the gang's GPUs alone, but not with those that it blocks."""
+        fleet, plain = self.machine.scoring.topology, blocked_gpus.charged(self.gang, None)
+        if plain is not self.gang and not self._ledger.allows(self.gang) and self._ledger.allows(plain):
+            pods = (pod for role in self.gang.roles for pod in (role.request, *role.request.alternatives))
+            if resources := {found.resource for pod in pods if (found := blocked_gpus.of(pod, fleet))}:
+                return (Cause.of("RequestLessOf", resources=tuple(sorted(resources))),)
+        return ()
 
     def _reclaim(self, loans: Iterable[blockers.Holder]) -> Iterator[Cause]:
         if self.gang.preempts and not self.machine.config.preempt:

@@ -129,7 +129,13 @@ class EvictionContext:
         node = tenant_trees.FILE if self._pool_lacks else self._giving_tenant()
         if node and node not in self.ledger.tree[gang.tenant].path:
             return 0
-        return self.ledger.on_model(self.held[gang.name].counted(), self.scope.model)
+        return self._frees(self.held[gang.name].counted())
+
+    def _frees(self, part: gangs.Gang) -> int:
+        """Return what some running pods count for under the limit that blocks the preemptor."""
+        milli = self.ledger.on_model(part, self.scope.model)
+        lacks_devices = self._pool_lacks or (self.scope.milli and self.ledger.use.counts_devices(self.scope.node))
+        return milli - quotas.blocked_part(part, milli) if lacks_devices else milli
 
     def _giving_tenant(self) -> str:
         """Return the tenant whose victims count towards the lacking quota.
@@ -171,7 +177,7 @@ class EvictionContext:
             minimums=division.minimums,
             may_end=whole is victim and not victim.least_pods,
             stalls=len(grants) <= gang.working_minimum,
-            quota_of=lambda part: self.ledger.on_model(part, self.scope.model),
+            quota_of=self._frees,
         )
         return divisible if divisible.affordable(divisible.units) else None
 

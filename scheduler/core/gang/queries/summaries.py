@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from scheduler.core.gang import state_views
+from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import tenant_trees
 from scheduler.core.gang.tenants.tenant_trees import WHOLE
 
@@ -34,7 +35,7 @@ def of(state: state_views.StateView, tenant: str, now: float) -> Summary:
         sum(state.queue.of_tenant[name] for name in _below(use.tree, tenant)),
         shares.average(use, tenant, now) / WHOLE,
         shares.share(use, tenant, now) / WHOLE,
-        state.ledger.blocked[tenant] / WHOLE,
+        state.ledger.use.blocked.get((tenant, ANY), 0) / WHOLE,
     )
 
 

@@ -31,12 +31,13 @@ def widened(
         *(each.nodes for each in state.reservations.starving if not each.is_for(gang))
     )
     rows, usable = [fleet.row[node] for node in nodes], node_masks.of_any_pod(fleet, gang).lasting
+    requested = quotas.requested_milli(quotas.minimum(gang))
     at_once, soon, ever = (_free_milli(state, gang, staying, time) for time in (-math.inf, start, math.inf))
     for model in sorted(ledger.tree.withheld_models, reverse=True):  # The nodes for a model count for `ANY` too.
         suits = with_model(state, model)
         if not suits[rows].any():
             continue
-        lacking = ledger.least(gang) + free_but_unlent(state, gang, model) - int((ever * suits)[rows].sum())
+        lacking = requested + free_but_unlent(state, gang, model) - int((ever * suits)[rows].sum())
         for row in np.lexsort((at_once, ~usable, -ever, -soon)).tolist():
             if lacking <= 0:
                 break

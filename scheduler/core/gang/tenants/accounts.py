@@ -49,6 +49,8 @@ class Accounts:
         The part of `used` that is within the nominal quotas of the gangs' own tenants.
     booked : Mapping of tenant to int
         The milli-GPUs of each tenant's active advance reservations.
+    blocked : Table
+        The part of `used` that is not requested, but only blocked; see `blocked_gpus`.
     """
 
     tree: tenant_trees.Tree
@@ -56,16 +58,16 @@ class Accounts:
     load: Table = field(default_factory=dict)
     within: Table = field(default_factory=dict)
     booked: Mapping[str, int] = field(default_factory=dict)
+    blocked: Table = field(default_factory=dict)
     _borrowed: dict[str, dict[tuple[str, int], int]] = field(default_factory=dict, init=False)
 
     def copy(self) -> "Accounts":
-        return Accounts(self.tree, dict(self.used), dict(self.load), dict(self.within), self.booked)
+        return Accounts(self.tree, dict(self.used), dict(self.load), dict(self.within), self.booked, dict(self.blocked))
 
     def trial(self) -> "Accounts":
         """Return a cheap copy-on-write view for what-if changes. It is valid until these accounts change."""
-        return Accounts(
-            self.tree, Overlay({}, self.used), Overlay({}, self.load), Overlay({}, self.within), self.booked
-        )
+        tables = Overlay({}, self.used), Overlay({}, self.load), Overlay({}, self.within)
+        return Accounts(self.tree, *tables, self.booked, Overlay({}, self.blocked))
 
     def of(self, node: str, model: str = ANY) -> int:
         """Return the milli-GPUs that a tenant and its descendants use."""
@@ -85,6 +87,24 @@ class Accounts:
             self.load[key] = before + more
             more = max(withheld, before + more) - max(withheld, before)
 
+    def add_blocked(self, tenant: str, model: str, milli: int) -> None:
+        """Record that `milli` of what was added to a tenant's usage are only blocked."""
+        path = self.tree[tenant].path
+        for name in (*path, ROOT) if self.tree.has_tenant_objects else path:
+            self.blocked[name, model] = self.blocked.get((name, model), 0) + milli
+
+    def counts_devices(self, name: str) -> bool:
+        """Return whether a limit stands for the cluster's devices rather than a tenant's quota.
+
+        Blocked GPUs do not count against such a limit, because smaller pods may still be able to use them.
+        """
+        return name == FILE or (name == ROOT and self.tree.has_tenant_objects)
+
+    def counted_load(self, name: str, model: str) -> int:
+        """Return the milli-GPUs that count against a limit."""
+        key = name, model
+        return self.load_of(key) - (self.blocked.get(key, 0) if self.counts_devices(name) else 0)
+
     def set_aside(self, key: tuple[str, str], milli: int) -> None:
         """Count GPUs against the limit of one (tenant, model), and not against those above or below it."""
         self.load[key], self.used[key] = self.load_of(key) + milli, self.of(*key) + milli
@@ -94,8 +114,11 @@ class Accounts:
         load = self.load.get(key)
         return self.tree.idle_load.get(key, 0) if load is None else load
 
-    def excess(self, tenant: str, model: str, milli: int) -> Excess:
-        """Return by how much `milli` more milli-GPUs would exceed the limits of a tenant or its ancestors, or `NONE`."""
+    def excess(self, tenant: str, model: str, milli: int, blocked: int = 0) -> Excess:
+        """Return by how much `milli` more milli-GPUs would exceed the limits of a tenant or its ancestors, or `NONE`.
+
+        `blocked` is the part of them that is not requested.
+        """
         tree, leaf, found, more = self.tree, self.tree[tenant], NONE, milli
         if leaf.has_children and milli > 0:
             return Excess(milli, tenant, model)
@@ -104,6 +127,8 @@ class Accounts:
                 break
             limit, before = tree[name].limit(model), self.load_of((name, model))
             over = before + more - limit.ceiling
+            if over > 0 and self.counts_devices(name):
+                over = self.counted_load(name, model) + more - limit.ceiling - (blocked if name == ROOT else 0)
             if over > 0 and name == FILE:  # Tenants of the quota file always get their nominal quota.
                 over = min(over, self.of(tenant) + milli - leaf.limit().nominal)
             elif over > 0 and name == ROOT and before + more == self.of(ROOT, model) + milli:
@@ -139,7 +164,7 @@ class Accounts:
         """Return the highest ancestor with a limit that `milli` more would exceed on any model, or else the tenant itself."""
         found = tenant
         for name, model in self.tree.bounds(tenant):
-            if self.load_of((name, model)) + milli > self.tree[name].limit(model).ceiling:
+            if self.counted_load(name, model) + milli > self.tree[name].limit(model).ceiling:
                 found = name
         return found
 

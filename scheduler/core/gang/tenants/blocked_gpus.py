@@ -1,20 +1,23 @@
 """Counts the GPUs that a pod blocks with its requests for CPU and memory, so that its tenant's quota is charged for them.
 
 A GPU's share of a node is the node's allocatable CPU and memory, divided by its GPUs. A pod that requests more than the
-share of its GPUs leaves too little for the others. Its charge is that on the most generous node on which it could run,
-so it is known before the pod is placed, and does not depend on where Muster places it.
+share of its GPUs leaves too little for the others. Its charge is the median of what it would block on the nodes on
+which it could run, weighted by their GPUs. So a few unusual nodes neither lower nor raise it, it is known before the pod
+is placed, and Muster's choice of a node never turns a covered job into a borrower.
 
 The charge is stored in `PodRequest.blocked_milli`. Whatever is derived from a gang therefore costs the same, and the
 ledger takes back exactly what it has booked. `handlers.quota_charges` updates all gangs when the nodes change.
 """
 
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable
 from dataclasses import replace
 from typing import Literal, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.core.gang import queue_config
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs, node_constraints, plugin_resources, requests
 from scheduler.core.snapshot import fleet_caches, node_masks, topologies
@@ -39,9 +42,16 @@ class Blocked(NamedTuple):
     node: NodeSize
 
 
-def charged(gang: gangs.Gang, fleet: topologies.Topology | None) -> gangs.Gang:
+Rule = Callable[[requests.PodRequest], Blocked | None]
+
+
+def charged(
+    gang: gangs.Gang, fleet: topologies.Topology | None, earlier: queue_config.EarlierCharge | None = None
+) -> gangs.Gang:
     """Return a gang with its charges on a cluster, or without any for None. It is the same object if none has changed."""
-    roles = tuple(_charged_role(role, fleet) for role in gang.roles)
+    roles = tuple(
+        _charged_role(role, lambda pod: None if fleet is None else of(pod, fleet, earlier)) for role in gang.roles
+    )
     return gang if _are_same(roles, gang.roles) else replace(gang, roles=roles)
 
 
@@ -50,11 +60,11 @@ def _are_same(new: tuple[object, ...], old: tuple[object, ...]) -> bool:
     return all(one is other for one, other in zip(new, old, strict=True))
 
 
-def _charged_role(role: gangs.Role, fleet: topologies.Topology | None) -> gangs.Role:
-    request, followers = _charged_pod(role.request, fleet), role.followers
+def _charged_role(role: gangs.Role, rule: Rule) -> gangs.Role:
+    request, followers = _charged_pod(role.request, rule), role.followers
     if followers is not None:
-        asks = followers.asks and _charged_pod(followers.asks, fleet)
-        later = tuple(_charged_role(each, fleet) for each in followers.roles)
+        asks = followers.asks and _charged_pod(followers.asks, rule)
+        later = tuple(_charged_role(each, rule) for each in followers.roles)
         if not _are_same((asks, *later), (followers.asks, *followers.roles)):
             followers = replace(followers, asks=asks, roles=later)
     if request is role.request and followers is role.followers:
@@ -62,26 +72,39 @@ def _charged_role(role: gangs.Role, fleet: topologies.Topology | None) -> gangs.
     return replace(role, request=request, followers=followers)
 
 
-def _charged_pod(pod: requests.PodRequest, fleet: topologies.Topology | None) -> requests.PodRequest:
-    found = of(pod, fleet) if fleet is not None else None
+def _charged_pod(pod: requests.PodRequest, rule: Rule) -> requests.PodRequest:
+    found = rule(pod)
     milli = found.milli if found else 0
-    alternatives = pod.alternatives and tuple(_charged_pod(each, fleet) for each in pod.alternatives)
+    alternatives = pod.alternatives and tuple(_charged_pod(each, rule) for each in pod.alternatives)
     if milli == pod.blocked_milli and (not alternatives or _are_same(alternatives, pod.alternatives)):
         return pod
     return replace(pod, blocked_milli=milli, alternatives=alternatives)
 
 
-def of(pod: requests.PodRequest, fleet: topologies.Topology) -> Blocked | None:
-    """Return what a pod blocks, or None if that is no more than it requests.
+def of(
+    pod: requests.PodRequest, fleet: topologies.Topology, earlier: queue_config.EarlierCharge | None = None
+) -> Blocked | None:
+    """Return what a pod blocks, by today's rule or an `earlier` one, or None if that is no more than it requests.
 
     A pod without GPUs is not charged, and neither is one that fits on no node.
     """
     own = quotas.devices_milli(1, pod)
-    if _is_within_every_share(pod, own, fleet):
+    if earlier == "requested" or _is_within_every_share(pod, own, fleet):
         return None
-    sizes = _node_sizes(fleet, pod.gpus > 0, pod.gpu_models, pod.accelerators, _as_written(pod.nodes))
-    least = min(filter(None, (_on_node(pod, own, size) for size in sizes)), default=None)
-    return least if least and least.milli > own else None
+    return _among_nodes(fleet, replace(pod, nodes=_as_written(pod.nodes)), earlier == "most-generous")
+
+
+@fleet_caches.per_fleet(REMEMBERED)
+def _among_nodes(fleet: topologies.Topology, pod: requests.PodRequest, takes_least: bool) -> Blocked | None:
+    """Return the median or the least of what a pod blocks. Each node may have its own size, by a few MiB."""
+    own = quotas.devices_milli(1, pod)
+    sizes = _node_sizes(fleet, pod.gpus > 0, pod.gpu_models, pod.accelerators, pod.nodes)
+    costs = sorted((found, count * size.gpu_milli) for size, count in sizes if (found := _on_node(pod, own, size)))
+    rest = 0 if takes_least else sum(milli for _, milli in costs) // 2
+    for found, milli in costs:
+        if (rest := rest - milli) < 0:  # Of two equal halves, the stricter decides, as it protects other tenants.
+            return found if found.milli > own else None
+    return None
 
 
 def where_it_runs(pod: requests.PodRequest, fleet: topologies.Topology, row: int) -> Blocked | None:
@@ -151,8 +174,8 @@ def _node_sizes(
     models: tuple[str, ...],
     accelerators: tuple[tuple[str, int], ...],
     nodes: node_constraints.NodeConstraints,
-) -> tuple[NodeSize, ...]:
-    """Return the sizes of the nodes that suit a pod, whether or not they are free, cordoned or healthy."""
+) -> tuple[tuple[NodeSize, int], ...]:
+    """Count by size the nodes that suit a pod, whether or not they are free, cordoned or healthy."""
     has_model = [any(not models or gpu.model.name in models for gpu in shape.machine.gpus) for shape in fleet.shapes]
     eligible = node_masks.admitted(fleet, nodes)
     suits = eligible.selected & (np.array(has_model, dtype=np.bool_)[fleet.shape] | (not needs_gpus))
@@ -161,13 +184,4 @@ def _node_sizes(
     if (suits & eligible.tolerated).any():  # Otherwise its nodes were tainted after it had started.
         suits &= eligible.tolerated
     columns = (each[suits].tolist() for each in (_gpu_milli(fleet), fleet.cpu_milli, fleet.memory_mib))
-    return tuple(_largest(set(map(NodeSize, *columns))))
-
-
-def _largest(sizes: set[NodeSize]) -> Iterator[NodeSize]:
-    """Leave out each node for which another has the same GPUs, and at least as much CPU and memory."""
-    most_memory: dict[int, int] = {}
-    for size in sorted(sizes, reverse=True):
-        if size.memory_mib > most_memory.get(size.gpu_milli, -1):
-            most_memory[size.gpu_milli] = size.memory_mib
-            yield size
+    return tuple(Counter(map(NodeSize, *columns)).items())

@@ -74,6 +74,15 @@ def requested_milli(gang: gangs.Gang) -> int:
     return sum(requested_pods_milli(role.count, role.request) for role in gang.roles)
 
 
+def blocked_part(gang: gangs.Gang, milli: int) -> int:
+    """Return how much of `milli`, which is a gang's quota cost or a part of it, is for GPUs that the gang only blocks."""
+    for role in gang.roles:
+        if role.request.blocked_milli or role.request.alternatives:
+            whole = gpu_milli(gang)
+            return milli * (whole - requested_milli(gang)) // max(1, whole)
+    return 0
+
+
 def requested_pods_milli(count: int, pod: requests.PodRequest) -> int:
     """Return the size of some equal pods in milli-GPUs, without the GPUs that they only block."""
     if pod.alternatives:
@@ -116,8 +125,6 @@ class Ledger:
         The same for the counted cards of the running gangs that have any; see `card_quotas`.
     job_sizes : dict of (tenant, GPU model) to dict of (int, int) to int
         How many gangs of each priority and milli-GPUs `quota_cover.can_borrow_instead`. The values are never mutated.
-    blocked : Counter of tenant
-        The part of the usage of a tenant and its descendants that is not requested, but only blocked. Trials share it.
     reclaims : bool
         Whether preemption is enabled. Without it no job borrows for a waiting gang, since nobody could end that loan.
     """
@@ -133,7 +140,6 @@ class Ledger:
     job_sizes: MutableMapping[tuple[str, str], Mapping[tuple[int, int], int]] = field(
         default_factory=dict, kw_only=True
     )
-    blocked: Counter[str] = field(default_factory=Counter, kw_only=True)
     reclaims: bool = field(default=False, kw_only=True)
 
     def __post_init__(self) -> None:
@@ -161,7 +167,6 @@ class Ledger:
             on_models=on_models,
             on_cards=dict(self.on_cards),
             job_sizes=dict(self.job_sizes),
-            blocked=self.blocked.copy(),
             reclaims=self.reclaims,
         )
 
@@ -179,7 +184,6 @@ class Ledger:
             on_models=self.on_models,
             on_cards=self.on_cards,
             job_sizes=sizes,
-            blocked=self.blocked,
             reclaims=self.reclaims,
         )
 
@@ -253,8 +257,6 @@ class Ledger:
     def book(self, gang: gangs.Gang, sign: int, now: float, held: cluster_models.Held = ()) -> None:
         """Record a gang's real start (+1) or end (-1): update its tenant's usage and the fair-share history."""
         self._count(gang, sign, held)
-        if self.quotas and (blocked := gpu_milli(gang) - requested_milli(gang)):
-            self.blocked.update(dict.fromkeys(self.tree[gang.tenant].path, sign * blocked))
         for name in self.tree[gang.tenant].path if self.tree.has_tenant_objects else ():
             self.shares.update(self.use, name, now)
 
@@ -272,6 +274,9 @@ class Ledger:
             self.confined[gang.tenant] = self.confined.get(gang.tenant, 0) + sign * need
         for model, milli in _divided(need, held) if held else ():
             self.use.add(gang.tenant, model, sign * milli)
+        if self.quotas and (blocked := blocked_part(gang, need)):
+            for model, milli in ((ANY, blocked), *_divided(blocked, held)):
+                self.use.add_blocked(gang.tenant, model, sign * milli)
         for product, milli in self.cards(gang).items() if self.tree.models.cards else ():
             self.use.add(gang.tenant, product, sign * milli)
         if self.reclaims and self.quotas and quota_cover.can_borrow_instead(gang):
@@ -348,7 +353,8 @@ class Ledger:
         return max(0, self.used_ahead_of(gang, model) + need - node.limit(model).nominal) if applies else 0
 
     def _excess_on(self, gang: gangs.Gang, model: str, need: int) -> accounts.Excess:
-        found, beyond = self.use.excess(gang.tenant, model, need), self.beyond_cover(gang, model, need)
+        found = self.use.excess(gang.tenant, model, need, blocked_part(gang, need))
+        beyond = self.beyond_cover(gang, model, need)
         return accounts.Excess(max(beyond, found.milli), gang.tenant, model) if beyond else found
 
     def _nearest(self, gang: gangs.Gang, needs: dict[str, int]) -> accounts.Excess:
@@ -360,7 +366,7 @@ class Ledger:
 
         def distance(each: accounts.Excess) -> tuple[bool, bool, int]:
             need = needs[each.model]
-            never = idle.excess(gang.tenant, each.model, need).milli > 0
+            never = idle.excess(gang.tenant, each.model, need, blocked_part(gang, need)).milli > 0
             return never, not self.use.is_own(gang.tenant, each.model, need), each.milli
 
         found = [self._excess_on(gang, model, need) for model, need in needs.items()]
@@ -637,7 +643,7 @@ class Ledger:
         pool = tenant_trees.FILE
         if pool not in self.tree.nodes or self.excess(gang).node != pool:
             return 0
-        return self.use.of(pool) + self.least(gang) - self.tree[pool].limit().ceiling
+        return self.use.counted_load(pool, ANY) + self.least(gang) - self.tree[pool].limit().ceiling
 
     def borrows(self, tenant: str) -> bool:
         """Return whether a tenant uses more than its nominal quota."""
@@ -685,6 +691,7 @@ class Ledger:
         for model in () if same else (ANY, *self.tree.models.every):
             if held := self.use.of(other.tenant, model):
                 trial.use.add(other.tenant, model, -held)
+                trial.use.add_blocked(other.tenant, model, -self.use.blocked.get((other.tenant, model), 0))
         trial.charge(self.trimmed_to_quota(gang), +1)
         if same or not self.tree.has_tenant_objects:
             return not trial.is_within_limits(other)

@@ -41,6 +41,7 @@ from scheduler.programs.service.loop import control_loop, executors
 from scheduler.programs.service.replica import (
     accountants,
     admission_plugins,
+    charge_records,
     claim_templates,
     debt_records,
     defects,
@@ -121,6 +122,7 @@ class Term:
     _ended: bool = field(default=False, init=False)
     documents: in_force.Documents = field(init=False)
     _loop: control_loop.ControlLoop | None = field(default=None, init=False, repr=False)
+    _charge: charge_records.Restored | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
         if self.standby:
@@ -208,6 +210,7 @@ class Term:
         remembers = bool(self.number) and not self.errors.quarantine.site(quarantines.HISTORY)
         runs, past_use = await run_time_records.restore(hasty, self.config.namespace) if remembers else ((), ())
         past_faults = await fault_records.restore(hasty, self.config.namespace) if self.number else {}
+        self._charge = await charge_records.restore(hasty, self.config, self.cache) if self.number else None
         tracked: dict[str, tracked_gangs.TrackedGang] = {}
         check: check_controller.Controller  # it asks the loop, whose executor answers it, so it is created last
         planner: reservations.Reservations
@@ -302,6 +305,8 @@ class Term:
             jobs["debts"] = lambda: debt_records.keep(hasty, space, loop)
             jobs["pod mix"] = lambda: pod_mixes.keep(hasty, space, loop)
             jobs["limits of node groups"] = lambda: supply_records.keep(hasty, space, loop)
+        if (charge := self._charge) and charge.needs_write:
+            jobs["start of the charge"] = lambda: charge_records.write(hasty, space, charge.record)
         if monitors:
             jobs["GPU activity"] = lambda: self._monitor(loop, accountant)
             jobs["pauses"] = lambda: pauses.keep(hasty, space, loop, paused)
@@ -354,6 +359,8 @@ class Term:
 
     def _machine(self, compiled: fleet.Compiled) -> decision_machine.Machine:
         queue = queue_settings.of(self.config, self.documents.file(quotas.KIND) or ())
+        if self._charge and self._loop:
+            queue = self._charge.record.applied(queue, self._loop.clock())
         return decision_machine.Machine(compiled.scoring, queue)
 
     def _journal(self, compiled: fleet.Compiled) -> journals.Journal | decision_machine.Machine:

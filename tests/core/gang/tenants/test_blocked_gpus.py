@@ -11,6 +11,7 @@ from scheduler.core.gang import decision_machine, effects, events, queue_config
 from scheduler.core.gang.tenants import blocked_gpus, quotas
 from scheduler.core.model import devices, gangs, node_constraints, requests
 from scheduler.core.model.machine_models import gpu_models
+from scheduler.core.placement import engine
 from scheduler.record import journals, ledger, logs, replays
 from tests.core.gang.tenants.teams import B200, L40S, quota, tenant
 from tests.core.placement import fleets
@@ -78,26 +79,37 @@ def test_a_pod_costs_what_it_blocks_and_nothing_extra_within_its_share(request_,
     assert cost(request_, *FOUR) == milli
 
 
-def test_the_most_generous_node_on_which_a_pod_could_run_decides():
-    large = node("large", gib=4096, model=L40S, labels=(("pool", "large"),))
+def test_the_median_of_the_nodes_on_which_a_pod_could_run_decides():
+    pool = [node(f"large{n}", gib=4096, model=L40S, labels=(("pool", "large"),)) for n in range(5)]
+    tainted = [replace(each, taints=(TAINT,)) for each in pool]
     elsewhere = node_constraints.NodeConstraints((node_constraints.Requirement("pool", "DoesNotExist"),))
     tolerant = node_constraints.NodeConstraints(tolerations=node_constraints.ANYTHING)
-    assert cost(pod(gib=512), *FOUR, large) == 1000
-    assert cost(pod(gib=512, gpu_models=(B200,)), *FOUR, large) == 2000
-    assert cost(pod(gib=512, nodes=elsewhere), *FOUR, large) == 2000
-    assert cost(pod(gib=512), *FOUR, replace(large, taints=(TAINT,))) == 2000
-    assert cost(pod(gib=512, nodes=tolerant), *FOUR, replace(large, taints=(TAINT,))) == 1000
+    assert [cost(pod(gib=512), *FOUR, *pool[:count]) for count in (1, 4, 5)] == [2000, 2000, 1000]
+    assert cost(pod(gib=512, gpu_models=(L40S,)), *FOUR, pool[0]) == 1000
+    assert cost(pod(gib=512, gpu_models=(B200,)), *FOUR, *pool) == 2000
+    assert cost(pod(gib=512, nodes=elsewhere), *FOUR, *pool) == 2000
+    assert cost(pod(gib=512), *FOUR, *tainted) == 2000
+    assert cost(pod(gib=512, nodes=tolerant), *FOUR, *tainted) == 1000
     assert cost(pod(gib=512), replace(FOUR[0], taints=(TAINT,))) == 2000
     assert cost(pod(gib=512), *FOUR, node("without-gpus", 0, gib=8192)) == 2000
-    assert cost(pod(2, gib=1024), *FOUR, node("one-gpu", 1, gib=2048)) == 4000
     assert cost(pod(gib=512, cpus=48), *FOUR, node("memory", gib=4096), node("cpus", cpus=384)) == 2000
 
 
+@pytest.mark.regression
+@pytest.mark.parametrize("seed", range(20))
+def test_a_minority_of_other_nodes_neither_lowers_nor_raises_a_charge(seed):
+    dice = random.Random(seed)
+    request = pod(dice.choice([1, 2, 4]), gib=dice.choice([100, 300, 600, 1100]), cpus=dice.choice([1, 30, 100]))
+    sizes = ([1, 2, 4, 8], [128, 1024, 8192], [16, 192, 512])
+    others = [node(f"odd{n}", *map(dice.choice, sizes)) for n in range(dice.randint(1, 3))]
+    assert cost(request, *FOUR, *others) == cost(request, *FOUR)
+
+
 def test_constraints_that_a_running_pod_no_longer_shows_do_not_change_its_cost():
-    large = node("large", gib=4096, labels=(("pool", "large"),))
+    pool = [node(f"large{n}", gib=4096, labels=(("pool", "large"),)) for n in range(2)]
     of_volume = node_constraints.Requirement("pool", "DoesNotExist", volume=True)
-    for nodes in ({"selector": (of_volume,)}, {"terms": ((of_volume,),)}, {"closed": ("large",)}):
-        assert cost(pod(gib=512, nodes=node_constraints.NodeConstraints(**nodes)), *FOUR, large) == 1000
+    for nodes in ({"selector": (of_volume,)}, {"terms": ((of_volume,),)}, {"closed": ("large0", "large1")}):
+        assert cost(pod(gib=512, nodes=node_constraints.NodeConstraints(**nodes)), FOUR[0], *pool) == 1000
 
 
 def test_time_slices_of_a_device_plugin_have_their_own_share():
@@ -142,9 +154,10 @@ def test_running_and_waiting_gangs_follow_the_nodes_that_come_and_go():
     machine = machine_of(borrow=0)
     submit(machine, "genomics", 12, pod(gib=512))
     assert (gpus_of(machine, "genomics"), machine.ledger.used["genomics"]) == (8, 16_000)
-    machine.handle(events.TopologyChanged(fleets.compiled(fleet(*FOUR, node("large", gib=4096)))), 100.0)
+    pool = [node(f"large{number}", gib=4096) for number in range(5)]
+    machine.handle(events.TopologyChanged(fleets.compiled(fleet(*FOUR, *pool))), 100.0)
     assert (gpus_of(machine, "genomics"), machine.ledger.used["genomics"]) == (12, 12_000)
-    machine.handle(events.TopologyChanged(fleets.compiled(fleet(*FOUR, node("large")))), 200.0)
+    machine.handle(events.TopologyChanged(fleets.compiled(fleet(*FOUR, *(node(each.name) for each in pool)))), 200.0)
     assert machine.ledger.used["genomics"] == 2000 * gpus_of(machine, "genomics") > 16_000
     for name in [*machine.queue.names(), *(each.gang.name for each in machine.held)]:
         machine.handle(events.GangFinished(name), 300.0)
@@ -170,7 +183,9 @@ def test_the_ledger_is_that_of_a_new_leader_after_any_history_and_the_log_replay
             gang = gangs.Gang(f"job-{next(numbers)}", (role,), dice.choice(teams).name, min_member=dice.randint(0, 1))
             submitted[gang.name], event = gang, events.GangSubmitted(gang)
         elif draw < 0.7:
-            others = [node("extra", gib=dice.choice([1024, 4096]))] * dice.randint(0, 1)
+            others = [
+                node(f"extra{n}", gib=gib) for gib in [dice.choice([1024, 4096])] for n in range(dice.choice([0, 5]))
+            ]
             event = events.TopologyChanged(fleets.compiled(fleet(*FOUR[: dice.randint(3, 4)], *others)))
         elif draw < 0.75:
             event = events.TenantsChanged(dice.choice([teams, teams, ()]))
@@ -187,3 +202,70 @@ def test_the_ledger_is_that_of_a_new_leader_after_any_history_and_the_log_replay
     journal.close()
     assert replays.replay(tmp_path, "term").difference is None
     assert not list(ledger.check(logs.open_log(tmp_path, "term")))
+
+
+def with_lending_limit(nodes, **settings):
+    teams = tenant("vision", quota(8)), tenant("speech", quota(7)), tenant("notebooks", quota(1, lend=0))
+    config = queue_config.QueueConfig("quick", preempt=True, charge_blocked_gpus=True, **{"tenants": teams} | settings)
+    return decision_machine.Machine(fleets.compiled(fleet(*nodes)), config)
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("seed", range(12))
+def test_the_charge_keeps_no_job_off_gpus_that_are_lent(seed):
+    """Without limits, the model is a count: a job may wait only if it fits nowhere, or needs the one unlent GPU."""
+    dice, machine = random.Random(seed), with_lending_limit(FOUR[:2])
+    machine.config = replace(machine.config, preempt=False, mode="skip")
+    for step in range(30):
+        request = dice.choice([pod(), pod(), pod(4, cpus=100), pod(2, gib=1100)])
+        event = events.GangSubmitted(gangs.single(f"job-{step}", request, tenant=dice.choice(["vision", "speech"])))
+        running = [each.gang.name for each in machine.held]
+        machine.handle(events.GangFinished(dice.choice(running)) if running and dice.random() < 0.3 else event, step)
+        machine.check_invariants()
+        assert machine.snapshot.free_gpus >= 1
+        for entry in machine.queue.waiting.values():
+            fits = engine.fits(machine.snapshot, entry.gang, machine.scoring) and not machine.reservations
+            assert not fits or entry.gang.gpus >= machine.snapshot.free_gpus, entry.gang
+
+
+@pytest.mark.regression
+def test_blocked_gpus_do_not_count_against_the_sum_of_a_quota_file():
+    listed = queue_config.Quota("vision", 8), queue_config.Quota("speech", 8, borrow=8)
+    machine = with_lending_limit(FOUR[:2], tenants=(), quotas=listed)
+    submit(machine, "vision", 1, pod(4, cpus=100))
+    submit(machine, "speech", 13, pod(), now=10.0)
+    assert (gpus_of(machine, "speech"), machine.ledger.used["vision"]) == (12, 8000)
+
+
+def test_an_owner_reclaims_enough_devices_from_borrowers_that_count_for_more():
+    """Four victims would free the quota for five pods, but only four of the GPUs that are lent."""
+    machine = with_lending_limit(FOUR[:2], tenants=(tenant("vision", quota(8)), tenant("notebooks", quota(8, lend=0))))
+    submit(machine, "other", 9, pod(gib=300))
+    assert gpus_of(machine, "other") == 8
+    machine.handle(events.GangSubmitted(gangs.Gang("train", (gangs.Role("pod", 5, pod()),), "vision")), 900.0)
+    machine.handle(events.Tick(), 1900.0)
+    assert (gpus_of(machine, "vision"), gpus_of(machine, "other")) == (5, 3)
+
+
+def upgraded(earlier, nodes=FOUR):
+    """Return a machine on which today's charge is in force from the time 1,000."""
+    machine = machine_of(nodes)
+    machine.config = replace(machine.config, earlier_charge=earlier, charged_from=1000.0)
+    return machine
+
+
+@pytest.mark.parametrize(("earlier", "milli"), [("requested", 1000), ("most-generous", 2000), (None, 4000)])
+def test_a_gang_keeps_its_former_charge_until_it_loses_its_devices(earlier, milli):
+    machine = upgraded(earlier, (*FOUR, node("large", gib=4096)))
+    gang = gangs.single("old", pod(gib=1024), tenant="genomics")
+    machine.handle(events.GangSubmitted(gang), 0.0)
+    machine.handle(events.GangHidden(replace(gang, name="hidden", tenant="vision"), ran_s=1500.0), 2000.0)
+    larger = fleets.compiled(fleet(*FOUR, node("large", gib=4096), node("more")))
+    for event in (events.Tick(), events.GangChanged(gang, (0,)), events.TopologyChanged(larger)):
+        machine.handle(event, 2000.0)
+        machine.check_invariants()
+        assert dict(machine.ledger.used) == {"genomics": milli, "vision": milli}
+    machine.handle(events.GangSubmitted(gangs.Gang("high", (gangs.Role("pod", 6, pod(8)),), "genomics", 5)), 2100.0)
+    assert quotas.gpu_milli(machine.queue.waiting["old"].gang) == 4000
+    machine.handle(events.GangFinished("high"), 2200.0)
+    assert machine.ledger.used["genomics"] == 4000
