@@ -27,6 +27,11 @@ KINDS = {kind.name: kind for kind in caches.KINDS}
 FIGURES = ("takeover", "start", "longest step of the start", "memory", "memory at a takeover", "200 pods end")
 
 
+def settings(audit_folder: str = "") -> config.Config:
+    """Return the defaults without preemption, so that the gang of a higher priority keeps waiting and gets an offer."""
+    return config.Config(audit_folder=audit_folder, preempt="offer")
+
+
 def filled(fleet: presets.Fleet) -> still.Cluster:
     """Return a fleet with gangs on most of its nodes of eight GPUs, and one of higher priority that does not fit."""
     cluster = starts.managed(fleet)
@@ -74,7 +79,7 @@ async def _take(cluster: still.Cluster) -> tuple[float, ...]:
     starts.add_gang(cluster, "fits", [""] * GANG_PODS)
     with tempfile.TemporaryDirectory() as folder, starts.unchecked():
         api, gauges = starts.RecordTable(cluster.items), Gauges()
-        scheduler = app.Scheduler(config.Config(audit_folder=folder), api, "still")
+        scheduler = app.Scheduler(settings(folder), api, "still")
         gc.freeze()
         gauging, began = asyncio.create_task(gauges.run()), time.process_time()
         async with starts.term(scheduler, 0):

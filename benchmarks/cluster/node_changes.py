@@ -21,7 +21,7 @@ from benchmarks.cluster import full_clusters, starts, still
 from scheduler.common.apiserver import paths, watch
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.core.model import claims, names
-from scheduler.programs.service import app, config
+from scheduler.programs.service import app
 from scheduler.programs.service.loop import control_loop
 from scheduler.programs.service.replica import forecasts
 from tests.testbed.fleet import nodes, presets
@@ -83,7 +83,7 @@ def turn_s(loop: control_loop.ControlLoop, changes: list[tuple[str, watch.Event]
 async def _changes(cluster: still.Cluster) -> dict[str, list[float]]:
     times: dict[str, list[float]] = {}
     with tempfile.TemporaryDirectory() as folder, starts.unchecked():
-        scheduler = app.Scheduler(config.Config(audit_folder=folder), still.Table(cluster.items), "still")
+        scheduler = app.Scheduler(full_clusters.settings(folder), still.Table(cluster.items), "still")
         gc.freeze()
         async with starts.term(scheduler, 1):
             await starts.at_rest()
@@ -105,7 +105,7 @@ async def idle_cores(waiting: int = starts.WAITING, idle_s: float = IDLE_S) -> t
     for number in range(starts.RUNNING + waiting):
         for pod in starts.add_gang(cluster, f"gang-{number}", [next(free, "") for _ in range(starts.GANG_PODS)]):
             pod["metadata"]["annotations"][names.EXPECTED_S] = "3600"
-    scheduler = app.Scheduler(config.Config(), starts.RecordTable(cluster.items), "still")
+    scheduler = app.Scheduler(full_clusters.settings(), starts.RecordTable(cluster.items), "still")
 
     def used_s() -> float:
         every = (psutil.Process(), *psutil.Process().children())

@@ -3,6 +3,7 @@
 import json
 from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from benchmarks.queues import steady_arrivals, waits
 from scheduler.core.gang import queue_config
 from scheduler.core.gang.parts import run_times, sweeps
+from scheduler.core.gang.passes import shortcuts
 from scheduler.core.gang.queries import gang_times, node_pools
 from scheduler.core.model import devices, fabrics, requests
 from scheduler.core.model.gangs import Gang, Role, TopologyConstraint, single
@@ -33,6 +35,9 @@ pytestmark = [
     pytest.mark.skipif(not kernel.AVAILABLE, reason="numba is not installed"),
     pytest.mark.timeout(1800),  # its stage runs at low priority
 ]
+
+BY_PRIORITY = replace(defaults.INSTALLED, preempt=False)
+"""Priorities only order the queue, as compiled code requires."""
 
 COLUMNS = [
     *("state", "start_s", "end_s", "wait_s", "run_s", "reference_s", "lost_s", "starts"),
@@ -202,7 +207,7 @@ def test_a_mixed_fleet_is_the_same_replay_unless_jobs_starve_in_several_pools() 
         )
         scored = scorings.compile_scoring(policies.load("muster"), fleet)
         try:
-            log = same_replay(with_owners(trace, seed), scored, replace(defaults.INSTALLED, patience_s=40.0), 50)
+            log = same_replay(with_owners(trace, seed), scored, replace(BY_PRIORITY, patience_s=40.0), 50)
             reserved += "excluded: " in "".join(log)
         except compiled.NeedsEngineError:
             refused += 1
@@ -275,7 +280,7 @@ def test_stated_costs_are_the_same_replay() -> None:
     for seed in (1, 2):
         trace = with_owners(with_odd_sizes(talking_trace(seed, 120), seed), seed)
         scored = scorings.compile_scoring(policy, wired_fleet(seed))
-        said += "".join(same_replay(trace, scored, defaults.INSTALLED, 50))
+        said += "".join(same_replay(trace, scored, BY_PRIORITY, 50))
     assert "more compact" in said and "one model" in said
 
 
@@ -288,7 +293,7 @@ def test_debts_and_jobs_without_an_end_are_the_same_replay(seed: int, monkeypatc
     )
     trace = with_owners(replace(trace, submit_s=trace.submit_s * (0.25 if seed % 2 else 3)), seed)
     scored = scorings.compile_scoring(policies.load("muster"), fleet)
-    queue = replace(defaults.INSTALLED, patience_s=40.0, reservation_idle_percent=(2.0, 10.0)[seed // 3 % 2])
+    queue = replace(BY_PRIORITY, patience_s=40.0, reservation_idle_percent=(2.0, 10.0)[seed // 3 % 2])
     unbounded = compiled.Compiled(trace, scored, replace(queue, reservation_idle_percent=100.0)).finish()
     monkeypatch.setattr(gang_times, "ENDLESS_S", 120.0)
     same_replay(trace, scored, queue, 50)
@@ -307,7 +312,7 @@ def test_a_learned_mix_is_the_same_replay(name: str, mode: queue_config.Mode, se
     trays = trace.shapes[-1].gang.roles[0].request  # With no mix, small pods take them as they do with the learned one.
     outdated = targets.from_requests([(trays, 1)] if seed % 3 else [])
     trace, scored = with_owners(trace, seed), scorings.compile_scoring(policies.load(name), fleet, outdated)
-    queue = defaults.queue(scored.policy, mode)
+    queue = defaults.queue(scored.policy, mode, preempt=False)
     same_replay(trace, scored, queue, 1 + 50 * seed, learns=True)
     learned, unaware = (compiled.Compiled(trace, scored, queue).learning(learns) for learns in (True, False))
     learned.finish()
@@ -417,7 +422,7 @@ def test_a_short_job_drains_the_cluster_after_a_day_unless_its_priority_is_highe
         priority=large * priority,
     )
     scored = scorings.compile_scoring(policies.load("muster"), waits.fleet())
-    log = map(json.loads, same_replay(trace, scored, defaults.INSTALLED, compiled.CHUNK))
+    log = map(json.loads, same_replay(trace, scored, BY_PRIORITY, compiled.CHUNK))
     starts = {line["gang"]: line["t"] / waits.HOUR for line in log if line["effect"] == "Start"}
     assert starts["job-2"] == start_h
 
@@ -435,7 +440,7 @@ def test_a_stream_of_urgent_jobs_ends_a_reservation_in_the_same_replay() -> None
         priority=[1] * 60 + [0, 0],
     )
     scored = scorings.compile_scoring(policies.load("muster"), steady_arrivals.fleet(32))
-    log = map(json.loads, same_replay(trace, scored, defaults.INSTALLED, compiled.CHUNK))
+    log = map(json.loads, same_replay(trace, scored, BY_PRIORITY, compiled.CHUNK))
     assert {line["gang"]: line["t"] / waits.HOUR for line in log if line["effect"] == "Start"}["job-61"] == 45.5
 
 
@@ -506,3 +511,32 @@ def test_inflation_places_every_pod_alike_with_and_without_compiled_code(
     slow = inflation._interpreted(snapshots.empty(made.fleet), work, [(scored, sequence)])
     for mine, theirs in zip(fast, slow, strict=True):
         np.testing.assert_array_equal(mine, theirs)
+
+
+@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize(
+    ("name", "mode"),
+    [*(("muster", mode) for mode in compiled.MODES), ("kueue-configured", "skip")],
+)
+@pytest.mark.usefixtures("one_pool")
+def test_jobs_that_can_preempt_nothing_are_compiled_under_the_defaults(name: str, mode, seed: int) -> None:
+    """The machine runs without its shortcuts, so it really searches for victims."""
+    fleet, trace = (wired_fleet(seed), talking_trace(seed, 60)) if seed else (mixed_fleet(), plain_trace(seed, 60))
+    trace = replace(with_owners(trace, seed), priority=np.full(len(trace), 7, dtype=np.int32))
+    trace = (
+        replace(trace, shapes=tuple(JobShape(with_one_pod(each.gang)) for each in trace.shapes))
+        if name != "muster"
+        else trace
+    )
+    scored = scorings.compile_scoring(policies.load(name), fleet)
+    queue = defaults.queue(scored.policy, mode, preempt=True, charge="blocked")
+    with mock.patch.object(shortcuts, "_outranks_any", return_value=True):
+        log = same_replay(trace, scored, queue, 50)
+    assert any(json.loads(line)["effect"] == "Wait" for line in log)
+
+
+def with_one_pod(gang: Gang) -> Gang:
+    """Return a pod that needs no flavor, because compiled code knows none."""
+    return single(
+        gang.name, replace(gang.roles[0].request, gpu_models=(catalog.build("hgx-h100", "n").gpus[0].model.name,))
+    )

@@ -37,9 +37,26 @@ def test_peers_keep_their_queue_and_policies_of_users_get_that_of_an_installatio
     skip = queue_config.QueueConfig(move_after_s=defaults.INSTALLED.move_after_s)
     for own in (policies.load("muster"), policies.load("preset:packing"), copied):
         assert defaults.queue(own) == defaults.INSTALLED == defaults.queue(peer, "quick")
-        assert defaults.queue(own, "skip") == skip
+        assert defaults.queue(own, "skip") == replace(skip, preempt=True, charge_blocked_gpus=True)
+        assert defaults.queue(own, "backfill") == replace(skip, mode="backfill", evicts_resumable=False)
     assert defaults.queue(peer) == replace(skip, evicts_resumable=False)
     assert defaults.queue(copied, least_bandwidth=0).least_bandwidth == 0
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("command", ["replay", "plan"])
+@pytest.mark.parametrize(
+    ("flags", "preempts"),
+    [("", True), ("--no-preempt", False), ("--policy=kueue", False), ("--policy=kueue --preempt", True)],
+)
+def test_muster_preempts_by_default_and_other_schedulers_only_on_request(command, flags, preempts) -> None:
+    rows = "name,submit_s,duration_s,gpus,priority", "a,0,7200,8,0", "b,0,7200,8,0", "high,3600,0.001,8,1"
+    Path("jobs.csv").write_text("\n".join(rows))
+    if command == "plan":
+        wait_s = result(command, *flags.split(), "--draws=0", "--workers=1")["cases"]["today"]["recorded"]["wait, mean"]
+    else:
+        wait_s = result(command, *flags.split(), "--runtime=none")["measures"]["wait, mean (s)"]
+    assert wait_s == pytest.approx(0 if preempts else 1200, abs=1)
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ import yaml
 from scheduler.core.model import names
 from scheduler.kubectl import finished_jobs, record_files
 from scheduler.programs.installation import observer_findings
-from scheduler.programs.observer import records
+from scheduler.programs.observer import observer_config, records
 from simulator.observed import histories
 from simulator.trace import traces
 from tests.kubectl import plugin
@@ -151,6 +151,28 @@ def test_a_saved_record_brings_its_nodes_tenants_and_settings(saved):
     assert (answer["jobs"], answer["policy"]) == (5, "in-force")
     assert (options["preempt"], options["min_runtime"]) == ("True", "600.0")
     assert "tenants.json" in [each["name"] for each in answer["provenance"]["inputs"]]
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize(
+    ("stated", "flags", "replayed"),
+    [
+        ({}, (), ("False", "requested")),
+        ({"preempt": "execute"}, (), ("True", "requested")),
+        ({}, ("--preempt", "--charge=blocked"), ("True", "blocked")),
+        (observer_config.Config(beside_scheduler=True).settings, (), ("True", "blocked")),
+        (observer_config.Config(beside_scheduler=True).settings, ("--no-preempt",), ("False", "blocked")),
+        (None, (), ("True", "blocked")),
+    ],
+)
+def test_a_record_is_replayed_with_the_defaults_of_its_own_release(tmp_path, stated, flags, replayed):
+    """Records of 0.7.0 state only what the chart's values set. In observe mode, a record has no settings."""
+    cluster = clusters.Cluster(tmp_path, settings=stated).start().job("only", 1).bind(only_0="n0")
+    record_files.save(cluster.at(60).finish("only-0").at(100).files(), tmp_path / "saved")
+    code, out, err = command_line.call("replay", tmp_path / "saved", "--json", *flags)
+    assert code == 0, err
+    options = json.loads(out)["provenance"]["config"]
+    assert (options["preempt"], options["charge"]) == replayed
 
 
 def test_a_policy_is_compared_with_the_one_in_force_by_completion_time(saved, tmp_path):
