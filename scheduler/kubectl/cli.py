@@ -774,6 +774,33 @@ def report(folder: Path | None, observer: str, save: Path | None, policy: str, r
 
 
 @group.command()
+@click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+@click.option(
+    "--last", type=click.IntRange(1), help="Save only this number of the newest logs. Each leader begins a new log."
+)
+@observer_option
+@click.option(
+    "-n", "--namespace", default="", help="Namespace of the observer. Defaults to the namespace of --service."
+)
+@common
+def decisions(folder: Path, last: int | None, observer: str, **values: Any) -> None:
+    """Save the scheduler's decision logs to FOLDER.
+
+    The logs come from the observer's volume, so they include those of earlier pods. If FOLDER already has logs, only
+    what is new is added.
+
+    \b
+    kubectl muster decisions logs && muster-sim replay --audit logs
+    """
+    from scheduler.kubectl import decision_logs  # the other commands start sooner without it
+
+    call = Call(values)
+    terms = asyncio.run(decision_logs.save(call.where, call.home, observer, folder, last or 0))
+    saved = f"saved the decision logs in {folder}; they have the names of jobs, tenants and nodes"
+    call.write({"folder": str(folder), "terms": terms}, lambda _: click.echo("\n".join((*terms, saved))))
+
+
+@group.command()
 @namespaced
 @common
 def mcp(**values: Any) -> None:
