@@ -113,9 +113,7 @@ async def test_jobs_wait_and_services_start_until_muster_is_bypassed(team: teams
     finally:
         team.site.start_muster("--preempt=execute")
     try:
-        print(await team.event_note("Job/own", "GangWaiting", f"Job {team.name}/over bypassed"))
-        await team.delete(work.BATCH, "jobs", "over")
-        await pods_are(team, "own", "bound")
+        await pods_are(team, "own", "bound")  # It reclaims from the jobs that started without Muster.
     finally:
         team.kubectl("delete", "tenants.muster.dev/other", "deployment/chat")
 
