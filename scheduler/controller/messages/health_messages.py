@@ -36,6 +36,14 @@ def overrule(name: str, signals: Iterable[str]) -> str:
     return f"kubectl annotate node {name} --overwrite {names.IGNORE_SIGNALS}={listed}"
 
 
+def misaligned(name: str) -> str:
+    return (
+        f"the Topology Manager of node {name} rejected a pod with TopologyAffinityError, so Muster now avoids nodes of "
+        "this type whose free GPUs may not be on one NUMA node; publish NodeResourceTopology objects to let Muster see "
+        "the free GPUs of each NUMA node"
+    )
+
+
 def node(name: str, signals: Collection[str], excluded: bool) -> str:
     effect = "Muster places no new gang on it" if excluded else "Muster prefers other nodes"
     remedy = "" if health_signals.NOT_READY in signals else f"; if the node works, run: {overrule(name, signals)}"

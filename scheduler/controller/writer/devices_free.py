@@ -43,8 +43,19 @@ BINDING_S = 8.0
 """The longest time that it waits for that binding, which is slowest in a burst."""
 
 
+ALIGNMENT_S = 90.0
+"""The longest wait for a node's GPUs to be known by NUMA node. By default, NFD publishes them once a minute."""
+
+
 class Taken(Exception):
-    """Device plugin resources that a plan needs are taken or unusable. Nothing of the plan has been written."""
+    """Device plugin resources that a plan needs are taken or unusable. Nothing of the plan has been written.
+
+    The next plan should avoid the nodes of the pods whose UIDs are in `avoid`.
+    """
+
+    def __init__(self, problem: str, avoid: frozenset[str] = frozenset()) -> None:
+        super().__init__(problem)
+        self.avoid = avoid
 
 
 async def claim_plugin_devices(cache: caches.ClusterCache, new: plans.Plan) -> None:
@@ -61,12 +72,27 @@ async def claim_plugin_devices(cache: caches.ClusterCache, new: plans.Plan) -> N
         await asyncio.sleep(COMPETITOR_S)
         cache.store.catch_up()
     await _await_admissions(cache, new)
+    await _await_alignment(cache, new)
     while (shortage := next(plugin_capacity.shortages(cache, new), None)) is not None:
         if not shortage.passing:
             raise Taken(plugin_messages.taken(shortage, new.identity.namespace))
         await wait(cache, new)
     for pod in new.pods:
         cache.live.plugins.begin_ungating(pod.uid, pod.node)
+
+
+async def _await_alignment(cache: caches.ClusterCache, new: plans.Plan) -> None:
+    """Raise `Taken` if a Topology Manager would reject a pod of the plan. In doubt, wait for news and then go ahead."""
+    loop = asyncio.get_running_loop()
+    end = loop.time() + ALIGNMENT_S
+    while found := list(plugin_capacity.misalignments(cache, new)):
+        is_over = loop.time() >= end
+        if refusing := [each for each in found if each.is_expected and (is_over or not each.may_change)]:
+            avoid = frozenset(pod.uid for each in refusing for pod in each.conflicting)
+            raise Taken(f"the Topology Manager of node {refusing[0].node} could not align the free GPUs", avoid)
+        if is_over or not any(each.may_change for each in found):
+            return
+        await asyncio.sleep(LATE_POLL_S)
 
 
 async def _await_admissions(cache: caches.ClusterCache, new: plans.Plan) -> None:

@@ -331,6 +331,13 @@ class Reason(enum.Enum):
     Remedy: Repair the node, or override a false signal with the node annotation `muster.dev/ignore-health-signals`.
     """
 
+    TOPOLOGY_MANAGER_REJECTED = ("TopologyManagerRejected", "Warning", "Verifying")
+    """The kubelet rejected a pod because its GPUs could not be aligned, so Muster avoids such placements from now on.
+
+    Object: Node
+    Remedy: Publish NodeResourceTopology objects. After a change of the policy, set `muster.dev/faults-cleared` on the node.
+    """
+
     HEALTH_SIGNAL_IGNORED = ("HealthSignalIgnored", "Warning", "Verifying")
     """So many GPU nodes report the same health problem that Muster treats it only as a hint, and does not exclude them.
 

@@ -23,6 +23,7 @@ class Source(StrEnum):
     NODE_FEATURES = "NodeDeclaredFeatures"
     OWNERSHIP = "Ownership"
     HOST_PROGRAMS = "HostPrograms"
+    TOPOLOGY_MANAGER = "TopologyManager"
 
 
 @dataclass(frozen=True, slots=True)

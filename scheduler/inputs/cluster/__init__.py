@@ -28,6 +28,8 @@ The owners of state in this package:
   assumed, or its gang has no placement.
 - `HealthMonitor`: failed starts, notices of maintenance, which signals are failures. Changed by the mirror and the
   loop. Lifetime: while the signal fires; a failed start for a day.
+- `TopologyManagers`: NodeResourceTopology objects, and each node's last rejection by its Topology Manager. Changed by
+  the mirror and by `HealthMonitor`. Lifetime: as long as the object; a rejection for 30 days.
 - `AdmissionFacts`: tenants, stops and overrides, admission plugins, the node autoscaler, whether the webhook answers.
   Changed by the loop, and a probe of the API server. Lifetime: until it is updated.
 - `Quarantine`: objects that caused exceptions. Changed by the process, between terms. Lifetime: until the next attempt.

@@ -29,6 +29,7 @@ from scheduler.inputs.cluster import (
     quarantines,
     reconcile_debounce,
     subscriptions,
+    topology_managers,
 )
 from scheduler.inputs.cluster.indexes import (
     kueue_workloads,
@@ -45,6 +46,7 @@ from scheduler.inputs.objects import (
     namespaces,
     node_selection,
     nodes,
+    numa_zones,
     pod_defaults,
     pod_spreading,
     pods,
@@ -119,6 +121,7 @@ _OWN_KINDS = (
         "taintrules", _each("resource.k8s.io", "devicetaintrules", "v1", "v1beta2", "v1alpha3"), taint_rules.read
     ),
     mirror.Kind("topologies", _each("kueue.x-k8s.io", "topologies", "v1beta2", "v1beta1"), fleet.read_topology),
+    mirror.Kind(numa_zones.KIND, _each(numa_zones.GROUP, numa_zones.KIND, "v1alpha2"), numa_zones.read),
     mirror.Kind("statefulsets", _each("apps", "statefulsets", "v1"), service_specs.read_stateful_set),
     mirror.Kind("deployments", _each("apps", "deployments", "v1"), service_specs.read_deployment),
     mirror.Kind(
@@ -204,6 +207,7 @@ class ClusterCache:
     admission: admission_facts.AdmissionFacts = field(default_factory=admission_facts.AdmissionFacts, init=False)
     store: mirror.Mirror = field(init=False)
     live: fleet.Fleet = field(init=False)
+    kubelets: topology_managers.TopologyManagers = field(init=False)
     gangs: gang_index.GangIndex = field(default_factory=gang_index.GangIndex)
     claim_index: claim_indexes.ClaimIndex = field(init=False)
     by_uid: dict[str, mirror.Key] = field(default_factory=dict)
@@ -228,6 +232,7 @@ class ClusterCache:
         self.live = fleet.Fleet(
             self.options, self.gangs.mark_waiting, allocated=lambda node: self.claim_index.devices_in_use(node)
         )
+        self.kubelets = topology_managers.TopologyManagers(self.live)
         self.claim_index = claim_indexes.ClaimIndex(self.live, self.pending)
         listener = functools.partial(self._listed, self.is_background) if self.is_background else self.changed
         self.store = mirror.Mirror(
@@ -363,6 +368,11 @@ class ClusterCache:
             self._volume(change)
         elif change.kind == "volumeattachments":
             self.mounted.attach(change)
+        elif change.kind == numa_zones.KIND:
+            was_known = bool(self.kubelets)
+            self.kubelets.publish(change.key[1], change.after)
+            if self.kubelets and not was_known:  # No gang has subscribed yet.
+                self.gangs.mark_all()
         elif change.kind == kueue.WORKLOADS and change.after is not None:
             for podset in change.after.podsets:
                 self.look_for(podset.template.nodes)

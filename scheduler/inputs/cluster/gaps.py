@@ -7,7 +7,7 @@ from dataclasses import replace
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model.causes import Cause
 from scheduler.inputs.cluster import mirror
-from scheduler.inputs.objects import kueue, pods, volumes
+from scheduler.inputs.objects import kueue, numa_zones, pods, volumes
 from scheduler.inputs.workloads import identities, interfaces, observed_gangs, operators, services, watched_kinds
 
 OF_CHECK = (kueue.CHECKS, kueue.FLAVORS, kueue.WORKLOADS, "workloads.raw", "topologies")
@@ -20,6 +20,7 @@ NO_GANG_NEEDS = frozenset(
         *("csinodes", "csidrivers", "csistoragecapacities", "volumeattachments"),
         # These only improve decisions.
         *("deployments", "statefulsets", "sandboxwarmpools", "revisions", "scoringpolicies.muster.dev", kueue.QUEUES),
+        numa_zones.KIND,
         # A gang waits for these anyway.
         *("templates", "classes", "slices"),
         # See `lacks_budgets` and `OF_CHECK`.

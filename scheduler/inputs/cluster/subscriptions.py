@@ -14,6 +14,7 @@ from scheduler.inputs.cluster.indexes import pod_terms
 from scheduler.inputs.objects import pods
 
 PUBLISHED_DEVICES, UNSCHEDULABLE_NODES, RESERVED_VOLUMES = "devices", "unschedulable nodes", "reserved volumes"
+KUBELET_REJECTIONS = "kubelet rejections"
 """Kinds of changes that no watch reports: the scheduler derives them, and calls `GangIndex.announce`."""
 
 

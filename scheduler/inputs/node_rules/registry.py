@@ -27,6 +27,7 @@ from scheduler.inputs.node_rules import (
     shared_devices,
     shared_volumes,
     storage_capacity,
+    topology_manager,
     volume_binding,
 )
 from scheduler.inputs.objects import pods
@@ -53,6 +54,7 @@ RULES: tuple[framework.NodeRule, ...] = (
     shared_devices.SharedDevices(),
     mig_mode.MigMode(),
     imex.Imex(),
+    topology_manager.TopologyManager(),
     served_pools.ServedPools(),
     node_name.NodeName(),  # Must be last, because it discards the other rules' node constraints.
 )

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 import msgspec
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.core.model import quantities, requests
+from scheduler.core.model import plugin_resources, quantities, requests
 from scheduler.inputs.objects.volumes import VolumeClaim, read_claim
 
 EPHEMERAL_STORAGE = "ephemeral-storage"
@@ -96,6 +96,13 @@ def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> Pod
     wanted["volumes"] = [volume for volume in spec.get("volumes") or () if not CONTESTED.keys().isdisjoint(volume)]
     had = _trimmed(status, OF_STATUS, "containerStatuses", "initContainerStatuses")
     return _read(msgspec.json.encode((wanted, had)), _is_refused(status), largest_sum)
+
+
+def container_devices(spec: JsonObject) -> tuple[tuple[str, int], ...]:
+    """Return each container's requests for device-plugin accelerators, or () if there is at most one such request."""
+    limits = ((container.get("resources") or {}).get("limits") or {} for container in spec.get("containers") or ())
+    asked = [(name, own[name]) for own in limits for name in own if plugin_resources.is_accelerator(name)]
+    return tuple((name, int(quantities.parse(count))) for name, count in asked) if len(asked) > 1 else ()
 
 
 def _trimmed(part: JsonObject, fields: Sequence[str], *lists: str) -> dict[str, object]:

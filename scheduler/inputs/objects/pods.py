@@ -162,6 +162,10 @@ class Pod:
         The Ready condition. Pods without devices always count as ready.
     rejected : bool
         Whether the kubelet rejected the pod: it failed without ever having a container.
+    is_misaligned : bool
+        Whether it was the kubelet's Topology Manager that rejected the pod.
+    container_devices : tuple of (str, int)
+        The requests of each container for device-plugin accelerators, or () unless several containers have one.
     unbound : str
         kube-scheduler's message from its last failed attempt to schedule the pod.
     spreads_of_others : tuple of (Balance, AffinityTerm)
@@ -275,6 +279,8 @@ class Pod:
     gate_message: str = ""
     tolerates_unreachable_s: float | None = None
     tolerates_out_of_service: bool = False
+    is_misaligned: bool = False
+    container_devices: tuple[tuple[str, int], ...] = ()
 
     @property
     def key(self) -> str:
@@ -414,6 +420,8 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         ready=not has_devices or _is_ready(status),
         unbound="" if spec.get("nodeName") else _unbound(status),
         rejected=status.get("phase") == "Failed" and bool(status.get("reason")) and not status.get("containerStatuses"),
+        is_misaligned=status.get("phase") == "Failed" and status.get("reason") == "TopologyAffinityError",
+        container_devices=pod_resources.container_devices(spec) if has_devices else (),
         image_names=images.of_pod(spec) if has_devices and not spec.get("nodeName") else (),
         **_rules(metadata, spec),
     )

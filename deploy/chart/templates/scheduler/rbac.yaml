@@ -30,6 +30,10 @@ rules:
   - apiGroups: [storage.k8s.io]
     resources: [storageclasses, csinodes, csidrivers, csistoragecapacities, volumeattachments]
     verbs: [list, watch]
+  # Which kubelets reject pods whose GPUs they cannot align with a NUMA node.
+  - apiGroups: [topology.node.k8s.io]
+    resources: [noderesourcetopologies]
+    verbs: [list, watch]
   # What the API server adds to the requests of pods that Kueue is about to admit.
   - apiGroups: [""]
     resources: [limitranges]

@@ -4,11 +4,12 @@ import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
+from scheduler.common.apiserver import timestamps
 from scheduler.core.gang import events
 from scheduler.core.gang.parts import node_faults
 from scheduler.core.model import health_signals
 from scheduler.core.snapshot import topologies
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, mirror, subscriptions, topology_managers
 from scheduler.inputs.cluster.health import node_signals, start_failures
 from scheduler.inputs.objects import nodes, pod_health, pods
 
@@ -29,7 +30,7 @@ class Record:
     """What the next leader cannot read from a Node. It holds while the Node has this `uid` and `faults_cleared`.
 
     `failed_at` is the last Unix time at which the node was seen faulty, or 0. `evidence` has the fatal reasons that its
-    conditions may no longer show.
+    conditions may no longer show. `rejection` is the last one by its Topology Manager.
     """
 
     uid: str
@@ -37,6 +38,7 @@ class Record:
     failed_at: float = 0.0
     starts: start_failures.Failures | None = None
     evidence: tuple[str, ...] = ()
+    rejection: topology_managers.Rejection | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -47,6 +49,8 @@ class HealthMonitor:
     ----------
     notices : dict of node to Unix time
         The announced maintenance that acts as a Reservation.
+    misaligned : list of Pod
+        The pods that a Topology Manager has rejected, until they are reported.
     _all_lost_at : dict of node to Unix time
         The nodes on which no device of some resource is allocatable, and from when on that is a fault.
     _counts_from : dict of node to dict of signal to Unix time
@@ -63,6 +67,7 @@ class HealthMonitor:
     notices: dict[str, int] = field(default_factory=dict)
     starts: start_failures.StartFailures = field(default_factory=start_failures.StartFailures)
     next_change: float = math.inf
+    misaligned: list[pods.Pod] = field(default_factory=list)
     _counts_from: dict[str, dict[str, float]] = field(default_factory=dict)
     _all_lost_at: dict[str, float] = field(default_factory=dict)
     _evidence: dict[str, tuple[str, ...]] = field(default_factory=dict)
@@ -82,8 +87,14 @@ class HealthMonitor:
                 self._evidence[name] = record.evidence
                 if record.starts:
                     self.starts.restore(name, record.starts)
+                if record.rejection:
+                    self._remember(name, record.rejection)
                 if record.failed_at:
                     yield events.LastRepairChanged(name, max(0.0, self.wall_clock() - record.failed_at))
+        for pod in (pod for pod in self.cache.store["pods"].values() if pod.is_misaligned):
+            last, at = self.cache.kubelets.rejections.get(pod.node), timestamps.seconds(pod.started or pod.created)
+            if at > max(last.at if last else 0.0, self.wall_clock() - topology_managers.CAUTION_S):
+                self._follow_rejection(pod, at)  # No leader has seen it.
 
     def records(self, faults: node_faults.NodeFaults, now: float) -> dict[str, Record]:
         """Return what to save for the next leader. `now` is on the machine's clock."""
@@ -92,7 +103,8 @@ class HealthMonitor:
         for name, signals in self._counts_from.items():
             if any(since < math.inf and faults.blames(signal, name) for signal, since in signals.items()):
                 failed_at[name] = today
-        known = filter(None, map(self.cache.live.node, sorted({*failed_at, *self.starts.nodes, *self._evidence})))
+        rejections = self.cache.kubelets.rejections
+        names = sorted({*failed_at, *self.starts.nodes, *self._evidence, *rejections})
         return {
             node.name: Record(
                 node.uid,
@@ -100,8 +112,9 @@ class HealthMonitor:
                 round(failed_at.get(node.name, 0)),
                 self.starts.nodes.get(node.name),
                 self._evidence.get(node.name, ()),
+                rejections.get(node.name),
             )
-            for node in known
+            for node in filter(None, map(self.cache.live.node, names))
         }
 
     def has_failed(self, node: str, signal: str) -> bool:
@@ -116,6 +129,9 @@ class HealthMonitor:
         if self.next_change <= today:
             self._touch(*self.starts.nodes, *self._all_lost_at)
             self.starts.expire(today)
+        if self.cache.kubelets.next_change <= today:
+            self.cache.kubelets.advance(today)
+            self.cache.gangs.announce(subscriptions.KUBELET_REJECTIONS)
         dirty, self._dirty = self._dirty, {}
         follows, unwell = list[events.Event](), {name for name in dirty if name in self._counts_from}
         for name, before in sorted(dirty.items()):
@@ -123,6 +139,8 @@ class HealthMonitor:
             if node is None or (before and (before.uid, before.faults_cleared) != (node.uid, node.faults_cleared)):
                 self.starts.forget(name)
                 self._evidence.pop(name, None)
+                if name in self.cache.kubelets.rejections:
+                    self._remember(name, None)
                 if name in self._counts_from:
                     self._counts_from[name] = dict.fromkeys(self._counts_from[name], math.inf)
                 if name in faults.repaired_at:
@@ -201,6 +219,18 @@ class HealthMonitor:
                 self._touch(before.node)  # The healthy GPUs may now suffice for the other pods.
             if before and after and after.template_digest:
                 self._follow_start(before, after)
+            if after and after.is_misaligned and not (before and before.is_misaligned):
+                self._follow_rejection(after, self.wall_clock())
+
+    def _follow_rejection(self, pod: pods.Pod, at: float) -> None:
+        if rejection := self.cache.kubelets.rejection_of(pod, at):
+            self._remember(pod.node, rejection)
+            self.misaligned.append(pod)
+
+    def _remember(self, node: str, rejection: topology_managers.Rejection | None) -> None:
+        self.cache.kubelets.remember(node, rejection, self.wall_clock())
+        self.cache.gangs.announce(subscriptions.KUBELET_REJECTIONS)
+        self.cache.gangs.mark_all()  # Before the first rejection, no gang has subscribed.
 
     def _follow_start(self, before: pods.Pod, pod: pods.Pod) -> None:
         """Record whether a fresh pod or container has started. Only Muster's own pods count against a node."""

@@ -435,9 +435,9 @@ class Executor:
         except plan_writer.StartFailed as error:
             problem, ungate_refused = str(error), error.ungate_refused
             stands = error.stands
-        except pod_binder.Unbindable as error:
+        except (pod_binder.Unbindable, devices_free.Taken) as error:
             problem, stands, avoid = str(error), before, error.avoid
-        except (devices_free.Taken, fenced_client.Refused) as error:
+        except fenced_client.Refused as error:
             problem, stands, ungate_refused = str(error), before, isinstance(error, dry_runs.Denied)
         except (TimeoutError, OSError, aiohttp.ClientError, errors.ApiError) as error:
             problem = fenced_client.in_words(error)

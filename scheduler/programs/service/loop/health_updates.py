@@ -36,7 +36,8 @@ class HealthUpdates:
             self.core.decide(event, now)
 
     def next_due(self, now: float) -> float:
-        return now + max(1.0, self.monitor.next_change - self.core.wall_clock())
+        next_change = min(self.monitor.next_change, self.core.cache.kubelets.next_change)
+        return now + max(1.0, next_change - self.core.wall_clock())
 
     def notices(self) -> list[AdvanceReservation]:
         """Return one reservation for each time of announced maintenance. No Reservation object can have such a name."""
@@ -76,8 +77,11 @@ class HealthUpdates:
             for holding in self.core.machine.held.on_node(row):
                 if gang := self.core.registry.gangs.get(holding.gang.name):
                     self.core.registry.look_again(gang)
-        if follows or nodes:
+        if follows or nodes or self.monitor.misaligned:
             self.unsaved.set()
+        while self.monitor.misaligned:
+            pod = self.monitor.misaligned.pop()
+            self._record(pod.node, Reason.TOPOLOGY_MANAGER_REJECTED, health_messages.misaligned(pod.node))
         if announced := self._notices != self.monitor.notices:
             self._notices = dict(self.monitor.notices)
         return announced

@@ -11,7 +11,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.core.model import names
 from scheduler.endpoints.webhook.pod_rules import model_servers
 from scheduler.inputs.cluster import caches, fleet, mirror
-from scheduler.inputs.objects import kueue, pods
+from scheduler.inputs.objects import kueue, numa_zones, pods
 from scheduler.programs.service.offline import background_pods
 
 UNUSED = frozenset(
@@ -25,6 +25,7 @@ UNUSED = frozenset(
         "sandboxwarmpools",
         kueue.CHECKS,
         kueue.QUEUES,
+        numa_zones.KIND,
     )
 )
 """Stores of the mirror that only matter for evictions, preferences, rollouts and the changes of a running cluster."""

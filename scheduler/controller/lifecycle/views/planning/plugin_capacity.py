@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from scheduler.controller.lifecycle.views.binding import scheduler_signs
 from scheduler.inputs.cluster import caches, ownership
+from scheduler.inputs.cluster.numa_admission import Verdict
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import plans
 
@@ -57,6 +58,40 @@ def unadmitted(cache: caches.ClusterCache, plan: plans.Plan) -> Iterator[list[st
     """Yield for each node of a plan the UIDs of earlier planned pods that its kubelet has yet to admit or reject."""
     for node, coming in _gated(cache, plan).items():
         yield [pod.uid for pod in _users(cache, node, coming) if pod.uid in cache.plans.planned and is_unadmitted(pod)]
+
+
+class Misalignment(NamedTuple):
+    """A node whose Topology Manager may reject pods of a plan.
+
+    Attributes
+    ----------
+    is_expected : bool
+        Whether a rejection is expected, and not only possible.
+    may_change : bool
+        Whether more will be known soon, because pods are starting or ending there, or its NodeResourceTopology is outdated.
+    conflicting : list of Pod
+        The plan's pods on the node, if it would admit each of them alone.
+    """
+
+    node: str
+    is_expected: bool
+    may_change: bool
+    conflicting: list[pods.Pod]
+
+
+def misalignments(cache: caches.ClusterCache, plan: plans.Plan) -> Iterator[Misalignment]:
+    """Yield the nodes of a plan that are not sure to admit its gated pods, or the pods that these could overtake."""
+    kubelets = cache.kubelets
+    for node, coming in _gated(cache, plan).items() if kubelets else ():
+        users = [pod for pod in _users(cache, node, coming) if pod.uid not in plan.displaces]
+        ahead, running = [pod for pod in users if is_unadmitted(pod)], [pod for pod in users if not is_unadmitted(pod)]
+        if kubelets.verdict(node, running, [*ahead, *coming]) is not Verdict.ADMITS:
+            may_change = (
+                bool(ahead) or any(_is_leaving(cache, pod) for pod in users) or kubelets.is_outdated(node, users)
+            )
+            alone = all(kubelets.verdict(node, users, [pod]) is not Verdict.REJECTS for pod in coming)
+            is_expected = kubelets.verdict(node, users, coming) is Verdict.REJECTS
+            yield Misalignment(node, is_expected, may_change, coming if alone else [])
 
 
 def is_unadmitted(pod: pods.Pod) -> bool:
