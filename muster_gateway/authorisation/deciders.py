@@ -140,7 +140,7 @@ class Decider:
                 if is_charged and final.is_retriable:
                     self._refund(policy, decision, request, now)
                 if final.outcome == "allowed" and hook == "authorisation":  # only these are reported
-                    final = self._with_receipt(final)
+                    self._add_receipt(final)
                 self.decided(hook, final, time.perf_counter() - began)
                 answer(final)
 
@@ -166,9 +166,10 @@ class Decider:
         if approval := self.knowledge.approvals.answers.get(ticket):
             self.uses.pause(ticket, approval)
 
-    def _with_receipt(self, allowed: Decision) -> Decision:
+    def _add_receipt(self, allowed: Decision) -> None:
+        """Sign a decision that nobody else has seen yet. A copy of it would cost more time than the signature."""
         metadata = {"decision": allowed.id, "tenant": allowed.tenant, "pool": allowed.pool, **allowed.accounting()}
-        return dataclasses.replace(allowed, receipt=self.knowledge.receipts.issue(metadata))
+        object.__setattr__(allowed, "receipt", self.knowledge.receipts.issue(metadata))
 
     def _decided(
         self, policy: CompiledPolicy, request: GatewayRequest, now: float, asserted: Principal | None
