@@ -38,9 +38,6 @@ spec:
             - --metrics-tls-port=9401
           # Node and folders are variables, so that commands run by kubectl exec (doctor, health, checkpoint) have them too.
           env:
-            # For arguments that users add; an upgrade from the manifests of 0.1.0 would keep it anyway.
-            - name: NODE_NAME
-              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
             - name: POD_UID
               valueFrom: {fieldRef: {fieldPath: metadata.uid}}
             - name: MUSTER_NODE_NAME
