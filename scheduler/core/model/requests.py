@@ -1,6 +1,6 @@
 """A pod's resource and device requests, and synthetic resources that model ports, volumes and other node limits."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from functools import lru_cache
@@ -35,6 +35,9 @@ class DeviceConstraint:
         The kinds of device that it applies to.
     sets : int
         The number of equal groups within which devices must match. Four GPUs and four NICs in four sets are four pairs.
+    takes : tuple of (int, str, int)
+        For each NUMA node, the name and amount of a node resource that a set of devices takes there, such as its CPUs.
+        Only a pod's first constraint has this, and only for the attribute ``numa``.
     """
 
     attribute: str
@@ -42,6 +45,16 @@ class DeviceConstraint:
     gpus: bool = True
     nics: bool = True
     sets: int = 1
+    takes: tuple[tuple[int, str, int], ...] = ()
+
+    def taken_by(self, numas: Sequence[int], sets: int) -> tuple[tuple[str, int], ...]:
+        """Return the resources that so many `sets` of devices take, given the NUMA node of each of their GPUs."""
+        each = (
+            (name, amount * sets * numas.count(numa) // len(numas))
+            for numa, name, amount in self.takes
+            if numa in numas
+        )
+        return tuple(each)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -312,6 +325,13 @@ class PodRequest:
         if self.mig or not self.gpus:
             return 0
         return self.gpus * self.gpu_milli
+
+    def resources_on(self, gpus: Sequence[devices.Gpu], mask: int) -> tuple[tuple[str, int], ...]:
+        """Return the node resources that the pod takes if it gets those of a node's `gpus` that are in `mask`."""
+        if not (self.device_constraints and (rule := self.device_constraints[0]).takes):
+            return self.resources
+        numas = [gpu.numa for gpu in gpus if mask >> gpu.index & 1]
+        return tuple(sorted((*self.resources, *rule.taken_by(numas, rule.sets))))
 
     def with_nodes(
         self, change: Callable[[node_constraints.NodeConstraints], node_constraints.NodeConstraints]

@@ -272,7 +272,7 @@ def _agreeing(
             order=() if order == tuple(sorted(order)) else order,
             nic_mask=nics,
             accelerators=pod.request.accelerators,
-            resources=pod.request.resources,
+            resources=pod.request.resources_on(snapshot.topology.nodes[node].gpus, mask),
             sharing=pod.request.sharing,
         )
         work.take(grant)
@@ -362,7 +362,8 @@ def _sets(
             nics = shape.nics(mask, pod.nics // turns, usable[group])
         if wanted.distinct:
             used.add(group)
-        part = replace(part, nic_mask=nics)
+        numa = int(pod.groups.numa[int(work.topology.shape[node]), group])
+        part = replace(part, nic_mask=nics, resources=wanted.taken_by([numa], 1))
         work.take(part)
         yield part
     if not wanted.gpus and pod.gpus:

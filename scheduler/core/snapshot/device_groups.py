@@ -24,11 +24,14 @@ class DeviceGroups:
         constraints.
     gpus, nics : ndarray of uint32, shape (S, J)
         The members of each group, for each node hardware layout, or 0 for groups that a layout does not have.
+    numa : ndarray of int64, shape (S, J)
+        The NUMA node of each group's first GPU, or -1.
     """
 
     rule: requests.DeviceConstraint
     gpus: Masks
     nics: Masks
+    numa: NDArray[np.int64]
 
     @property
     def parts_kinds(self) -> bool:
@@ -41,20 +44,23 @@ def groups(fleet: topologies.Topology, pod: requests.PodRequest) -> DeviceGroups
     if not pod.device_constraints:
         return None
     attributes = tuple(rule.attribute for rule in pod.device_constraints)
-    gpus, nics = _tables(fleet, attributes)
-    return DeviceGroups(pod.device_constraints[0], gpus, nics)
+    return DeviceGroups(pod.device_constraints[0], *_tables(fleet, attributes))
 
 
 @fleet_caches.per_fleet(64)
-def _tables(fleet: topologies.Topology, attributes: tuple[str, ...]) -> tuple[Masks, Masks]:
-    """Return the GPU and NIC bitmasks of the devices with equal `attributes`, indexed by node hardware layout and group."""
+def _tables(fleet: topologies.Topology, attributes: tuple[str, ...]) -> tuple[Masks, Masks, NDArray[np.int64]]:
+    """Return the tables of `DeviceGroups` for the devices with equal `attributes`."""
     by_shape = [_grouped(shape.machine, attributes) for shape in fleet.shapes]
     width = max((len(groups) for groups in by_shape), default=0) or 1
     tables = np.zeros((2, len(by_shape), width), dtype=np.uint32)
+    numa = np.full((len(by_shape), width), -1, dtype=np.int64)
     for shape, groups in enumerate(by_shape):
         for turn, (gpus, nics) in enumerate(groups):
             tables[:, shape, turn] = gpus, nics
-    return tables[0], tables[1]
+            numa[shape, turn] = next(
+                (gpu.numa for gpu in fleet.shapes[shape].machine.gpus if gpus >> gpu.index & 1), -1
+            )
+    return tables[0], tables[1], numa
 
 
 def _grouped(machine: nodes.NodeTopology, attributes: Sequence[str]) -> list[tuple[int, int]]:

@@ -3,7 +3,8 @@
 kube-scheduler allocates a claim of another driver (an IMEX channel, a dranet NIC) on the node that the pod is pinned
 to. So Muster uses only nodes that publish such devices, and places no more pods on a node than its devices can serve.
 
-A claim is allocated once and as a whole. If it requests both GPUs and NICs of `vendors.NICS`, Muster allocates both.
+A claim is allocated once and as a whole. If it requests GPUs together with NICs of `vendors.NICS` or CPUs of
+`vendors.CPUS`, Muster allocates all of them.
 """
 
 import functools
@@ -13,7 +14,7 @@ from dataclasses import dataclass, replace
 from typing import cast
 
 from scheduler.core.model import causes, node_constraints, quantities, requests
-from scheduler.core.model.resource_slices import vendors
+from scheduler.core.model.resource_slices import fields, vendors
 from scheduler.inputs.claims import device_catalog, needs, passthrough_requests
 from scheduler.inputs.claims.other_drivers import device_shares
 from scheduler.inputs.claims.selectors import cel, cel_device
@@ -70,11 +71,14 @@ def _is_for_nics(request: claims.Request, classes: Classes, catalog: device_cata
 def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tuple[Specs, Specs]:
     """Split claims into those that Muster allocates and those that kube-scheduler allocates.
 
+    The former lose their requests for CPUs, which `aligned_cpus` handles.
+
     Raises
     ------
     RequestError
-        One claim mixes Muster's devices with another driver's, other than NICs of a supported network driver.
+        One claim mixes Muster's devices with another driver's, other than the supported NICs and CPUs.
     """
+    own: dict[str, claims.Spec] = {}
     left: dict[str, claims.Spec] = {}
     for name, spec in specs.items():
         asked = [
@@ -83,10 +87,17 @@ def split(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> tu
         foreign = [choice for choice in asked if planned(choice, classes, catalog) is False]
         if foreign and len(foreign) == len(asked):
             left[name] = spec
-        elif others := [choice for choice in foreign if not _is_for_nics(choice, classes, catalog)]:
+            continue
+        cpus = [each for each in spec.requests if each in foreign and _is_for_cpus(each, classes)]
+        own[name] = replace(spec, requests=tuple(each for each in spec.requests if each not in cpus)) if cpus else spec
+        if others := [each for each in foreign if each not in cpus and not _is_for_nics(each, classes, catalog)]:
             ours = next(choice for choice in asked if choice not in foreign)
             raise needs.RequestError(f"claim {name}", _of_two_drivers(spec, others, ours))
-    return {name: spec for name, spec in specs.items() if name not in left}, left
+    return own, left
+
+
+def _is_for_cpus(request: claims.Request, classes: Classes) -> bool:
+    return bool(_named((vendors.CPUS,), device_classes.selectors_of(request, classes)))
 
 
 def _of_two_drivers(spec: claims.Spec, foreign: Sequence[claims.Request], ours: claims.Request) -> str:
@@ -100,7 +111,8 @@ def _of_two_drivers(spec: claims.Spec, foreign: Sequence[claims.Request], ours: 
             ours, other, remedy = own[0], theirs[0], "keep only the alternatives of one driver in firstAvailable"
     return (
         f"request {ours.name} is for devices that Muster plans and request {other.name} for those of another driver; "
-        f"Muster allocates a claim whole, and of other drivers only the NICs of {', '.join(vendors.NICS)}: {remedy}"
+        f"Muster allocates a claim whole, and of other drivers only the NICs of {', '.join(vendors.NICS)} and the CPUs of "
+        f"{vendors.CPUS}: {remedy}"
     )
 
 
@@ -158,6 +170,8 @@ class Supply:
         How many devices could serve the request if they were free. None unless all are in `divided`.
     shares : tuple of Shares
         In that case, the amounts that the decision machine counts instead of `resource`.
+    by_numa : tuple of (int, Shares)
+        The CPUs of each NUMA node, which the decision machine counts for the pods that need them beside their GPUs.
     """
 
     counts: Mapping[str, int]
@@ -169,6 +183,12 @@ class Supply:
     divided: tuple[device_shares.SharedDevice, ...] = ()
     able: Mapping[str, int] | None = None
     shares: tuple[device_shares.Shares, ...] = ()
+    by_numa: tuple[tuple[int, device_shares.Shares], ...] = ()
+
+
+def counted_shares(there: Supply) -> tuple[device_shares.Shares, ...]:
+    """Return all node resources under which the decision machine may count shares of these devices."""
+    return *there.shares, *(shares for _, shares in there.by_numa)
 
 
 def kind_of(request: claims.Request) -> DeviceKind:
@@ -282,7 +302,8 @@ def _supply(kind: DeviceKind, selectors: tuple[str, ...], classes: Classes, cata
         *(replace(each, names={}) for each in own),
         *device_shares.of_counters(called, divided),
     )
-    return replace(there, able=device_shares.able(divided, asked), shares=shares)
+    by_numa = tuple(device_shares.of_numa_nodes(kind.device_class, every, divided, asked))
+    return replace(there, able=device_shares.able(divided, asked), shares=shares, by_numa=by_numa)
 
 
 def _divided(
@@ -290,8 +311,14 @@ def _divided(
 ) -> Iterator[device_shares.SharedDevice]:
     for device in (device for device in suiting if device.name in group.divided):
         name, usable = (device.driver, device.name), device.name not in barred
+        numa = device.attributes.get(fields.STANDARD, {}).get("numaNode") if device.driver == vendors.CPUS else None
         yield device_shares.SharedDevice(
-            name, group.divided[device.name], group.nodes, usable, device.name in group.counted
+            name,
+            group.divided[device.name],
+            group.nodes,
+            usable,
+            device.name in group.counted,
+            numa if isinstance(numa, int) else -1,
         )
 
 

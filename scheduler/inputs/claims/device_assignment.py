@@ -11,6 +11,7 @@ from scheduler.core.model import claims, devices, nodes, reasons
 from scheduler.core.placement.feasibility import matchings
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.claims import (
+    aligned_cpus,
     claim_drivers,
     constraints,
     device_catalog,
@@ -124,14 +125,16 @@ def assign(
     if shape is None:
         raise needs.RequestError(f"node {own.topology.name}", "publishes no devices", passing=True)
     planned, _ = claim_drivers.split(specs, classes, catalog)
-    node = _Node(shape, own, planned)
+    node, cpus = _Node(shape, own, planned), aligned_cpus.of(specs, planned, classes, catalog)
     problem: needs.RequestError | None = None
     for wanted in pod_requests.choices(planned, classes, catalog):
         try:
             for rule in request_configs.requirements(wanted, catalog):
                 if not rule.holds(own.topology.name):
                     raise needs.RequestError(f"node {own.topology.name}", rule.passing, passing=True)
-            return _rows(node, wanted, _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog)))
+            deal = _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog))
+            rows = _rows(node, wanted, deal)
+            return aligned_cpus.added(rows, cpus, own.topology, deal.share_ids)
         except needs.RequestError as error:
             problem = problem or error
     raise problem or needs.RequestError(f"node {own.topology.name}", "no request is left to serve", passing=True)

@@ -11,6 +11,7 @@ import msgspec
 from scheduler.core.model import devices, levels, names, node_constraints, requests
 from scheduler.core.model.claims import Partition
 from scheduler.inputs.claims import (
+    aligned_cpus,
     claim_drivers,
     claim_sizes,
     constraints,
@@ -170,7 +171,8 @@ def _device_requests(
     """
     planned, left = claim_drivers.split(specs, classes, catalog)
     passthrough_requests.check_apart(planned, left, classes, catalog)
-    limits = claim_drivers.limits(left, classes, catalog)
+    cpus = aligned_cpus.of(specs, planned, classes, catalog)
+    limits = claim_drivers.limits({**left, **aligned_cpus.as_claims(cpus)}, classes, catalog)
     of_plugins = tuple(
         each for each in extended if each[1] and plugin_requests.is_left_to_plugin(each[0], classes, catalog)
     )
@@ -190,6 +192,7 @@ def _device_requests(
             ways = [_laid_out(where, together, rules, layout) for layout in layouts]
             ways = ways or [_merged(where, [*together, *by_class], rules)]
             ways = outer_constraints.resolved(ways, planned, wanted, catalog)
+            ways = [aligned_cpus.tied(way, cpus, wanted, catalog) for way in ways]
             merged += [replace(way, nodes=replace(way.nodes, selector=able)) for way in ways]
         except RequestError:
             if not merged:

@@ -50,7 +50,8 @@ def missing(cache: caches.ClusterCache, counted: Counted) -> dict[str, Counter[s
         for claim in uncounted(supply.resource):
             taken[claim.node] += _devices_of(claim, supply)
         note(supply.resource, supply.counts, taken)
-    for supply, shares in {shares.resource: (each, shares) for each in supplies for shares in each.shares}.values():
+    shared = {shares.resource: (each, shares) for each in supplies for shares in claim_drivers.counted_shares(each)}
+    for supply, shares in shared.values():
         taken = Counter[str]()
         if shares.capacity:
             for claim in uncounted(shares.resource):
@@ -73,7 +74,9 @@ def ending(cache: caches.ClusterCache, counted: Counted) -> dict[tuple[str, str]
         if not (living and claim.node) or any(map(_stays, users)):
             continue
         has = {supply.resource: _devices_of(claim, supply) for supply in supplies if supply.resource}
-        for shares in (shares for supply in supplies for shares in supply.shares if shares.capacity):
+        for shares in (
+            shares for supply in supplies for shares in claim_drivers.counted_shares(supply) if shares.capacity
+        ):
             has[shares.resource] = sum(shares.taken_by(claim.node, row) for row in claim.rows or ())
         with_pods = {resource for uid in living for resource, _ in counted(uid)}
         if uncounted := {resource: amount for resource, amount in has.items() if amount and resource not in with_pods}:

@@ -10,7 +10,7 @@ from scheduler.core.model import nodes
 from scheduler.core.model.machine_models import gpu_models
 
 NVIDIA, AMD, INTEL, GAUDI = "gpu.nvidia.com", "gpu.amd.com", "gpu.intel.com", "gaudi.intel.com"
-TPU, DRANET = "tpu.google.com", "dra.net"
+TPU, DRANET, CPUS = "tpu.google.com", "dra.net", "dra.cpu"
 BUS, ROOT = "resource.kubernetes.io/pciBusID", "resource.kubernetes.io/pcieRoot"
 CLASSES = "/apis/resource.k8s.io/v1/deviceclasses"
 
@@ -116,6 +116,19 @@ def tpu(node: str, count: int = 4) -> list[Json]:
     """Return the chips of a TPU v6e host."""
     common = {"uuid": f"tpu-{node}", "tpuGen": "v6e", "brand": "Google", "accelerator": "tpu-v6e-slice"}
     return [device(str(i), {**common, "index": i, "chipCount": count, "topology": "4x4"}) for i in range(count)]
+
+
+def cpus(*sizes: int) -> list[Json]:
+    """Return the CPUs of a node, grouped by NUMA node."""
+    return [
+        device(
+            f"cpudevnuma{numa:03}",
+            {"resource.kubernetes.io/numaNode": numa, "dra.cpu/socketID": numa, "dra.cpu/numCPUs": size},
+            **{"dra.cpu/cpu": str(size)},
+        )
+        | {"allowMultipleAllocations": True}
+        for numa, size in enumerate(sizes)
+    ]
 
 
 def dranet(node: str, roots: Sequence[str]) -> list[Json]:

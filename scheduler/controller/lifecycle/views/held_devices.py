@@ -54,9 +54,8 @@ def grant_of(
     held = foreign_usage.devices(machine, pools.get(node, ()))
     if held is None:
         return None
-    return replace(
-        held, node=row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=asked.resources, pods=1
-    )
+    resources = asked.resources_on(machine.topology.gpus, held.mask)
+    return replace(held, node=row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=resources, pods=1)
 
 
 def _of_plugin(

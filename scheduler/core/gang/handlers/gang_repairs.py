@@ -116,10 +116,9 @@ def _resize(state: machine_state.MachineState, event: events.GangChanged) -> boo
     grants = list(before)
     for old, (_, role, _) in zip(event.stays, event.gang.ranks(), strict=False):
         if 0 <= old < len(grants):
-            asked = role.request
-            grants[old] = replace(
-                grants[old], cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=asked.resources
-            )
+            asked, grant = role.request, grants[old]
+            resources = asked.resources_on(state.snapshot.topology.nodes[grant.node].gpus, grant.mask)
+            grants[old] = replace(grant, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=resources)
     changed = [rank for rank, grant in enumerate(before) if grant != grants[rank]]
     if not changed:
         return False

@@ -6,7 +6,7 @@ node.
 References
 ----------
 The kubelet plugins of ROCm/k8s-gpu-dra-driver, intel/intel-resource-drivers-for-kubernetes,
-kubernetes-sigs/dra-driver-google-tpu and kubernetes-sigs/dranet.
+kubernetes-sigs/dra-driver-google-tpu, kubernetes-sigs/dranet and kubernetes-sigs/dra-driver-cpu.
 """
 
 from collections.abc import Mapping
@@ -48,6 +48,9 @@ ACCELERATORS = {
 
 NICS = {"dra.net": Vendor(identities=("mac", "ipv4", "ipv6"))}
 """The drivers whose NICs Muster allocates when a claim requests them together with GPUs."""
+
+CPUS = "dra.cpu"
+"""The driver whose CPUs Muster allocates when a claim requests them on the NUMA node of its GPUs."""
 
 WITH_OWN_READER = (claims.DRIVER, nvidia_reader.DRIVER)
 PLANNED = (*WITH_OWN_READER, *ACCELERATORS)

@@ -161,6 +161,15 @@ def sets_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part 
             free = np.bitwise_count(suiting).astype(np.int32)
             sets = np.minimum(sets, free // np.int32(nics))
         held[:, group] = sets
+    for (
+        numa,
+        resource,
+        amount,
+    ) in rule.takes:  # The groups of one NUMA node share its resource, so the first ones get it.
+        there = pod.groups.numa[shape] == numa
+        left = np.maximum(snapshot.resource_free(resource)[part], 0) // amount
+        served = np.minimum((held * there).cumsum(axis=1), left[:, None])
+        held = np.where(there, np.diff(served, axis=1, prepend=0), held).astype(np.int32)
     return held
 
 
@@ -168,4 +177,5 @@ def spelled(pod: demands.Demand) -> str:
     """Describe the pod's device constraints for a message, such as "sets of devices that agree in numa"."""
     rules = pod.request.device_constraints
     verb = "differ" if rules[0].distinct else "agree"
-    return f"sets of devices that {verb} in {' and '.join(rule.attribute for rule in rules)}"
+    beside = ", with enough CPUs on their NUMA node" if rules[0].takes else ""
+    return f"sets of devices that {verb} in {' and '.join(rule.attribute for rule in rules)}{beside}"

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from scheduler.common.apiserver import timestamps
 from scheduler.controller.lifecycle.views.planning import plugin_capacity
 from scheduler.core.model import claims, devices, nodes
+from scheduler.core.model.resource_slices import vendors
 from scheduler.inputs.cluster import caches, mirror
 from scheduler.inputs.objects import pods
 from scheduler.inputs.objects.claims import Claim
@@ -37,7 +38,7 @@ def _claims(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
         machine = cache.live.machine(node)
         if machine is None or not machine.driver:
             continue
-        mine = claims.held(machine.topology, allocations)
+        mine = claims.held(machine.topology, [row for row in allocations if row.driver != vendors.CPUS])
         there = [
             Holder(node, key, claim)
             for key, claim in cache.claim_index.on_pool.get(node, {}).items()
@@ -51,15 +52,15 @@ def _claims(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
 
 
 def _crowding(cache: caches.ClusterCache, wanted: list[claims.Allocation], there: list[Holder]) -> set[mirror.Key]:
-    """Return the claims that must be deallocated before the `wanted` GPU shares fit.
+    """Return the claims that must be deallocated before the `wanted` shares of GPUs and CPUs fit.
 
     These are the claims of terminating pods if they free enough. Otherwise claims outside all plans are included,
     because the deletion of their evicted pods has not been observed yet.
     """
     crowding: set[mirror.Key] = set()
-    for device in {row.device for row in wanted if row.share_id}:
-        taken = {holder.key: _milli(_rows(holder), device) for holder in there}
-        excess = sum(taken.values()) + _milli(wanted, device) - devices.WHOLE_GPU_MILLI
+    for device, (name, capacity) in {row.device: _capacity(cache, row) for row in wanted if row.share_id}.items():
+        taken = {holder.key: _consumed(_rows(holder), device, name) for holder in there}
+        excess = sum(taken.values()) + _consumed(wanted, device, name) - capacity
         if excess <= 0:
             continue
         ending, unplanned = set(), set()
@@ -84,9 +85,18 @@ def _rows(holder: Holder) -> tuple[claims.Allocation, ...]:
     return holder.claim.rows or () if holder.claim is not None else ()
 
 
-def _milli(rows: Iterable[claims.Allocation], device: str) -> int:
-    """Return the total share of `device` in the allocation results `rows`, in milli-GPUs."""
-    return sum(dict(row.consumed).get(claims.MILLI, 0) for row in rows if row.share_id and row.device == device)
+def _capacity(cache: caches.ClusterCache, row: claims.Allocation) -> tuple[str, int]:
+    """Return the name and size of the capacity that limits the shares of an allocation result's device."""
+    if row.driver != vendors.CPUS:
+        return claims.MILLI, devices.WHOLE_GPU_MILLI
+    groups = (each for each in cache.live.catalog().foreign if row.device in each.divided and row.pool in each.nodes)
+    sizes = (size.value for group in groups for size in group.divided[row.device].values())
+    return row.consumed[0][0], int(next(sizes, 0))
+
+
+def _consumed(rows: Iterable[claims.Allocation], device: str, capacity: str) -> int:
+    """Return how much of one capacity of `device` the allocation results `rows` consume."""
+    return sum(dict(row.consumed).get(capacity, 0) for row in rows if row.share_id and row.device == device)
 
 
 def users(cache: caches.ClusterCache, holding: list[Holder]) -> list[pods.Pod]:
