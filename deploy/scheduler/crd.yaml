@@ -273,7 +273,7 @@ spec:
                         type: object
                         required: [gang]
                         properties:
-                          gang: {type: string, maxLength: 317, description: The namespace and name of the gang.}
+                          gang: {type: string, maxLength: 317, description: The namespace and name of the gang if it is in this namespace.}
                           priority: {type: integer, format: int32, description: Its priority.}
                           domain: {type: string, maxLength: 1024, description: The domain in which it runs.}
                           movesTo: {type: string, maxLength: 1024, description: The domain to which it would move.}

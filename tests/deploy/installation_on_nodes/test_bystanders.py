@@ -295,7 +295,7 @@ def test_the_plugins_node_is_handed_over_without_its_mig_instances(story: Story,
 
 
 def only_pods_remain(messages: list[str]) -> bool:
-    return any("serving/plugin-" in message and bystanders.MIG not in message for message in messages)
+    return any("pods still use devices" in message and bystanders.MIG not in message for message in messages)
 
 
 def test_an_annotation_hands_the_mig_instances_over(story: Story, home: clusters.Cluster) -> None:

@@ -93,7 +93,7 @@ def test_a_tenant_keeps_its_nodes_and_a_conflict_is_refused(tmp_path, monkeypatc
         )
         loop = cluster.home.scheduler.loop
         [warning] = reservations.admit(loop, "late", loop.machine.calendar.entries["late"].wanted)
-        assert warning == f"refused: {message}"
+        assert warning == f"refused: {message}".replace("Reservation ml", "another Reservation")
 
         cluster.delete(RESERVATIONS, "late")
         cluster.submit(Gang("other", "job", 2, 8))
