@@ -213,8 +213,7 @@ async def test_a_claim_that_cannot_be_taken_over_yet_keeps_its_files(make_node: 
     gpus = tuple(replace(gpu, index=i, device_name=gpu.name) for i, gpu in enumerate(complete.gpus[1:]))
     here.topology = replace(complete, gpus=gpus, nvlinks=())  # gpu-0 does not answer just now
     async with kept(driver), node.kubelet() as calls:
-        message = await event_message(node, "RebuildFailed")
-        assert objects.uid(1) in message and "claim-1" not in message
+        assert "default/claim-1" in await event_message(node, "RebuildFailed")
         await turns(driver)
         assert driver.state.parts.cdi.file(mine[0].uid).exists(), "the files of a running pod are swept away"
         here.topology = complete
