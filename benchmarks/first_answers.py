@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -42,6 +43,7 @@ def measurements(former: Path | None, parts: Sequence[str]) -> Iterator[tuple[st
             yield "make demo", lambda: share("demo")
         if "large" in parts:
             trace = synthetic.generate(samples.benchmark(JOBS, GPUS, LOAD), np.random.default_rng(0))
+            trace = replace(trace, priority=np.zeros_like(trace.priority))  # Only today's plan would preempt for them.
             muster_columns.write(trace, folder / "jobs.csv")
             yield "plan for 50000 jobs, empty cache", lambda: share("large")
             yield "plan for 50000 jobs, warm cache", lambda: share("large")

@@ -93,6 +93,9 @@ def command(
     console.note(
         f"crossingPercent: the fleet has no level {each}; it has {', '.join(tree.levels[1:])}" for each in unknown
     )
+    preempting = [each.metadata.name for each in chosen if read.queue_of(each).preempt]
+    if 0 < len(preempting) < len(chosen) and (given.quota or read.trace(0).has_outranked_jobs()) and not as_json:
+        console.note([f"only {', '.join(preempting)} may preempt; --preempt or --no-preempt treats all policies alike"])
     modes = {each.metadata.name: read.queue_of(each).mode for each in chosen}
     if len(set(modes.values())) > 1 and not as_json:
         listed = ", ".join(f"{name}: {mode}" for name, mode in modes.items())

@@ -286,15 +286,15 @@ def test_compiled_code_decides_as_the_engine(files: Path, options: tuple[str, ..
         assert code == 0, err
         measures.append(json.loads(out)["measures"])
     assert measures[0] == pytest.approx(measures[1])
-    code, _, err = replay(files, "--preempt", "--backend", "compiled")
+    code, _, err = replay(files, "--time-limit=1h", "--backend", "compiled")
     assert code == 2
     assert "--backend compiled" in err
 
 
 def test_a_large_replay_that_compiled_code_cannot_do_says_so(files: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("simulator.commands.replay.AUTO_JOBS", 0)
-    code, _, err = replay(files, "--preempt")
-    assert (code, "compiled code can't replay this (it knows no quotas, preemption" in err) == (0, True), err
+    code, _, err = replay(files, "--time-limit=1h")
+    assert (code, "compiled code can't replay this (it knows no time limits" in err) == (0, True), err
 
 
 def test_compare_refuses_one_policy_and_two_of_one_name(files: Path) -> None:

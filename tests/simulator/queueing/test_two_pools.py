@@ -32,7 +32,7 @@ def replayed(folder, priority, *flags):
     (folder / "jobs.csv").write_text(GANGS + "".join(small))
     (folder / "fleet.yaml").write_text(FLEET)
     words = "replay", folder / "jobs.csv", "--fleet", folder / "fleet.yaml", "--out", folder / "out", *flags
-    return command_line.call(*words)
+    return command_line.call(*words, "--no-preempt")
 
 
 def waited_h(folder):
