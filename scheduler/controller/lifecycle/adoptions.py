@@ -87,7 +87,9 @@ def _take_over(
     lacks = running.gang.movable and retry_limits.against_move(ctx, gang) is not None
     hosts = tuple(sorted({name for pod in gang.pods for name in pod.annotations.get(names.BACKFILLS_FOR, "").split()}))
     adopted = events.Adopted(running.gang, grants, True, holders, crippled, *times, *place, crowded, lacks, hosts)
-    is_unchecked = running.gang.avoids_borrowing and not any(map(_is_ours, running.members))
+    # The first leader of a release that keeps tasks within their quota has also begun today's charge.
+    was_checked = any(map(_is_ours, running.members)) and now - adopted.ran_s >= ctx.machine.config.charged_from
+    is_unchecked = running.gang.avoids_borrowing and not was_checked
     adopted = replace(adopted, deadline_percent=ctx.places.fix_deadline_percent(gang.key), is_unchecked=is_unchecked)
     yield Decide(replace(adopted, before_moves_s=_before_moves_s(ctx, running, ctx.epoch_s + now - adopted.ran_s)))
     if (holding := ctx.holding(gang)) is not None:

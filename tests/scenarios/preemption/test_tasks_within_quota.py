@@ -3,6 +3,8 @@
 import pytest
 
 from scheduler.core.model import names
+from scheduler.programs.service import config
+from scheduler.programs.service.replica import charge_records, run_time_records
 from tests.scenarios.preemption.team_sites import run
 
 pytestmark = [pytest.mark.regression, pytest.mark.slow]
@@ -104,5 +106,24 @@ def test_a_higher_priority_still_preempts_a_task_in_a_full_cluster(urgent):
             notes = {} if urgent == "job" else {names.MAY_BORROW: "false"}
             await teams.job("urgent", "a", 1, priority=1000, annotations=notes)
         assert await teams.lost(30) == {"notebook"} and teams.running("urgent", "owner") == [1, 1]
+
+    run(play, 2, a=8, b=8)
+
+
+@pytest.mark.parametrize("task_is_first", [False, True])
+def test_an_upgrade_changes_nobodys_cover_and_warns_a_task_that_is_borrowing(task_is_first):
+    async def play(teams):
+        if not task_is_first:
+            await teams.job("train", "a", 1)
+        await teams.task("notebook", "a")
+        await teams.cluster.home.stop()
+        records = teams.cluster.within(config.Config().namespace)
+        records.patch("configmaps", run_time_records.NAME, {"data": {charge_records.KEY: None}})  # as 0.7.0 leaves it
+        await teams.cluster.home.start(**teams.cluster.settings)
+        if task_is_first:
+            await teams.job("train", "a", 1, priority=1000)
+        assert not await teams.lost(10) and bool(teams.site.events(WARNING, "notebook")) is not task_is_first
+        await teams.job("owner", "b", 1)
+        assert await teams.lost() == {"train" if task_is_first else "notebook"}
 
     run(play, 2, a=8, b=8)
