@@ -6,8 +6,6 @@ It runs as a process of this machine. A pod with its label on the machine's netw
 import asyncio
 import json
 import subprocess
-import sys
-import urllib.request
 
 import pytest
 import yaml
@@ -16,16 +14,13 @@ from scheduler.common.apiserver import client
 from scheduler.core.model import names
 from scheduler.programs.installation import observer_findings, removal
 from tests.deploy.chart.releases import SPACE, helm
-from tests.kubectl import plugin
 from tests.patience import patient
+from tests.programs.observer.processes import CHART, NAME, command, create, muster, pod_spec, start
 from tests.testbed import clusters, fixtures
-from tests.testbed.machine import ports, process
-from tests.testbed.parts import image, kubeconfig
-from tools import manifests
+from tests.testbed.machine import process
 
 pytestmark = pytest.mark.testbed
 
-NAME, CHART = observer_findings.NAME, str(manifests.CHART)
 USER = f"system:serviceaccount:{SPACE}:{NAME}"
 OBSERVE = "mode=observe,image.pullPolicy=Never,record.storageClass=ssd"
 
@@ -38,41 +33,9 @@ def home(kubernetes_version):
         yield started
 
 
-def command(home, folder, health_port):
-    token = home.kubectl("-n", SPACE, "create", "token", NAME).strip()
-    config = kubeconfig.write(home.folder / "observer.kubeconfig", home.server, home.authority.ca, token)
-    options = f"--kubeconfig={config}", f"--folder={folder}", "--host=127.0.0.1", f"--health-port={health_port}"
-    return [sys.executable, "-m", "scheduler.programs.service.cli", "observe", *options]
-
-
-def start(home, folder):
-    port = ports.one()
-
-    def ready():
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}/readyz", timeout=5):
-            return True
-
-    return home.parts.start(NAME, command(home, folder, port), ready=ready, deadline_s=patient(60))
-
-
-def pod_spec(seconds, gpus=0, **more):
-    container = {"name": "main", "image": image.TEST, "imagePullPolicy": "Never", "args": ["run", str(seconds)]}
-    limits = {"resources": {"limits": {"nvidia.com/gpu": gpus}}} if gpus else {}
-    return {"containers": [container | limits], "restartPolicy": "Never", **more}
-
-
-def create(home, kind, name, spec, **metadata):
-    item = {"apiVersion": "v1" if kind == "Pod" else "batch/v1", "kind": kind, "metadata": {"name": name, **metadata}}
-    home.kubectl("create", "-f", "-", stdin=json.dumps(item | {"spec": spec}))
-
-
 def run_job(home, name):
     create(home, "Job", name, {"parallelism": 2, "completions": 2, "template": {"spec": pod_spec(3, 2)}})
     home.kubectl("wait", "--for=condition=Complete", f"job/{name}", "--timeout=110s")
-
-
-def muster(home, *words):
-    return asyncio.run(plugin.call(*words, "--kubeconfig", home.kubeconfig))
 
 
 def test_it_records_across_a_kill_and_writes_nothing(home, tmp_path):

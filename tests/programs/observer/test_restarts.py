@@ -16,7 +16,7 @@ from scheduler.programs.service.replica import log_senders
 from scheduler.record import journals, replays
 from tests.deploy.chart.releases import SPACE, helm
 from tests.patience import patient
-from tests.programs.observer import test_on_a_cluster as observed
+from tests.programs.observer import processes
 from tests.testbed import clusters, fixtures
 from tests.testbed.machine import ports, process
 from tests.testbed.parts import kubeconfig
@@ -36,7 +36,7 @@ DEFAULT_CLASS = {
 def home(kubernetes_version):
     fixtures.require(real_nodes=True)
     with clusters.Cluster(clusters.Options(kubernetes_version, real_nodes=1)).start() as started:
-        helm(started, "install", "muster", observed.CHART, "--create-namespace", *VALUES)
+        helm(started, "install", "muster", processes.CHART, "--create-namespace", *VALUES)
         yield started
 
 
@@ -62,7 +62,7 @@ def wait(condition):
 
 def submit(home, name, folder):
     """Create a pod, and wait until the scheduler that writes to `folder` has decided about it."""
-    observed.create(home, "Pod", name, observed.pod_spec(0, 1, schedulingGates=[{"name": names.GATE}]))
+    processes.create(home, "Pod", name, processes.pod_spec(0, 1, schedulingGates=[{"name": names.GATE}]))
     wait(lambda: f"default/pod-{name}".encode() in text(folder))
 
 
@@ -71,20 +71,20 @@ def test_the_log_outlives_an_upgrade_and_the_loss_of_a_leader(home, tmp_path):
     home.kubectl("patch", "node", "real-0", "--subresource=status", "--type=merge", "-p", json.dumps(gpus))
     first = start_scheduler(home, "first", tmp_path)
     submit(home, "unobserved", tmp_path / "first")
-    labels = {"app.kubernetes.io/name": observed.NAME}
-    observed.create(home, "Pod", "target", observed.pod_spec(0, hostNetwork=True), namespace=SPACE, labels=labels)
+    labels = {"app.kubernetes.io/name": processes.NAME}
+    processes.create(home, "Pod", "target", processes.pod_spec(0, hostNetwork=True), namespace=SPACE, labels=labels)
     volume, collected = tmp_path / "volume", tmp_path / "volume" / "decisions"
-    observed.start(home, volume)
+    processes.start(home, volume)
     wait(lambda: b"pod-unobserved" in text(collected))
 
     # An upgrade: the observer is away while the leader terminates, and the next leader does not wait for it.
     second = start_scheduler(home, "second", tmp_path)
-    home.parts.stop(observed.NAME)
+    home.parts.stop(processes.NAME)
     submit(home, "last", tmp_path / "first")
     first.popen.send_signal(signal.SIGTERM)
     submit(home, "next", tmp_path / "second")
     assert first.popen.poll() is None and b"pod-last" not in text(collected)
-    observed.start(home, volume)
+    processes.start(home, volume)
     assert first.popen.wait(patient(60)) == 0
     assert text(collected).startswith(text(tmp_path / "first"))
 
@@ -93,14 +93,14 @@ def test_the_log_outlives_an_upgrade_and_the_loss_of_a_leader(home, tmp_path):
     second.kill()
     submit(home, "after", tmp_path / "third")
     wait(lambda: b"pod-after" in text(collected))
-    said = observed.muster(home, "decisions", tmp_path / "saved")
+    said = processes.muster(home, "decisions", tmp_path / "saved")
     assert said.code == 0, said
     terms = journals.terms(tmp_path / "saved")
     assert [term.partition("-")[2] for term in terms] == ["first", "second", "third"]
     replayed = [replays.replay(tmp_path / "saved", term) for term in terms]
     assert all(each.difference is None and each.starts for each in replayed)
 
-    said = observed.muster(
+    said = processes.muster(
         home, "decisions", tmp_path / "refused", "--as", f"system:serviceaccount:{SPACE}:muster-reader"
     )
     assert said.code == 3 and "pods/portforward" in said.err and not (tmp_path / "refused").exists(), said
@@ -115,12 +115,12 @@ def test_the_log_outlives_an_upgrade_and_the_loss_of_a_leader(home, tmp_path):
 
 def test_helm_claims_a_volume_once_the_cluster_has_a_default_class(home):
     def volume():
-        deployment = json.loads(home.kubectl("-n", SPACE, "get", "deployment", observed.NAME, "-o", "json"))
+        deployment = json.loads(home.kubectl("-n", SPACE, "get", "deployment", processes.NAME, "-o", "json"))
         return deployment["spec"]["template"]["spec"]["volumes"][0]
 
     assert "emptyDir" in volume() and not home.kubectl("-n", SPACE, "get", "pvc", "-o", "name")
     home.kubectl("create", "-f", "-", stdin=yaml.safe_dump(DEFAULT_CLASS))
-    helm(home, "upgrade", "muster", observed.CHART, "--reuse-values", "--force-conflicts")
+    helm(home, "upgrade", "muster", processes.CHART, "--reuse-values", "--force-conflicts")
     assert volume()["persistentVolumeClaim"] == {"claimName": "muster-record"}
     claim = json.loads(home.kubectl("-n", SPACE, "get", "pvc", "muster-record", "-o", "json"))
     assert claim["spec"]["accessModes"] == ["ReadWriteOnce"]
