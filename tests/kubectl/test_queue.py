@@ -154,7 +154,7 @@ async def test_a_name_without_a_gang_is_told_apart_from_a_job_without_pods(home,
 
 
 async def test_holds_overrides_and_stops(home, user):
-    await home.start(port=user.asker.port)
+    await home.start(port=user.asker.port, preempt="offer")
     await fill(home)
     for number, name in enumerate("ab", 1):
         owner = await job(home, name)

@@ -19,7 +19,7 @@ FLEET = presets.Fleet("endless", ((presets.Rack("hgx-h100", 3), presets.Rack("hg
 @pytest.fixture(scope="module")
 def site(set_up_cluster: clusters.Cluster) -> Iterator[sites.Site]:
     with sites.temporary(set_up_cluster, FLEET) as made:
-        made.start(())
+        made.start((), "--preempt=offer")  # The owner would otherwise reclaim from the service.
         yield made
         print(audit.replayed(made.audit))
 

@@ -123,7 +123,7 @@ async def test_victims_are_offered_and_the_offer_goes_when_it_does_not_hold_any_
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("scheduler.programs.service.loop.capacity_offers.AGAIN_S", 0.2)
-    await home.start()
+    await home.start(preempt="offer")
     await home.create(live.pod("low", "low", 1, "eight"), live.pod("firm", "firm", 1, "eight", preemptible="false"))
     await home.bound("low", "firm")
     high = live.pod("high", "high", 1, "eight")

@@ -70,7 +70,7 @@ def test_a_service_at_zero_gets_the_next_gpus_of_a_sweep():
         await site.wait(40)
         assert len(chat.ready()) == 2 and await count(site) == (2, 0, 2)
 
-    sites.run(play, "aa")
+    sites.run(play, "aa", preempt="offer")
 
 
 def test_the_answer_holds_beside_a_starving_job_and_after_short_ones():
@@ -198,7 +198,7 @@ def test_groups_that_a_hash_identifies_start_whole_and_are_replaced_in_place():
         await site.wait(30)
         assert scenarios.count_running(site.cluster, second) == 2
 
-    sites.run(play, "aaa")
+    sites.run(play, "aaa", preempt="offer")
 
 
 def test_the_annotation_for_the_scaler_causes_no_warning():
