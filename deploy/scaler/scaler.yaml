@@ -5,6 +5,14 @@ metadata:
   name: muster-scaler
   namespace: muster-system
 ---
+# The scaler fills this Secret with its certificates, and renews them.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: muster-scaler-tls
+  namespace: muster-system
+type: Opaque
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -60,14 +68,6 @@ rules:
     resources: [secrets]
     resourceNames: [muster-scaler-tls]
     verbs: [get, update]
----
-# The scaler fills this Secret with its certificates, and renews them.
-apiVersion: v1
-kind: Secret
-metadata:
-  name: muster-scaler-tls
-  namespace: muster-system
-type: Opaque
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

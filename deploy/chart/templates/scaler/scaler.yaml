@@ -6,6 +6,14 @@ metadata:
   name: muster-scaler
   namespace: {{ .Release.Namespace }}
 ---
+# The scaler fills this Secret with its certificates, and renews them.
+apiVersion: v1
+kind: Secret
+metadata:
+  name: muster-scaler-tls
+  namespace: {{ .Release.Namespace }}
+type: Opaque
+---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -61,14 +69,6 @@ rules:
     resources: [secrets]
     resourceNames: [muster-scaler-tls]
     verbs: [get, update]
----
-# The scaler fills this Secret with its certificates, and renews them.
-apiVersion: v1
-kind: Secret
-metadata:
-  name: muster-scaler-tls
-  namespace: {{ .Release.Namespace }}
-type: Opaque
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
