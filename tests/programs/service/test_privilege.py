@@ -50,6 +50,7 @@ FOREIGN = (
     ("RayJob", "rayjobs", "ray.io", "v1"),
     ("InferencePool", "inferencepools", "inference.networking.k8s.io", "v1"),
     ("SandboxWarmPool", "sandboxwarmpools", "extensions.agents.x-k8s.io", "v1beta1"),
+    ("NodeResourceTopology", "noderesourcetopologies", "topology.node.k8s.io", "v1alpha2"),
 )
 """Kinds of which only the right to watch them matters here."""
 

@@ -158,7 +158,7 @@ def test_a_burst_loses_one_pod(tmp_path, monkeypatch):
     run(tmp_path, monkeypatch, play, 4)
 
 
-def test_without_published_zones_a_pod_that_fits_waits_for_a_limited_time(tmp_path, monkeypatch):
+def test_a_node_that_has_rejected_a_pod_gets_it_again_only_after_a_change(tmp_path, monkeypatch):
     async def play(cluster):
         kubelets, [node] = topology_managers.Kubelets(cluster), scenarios.nodes(cluster)
         await split(cluster, node)
@@ -167,6 +167,21 @@ def test_without_published_zones_a_pod_that_fits_waits_for_a_limited_time(tmp_pa
         assert kubelets.rejected == ["large"], "nothing has changed on the node"
         await end(cluster, (0, 2), pause_s=30)
         assert is_running(cluster, "large")
+
+    monkeypatch.setattr(policies, "CAUTION_S", 120.0)
+    run(tmp_path, monkeypatch, play, 1)
+
+
+def test_a_pod_that_the_kubelet_would_admit_waits_for_a_limited_time(tmp_path, monkeypatch):
+    async def play(cluster):
+        kubelets, [node] = topology_managers.Kubelets(cluster), scenarios.nodes(cluster)
+        await split(cluster, node)
+        cluster.submit(job("large", 4))
+        await asyncio.sleep(20)
+        await end(cluster, (0, 2), pause_s=30)
+        assert not is_running(cluster, "large"), "the two other pods could be on either NUMA node"
+        await asyncio.sleep(policies.CAUTION_S)
+        assert is_running(cluster, "large") and kubelets.rejected == ["large"]
 
     monkeypatch.setattr(policies, "CAUTION_S", 120.0)
     run(tmp_path, monkeypatch, play, 1)
