@@ -120,7 +120,7 @@ async def test_the_next_leader_keeps_what_was_promised_before_anybody_else_gets_
     await home.create(*(live.pod(f"w-{i}", "other", 4) for i in range(4)))
     await job(home, "asks", 4, priority=5)
     await admit(home, "asks", 4)
-    await home.start()
+    await home.start(preempt="offer")
     await state(home, "asks", "Retry")
     assert [holding.gang.name for holding in shell(home).machine.held] == ["default/job-ring"]
 

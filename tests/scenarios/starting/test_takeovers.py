@@ -38,7 +38,7 @@ async def gang(home, name, size, claim="eight", priority=0):
     members = [live.pod(f"{name}-{rank}", name, size, claim) for rank in range(size)]
     if priority:
         for pod in members:
-            pod["spec"]["priority"] = priority
+            pod["spec"] |= {"priority": priority, "preemptionPolicy": "Never"}  # It only goes first in the queue.
     await home.create(*members)
     return [pod["metadata"]["name"] for pod in members]
 
