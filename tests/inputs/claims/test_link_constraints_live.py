@@ -1,17 +1,23 @@
-"""kube-scheduler's allocator as the oracle for constraints on links.
+"""kube-scheduler's allocator as the oracle for constraints on links, and for CPUs beside GPUs.
 
 Each case gets a node of its own. If Muster serves the claim, that node publishes only the devices that Muster chose, and
 the pod must be bound. Otherwise it publishes all free devices, and kube-scheduler must refuse the pod too.
 """
 
 import asyncio
+import uuid
 
 import pytest
 
 from scheduler.common.apiserver import client, paths
+from scheduler.controller.writer import allocation_status
+from scheduler.core.snapshot import snapshots
+from scheduler.inputs.claims import device_assignment
+from scheduler.inputs.objects import device_classes, resource_slices
+from scheduler.inputs.workloads import plans
 from tests.inputs.claims import link_claims
-from tests.inputs.claims.pod_requests import GPU, NIC
-from tests.support import live
+from tests.inputs.claims.pod_requests import GPU, NIC, named
+from tests.support import fleets, live
 from tests.testbed import bodies
 from tests.testbed.assumptions import world
 from tests.testbed.fleet import nodes, vendor_slices
@@ -69,3 +75,41 @@ async def test_muster_serves_the_claims_that_kube_scheduler_serves(here):
             await here.api.delete(f"{vendor_slices.CLASSES}/{name}")
     assert [case for name, case in cases.items() if bound[name] != bool(chosen[name])] == []
     assert 0 < sum(bound.values()) < len(cases)
+
+
+async def test_kube_scheduler_accepts_and_counts_the_cpus_that_muster_allocates(here):
+    driver, node = vendor_slices.CPUS, "cpus"
+    published = vendor_slices.resource_slice(driver, node, vendor_slices.cpus(56, 56))
+    known, cpu_class = fleets.told(named("hgx-h100", node)), vendor_slices.device_class(driver)
+    known.update(resource_slices.read(published))
+    known.refresh()
+
+    def cpus(count):
+        return fleets.exactly("c", driver, capacity={"requests": {f"{driver}/cpu": str(count)}})
+
+    wanted, tie = [fleets.exactly("g", GPU), cpus(40)], [link_claims.match(link_claims.NUMA)]
+    classes = fleets.device_classes() | {driver: device_classes.read(cpu_class)}
+    granted = device_assignment.Granted(snapshots.Grant(0, 0b1, 1000), [str(uuid.uuid4()) for _ in wanted])
+    specs = {"c": fleets.spec(*wanted, constraints=tie)}
+    rows = device_assignment.assign(specs, classes, known.catalog(), known.machine(node), granted)["c"]
+    made = [(nodes.NODES, world.node(node)), (nodes.SLICES, published), (vendor_slices.CLASSES, cpu_class)]
+    for path, item in made:
+        await here.api.create(path, item)
+    try:
+        for name, devices in (("ours", {"requests": wanted, "constraints": tie}), ("theirs", {"requests": [cpus(20)]})):
+            item = await here.create(bodies.claim(name, GPU, 1) | {"spec": {"devices": devices}})
+            if name == "ours":
+                status = allocation_status.body(
+                    item, node, plans.PlannedClaim(name, "", rows), lambda _: {}, world.now()
+                )
+                await here.api.patch(here.path("resourceclaims", name), {"metadata": {"finalizers": [world.FINALIZER]}})
+                await here.api.patch(here.path("resourceclaims", name, "status"), {"status": {"allocation": status}})
+            pod = bodies.pod(name, claims=[name])
+            pod["spec"]["tolerations"] = [{"operator": "Exists"}]
+            await here.create(pod)
+            await here.bound(name)
+        assert await here.devices("ours") == ["gpu-0", "cpudevnuma000"]
+        assert await here.devices("theirs") == ["cpudevnuma001"]
+    finally:
+        for path, item in made:
+            await here.api.delete(f"{path}/{item['metadata']['name']}")
