@@ -1,11 +1,13 @@
 """Reads the files that people save: compressed with gzip or not, and in UTF-8, UTF-16, UTF-32 or Windows-1252."""
 
+from __future__ import annotations
+
 import contextlib
 import gzip
 import io
 import re
 from collections.abc import Iterator
-from typing import BinaryIO, cast
+from typing import Any, BinaryIO, cast
 
 from scheduler.common import bad_input, lazy_imports
 
@@ -25,7 +27,7 @@ _OTHER_ALPHABET = re.compile(r"[À-ÖØ-öø-ÿ]{3}")
 
 
 @contextlib.contextmanager
-def decompressed(stream: BinaryIO) -> Iterator[io.BufferedReader]:
+def decompressed(stream: BinaryIO) -> Iterator[io.BufferedReader[Any]]:
     """Yield the contents of a stream, which may be compressed with gzip. The stream stays open.
 
     Reading damaged data raises `OSError`, `EOFError` or `zlib.error`.
