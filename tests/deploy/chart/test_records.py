@@ -178,7 +178,8 @@ def test_the_records_outlive_pruning(home: clusters.Cluster, former: Path, passe
         written = write_records(home)
         if not passes_kinds:  # as the upgrade notes require
             application.sync(CHART, *EVERYTHING)
-        for values in (OBSERVE, OBSERVE, EVERYTHING, None, EVERYTHING):
+        again = (*EVERYTHING, "--set=record.storageClass=ssd")  # Kubernetes does not let a claim's class be removed.
+        for values in (OBSERVE, OBSERVE, again, None, again):
             application.sync(CHART, *values) if values else application.delete()
             before, written = written, records(home)
             assert before.items() <= written.items(), values
