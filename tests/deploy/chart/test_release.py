@@ -12,6 +12,7 @@ import aiohttp
 import pytest
 import yaml
 
+from dra_driver.claim_lifecycle import imex_channels
 from muster_gateway.audit import logs
 from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.certificates import secrets
@@ -248,7 +249,16 @@ async def test_gateways_answer_with_the_rights_of_the_release(home: clusters.Clu
                 await api.list(path)
         with pytest.raises(errors.ApiError, match="403"):
             await api.patch(paths.of(names.API_VERSION, "approvals", SPACE, "t-0", "status"), {"status": {}})
+        keys = (await api.get(paths.of("v1", "secrets", SPACE, "muster-gateway-keys")))["data"]
+    assert sorted(name.partition("-")[0] for name in keys) == ["audit", "audit", "receipts.key"]
+    assert not [*tmp_path.glob("replica-*/audit/key.pem"), *tmp_path.glob("replica-*/audit.keys")]
+    async with await account(home, "muster-dra-driver") as api:  # it takes over the channel of a deleted namespace
+        channels = imex_channels.ImexChannels(api, SPACE)
+        given = [await channels.of(name, 3) for name in ("default", "deleted", SPACE)]
+        helm(home, "upgrade", "muster", str(manifests.CHART), "--reuse-values")
+        assert given[0] != given[1] == given[2] == await channels.of(SPACE, 2048)
     helm(home, "uninstall", "muster", "--no-hooks", "--wait")
+    assert json.loads(home.kubectl("-n", SPACE, "get", "secret", "muster-gateway-keys", "-o", "json"))["data"] == keys
 
 
 async def approved(home: clusters.Cluster, replica: replicas.Replica) -> str:
