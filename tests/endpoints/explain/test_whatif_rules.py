@@ -206,7 +206,7 @@ async def test_the_console_knows_the_rules_that_keep_a_gang_waiting(home: live.C
 async def test_the_gangs_that_would_have_to_go_suffice_by_its_rules(
     home: live.Cluster, count: int, victims: int
 ) -> None:
-    asker, pod = await started(home), apart(labelled("new"), "pool", "new")
+    asker, pod = await started(home, preempt="offer"), apart(labelled("new"), "pool", "new")
     await home.create(*map(live.pod, "abcd"))
     await home.bound(*"abcd")
     pod["spec"]["priority"] = 100
