@@ -520,7 +520,7 @@ def test_inflation_places_every_pod_alike_with_and_without_compiled_code(
 )
 @pytest.mark.usefixtures("one_pool")
 def test_jobs_that_can_preempt_nothing_are_compiled_under_the_defaults(name: str, mode, seed: int) -> None:
-    """The machine runs without its shortcuts, so it really searches for victims."""
+    """A machine that searches for victims all the same gets further ticks, but must give each job the same course."""
     fleet, trace = (wired_fleet(seed), talking_trace(seed, 60)) if seed else (mixed_fleet(), plain_trace(seed, 60))
     trace = replace(with_owners(trace, seed), priority=np.full(len(trace), 7, dtype=np.int32))
     trace = (
@@ -530,8 +530,11 @@ def test_jobs_that_can_preempt_nothing_are_compiled_under_the_defaults(name: str
     )
     scored = scorings.compile_scoring(policies.load(name), fleet)
     queue = defaults.queue(scored.policy, mode, preempt=True, charge="blocked")
+    log, fast = same_replay(trace, scored, queue, 50), compiled.Compiled(trace, scored, queue).finish()
     with mock.patch.object(shortcuts, "_outranks_any", return_value=True):
-        log = same_replay(trace, scored, queue, 50)
+        searching = replay.Replay(trace, scored, queue).run()
+    for column in COLUMNS:
+        np.testing.assert_array_equal(getattr(fast.jobs, column), getattr(searching.jobs, column), column)
     assert any(json.loads(line)["effect"] == "Wait" for line in log)
 
 

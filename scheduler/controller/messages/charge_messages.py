@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from scheduler.controller.messages import waits, wording
 from scheduler.core.gang import state_views
+from scheduler.core.gang.queries import earlier_charges
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import blocked_gpus, quotas
 from scheduler.core.model import gangs, reasons
@@ -41,7 +42,7 @@ def _causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[Cause]:
     for role in state.charged(gang).roles:
         pod = max((role.request, *role.request.alternatives), key=lambda each: each.blocked_milli)
         is_charged = pod.blocked_milli > quotas.requested_pods_milli(1, role.request)
-        if is_charged and (found := blocked_gpus.of(pod, state.scoring.topology, state.earlier_charge(gang.name))):
+        if is_charged and (found := blocked_gpus.of(pod, state.scoring.topology, earlier_charges.of(state, gang.name))):
             by_cpu, own = found.resource == "cpu", quotas.devices_milli(1, pod)
             allocatable = found.node.cpu_milli if by_cpu else found.node.memory_mib
             yield Cause.of(

@@ -25,7 +25,7 @@ from scheduler.core.gang.parts import handovers, outboxes
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.passes import scheduling_pass
 from scheduler.core.gang.preemption import eviction_offers
-from scheduler.core.gang.queries import competing_pods, demands, exclusions, longer_jobs, share_claims
+from scheduler.core.gang.queries import competing_pods, demands, earlier_charges, exclusions, longer_jobs, share_claims
 from scheduler.core.gang.reservations import calendars, idle_budget, nominal_quotas
 from scheduler.core.gang.ways import moves, preemptions, victims
 from scheduler.core.model import reasons
@@ -219,7 +219,7 @@ class Machine(machine_state.MachineState):
                 return False
             case events.StartRestored(name, ago_s):
                 gang_events.restore_start(self, name, now - ago_s)
-                if self.earlier_charge(name) and quota_charges.update(self):
+                if earlier_charges.of(self, name) and quota_charges.update(self):
                     self.count_tenants()
                 return False
             case events.PodsAwaited():

@@ -37,6 +37,7 @@ from scheduler.core.gang.parts import (
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.preemption import eviction_contexts
 from scheduler.core.gang.queries import (
+    earlier_charges,
     exclusions,
     gang_times,
     longer_jobs,
@@ -201,16 +202,7 @@ class MachineState:
             return gang
         if not (config.quotas or config.tenants):
             return blocked_gpus.charged(gang, None)
-        return blocked_gpus.charged(gang, self.scoring.topology, self.earlier_charge(gang.name, started_at))
-
-    def earlier_charge(self, name: str, started_at: float | None = None) -> queue_config.EarlierCharge | None:
-        """Return the rule by which a gang is charged if it has been running since before today's came into force."""
-        if started_at is None:
-            hidden = self.records.hidden.get(name)
-            started_at = (
-                self.held[name].covered_from if name in self.held else hidden.started_at if hidden else math.inf
-            )
-        return self.config.earlier_charge if started_at < self.config.charged_from else None
+        return blocked_gpus.charged(gang, self.scoring.topology, earlier_charges.of(self, gang.name, started_at))
 
     def usable(self, gang: gangs.Gang) -> drain_debts.Usable:
         """Return what "the cluster" means for a gang."""
