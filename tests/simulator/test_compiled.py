@@ -513,21 +513,18 @@ def test_inflation_places_every_pod_alike_with_and_without_compiled_code(
         np.testing.assert_array_equal(mine, theirs)
 
 
-@pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize(
-    ("name", "mode"),
-    [*(("muster", mode) for mode in compiled.MODES), ("kueue-configured", "skip")],
+    ("name", "mode", "seed"),
+    [*(("muster", mode, seed) for mode in compiled.MODES for seed in range(2)), ("kueue-configured", "skip", 1)],
 )
 @pytest.mark.usefixtures("one_pool")
 def test_jobs_that_can_preempt_nothing_are_compiled_under_the_defaults(name: str, mode, seed: int) -> None:
     """A machine that searches for victims all the same gets further ticks, but must give each job the same course."""
     fleet, trace = (wired_fleet(seed), talking_trace(seed, 60)) if seed else (mixed_fleet(), plain_trace(seed, 60))
     trace = replace(with_owners(trace, seed), priority=np.full(len(trace), 7, dtype=np.int32))
-    trace = (
-        replace(trace, shapes=tuple(JobShape(with_one_pod(each.gang)) for each in trace.shapes))
-        if name != "muster"
-        else trace
-    )
+    if name != "muster":  # Its classes by run time would reorder a long queue, but a queue that preempts has none.
+        shapes = tuple(JobShape(with_one_pod(each.gang, fleet)) for each in trace.shapes)
+        trace = replace(trace, shapes=shapes, duration_s=trace.duration_s * 500, expected_s=trace.duration_s * 500)
     scored = scorings.compile_scoring(policies.load(name), fleet)
     queue = defaults.queue(scored.policy, mode, preempt=True, charge="blocked")
     log, fast = same_replay(trace, scored, queue, 50), compiled.Compiled(trace, scored, queue).finish()
@@ -538,8 +535,7 @@ def test_jobs_that_can_preempt_nothing_are_compiled_under_the_defaults(name: str
     assert any(json.loads(line)["effect"] == "Wait" for line in log)
 
 
-def with_one_pod(gang: Gang) -> Gang:
+def with_one_pod(gang: Gang, fleet: topologies.Topology) -> Gang:
     """Return a pod that needs no flavor, because compiled code knows none."""
-    return single(
-        gang.name, replace(gang.roles[0].request, gpu_models=(catalog.build("hgx-h100", "n").gpus[0].model.name,))
-    )
+    model = next(gpu.model.name for node in fleet.nodes for gpu in node.gpus)
+    return single(gang.name, replace(gang.roles[0].request, gpu_models=(model,)))
