@@ -52,7 +52,7 @@ async def test_a_device_of_two_claims_is_reported_on_both_and_closed_until_one_i
     await home.until(lambda: true(free_gpus(home) == 7))
     await home.api.delete("/api/v1/namespaces/default/pods/thief", grace_s=0)
     await home.until(lambda: true(free_gpus(home) == 8))
-    assert not any(name.startswith("conflict/") for name in home.scheduler.loop.foreign.told)
+    assert not any(name.startswith("conflict/") for name in home.scheduler.loop.foreign.reported)
     assert verifier.conflicts == 1
 
 
@@ -63,7 +63,7 @@ async def test_what_is_left_of_a_device_that_is_given_out_twice_is_nobodys(home:
     assert home.scheduler and home.scheduler.loop
     now = home.scheduler.loop
     await home.until(lambda: true(bool(now.verifier.standing)))
-    assert [name.rpartition("/")[2] for name in now.foreign.told if name.startswith("conflict/")] == ["gpu-0"]
+    assert [name.rpartition("/")[2] for name in now.foreign.reported if name.startswith("conflict/")] == ["gpu-0"]
     await home.create(live.pod("w", "all", 1, "eight"))
 
     async def waits() -> bool:
