@@ -22,8 +22,14 @@ WESTERN = "cp1252"
 ENCODINGS = ("ascii", "utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", WESTERN)
 """With more candidates, the detector takes short Western tables for Cyrillic or Chinese ones."""
 
-_OTHER_ALPHABET = re.compile(r"[À-ÖØ-öø-ÿ]{3}")
-"""No Western word has three accented letters in a row. Reading on would give a tenant a wrong name."""
+_NOT_WESTERN = re.compile(
+    rb"[\xc2-\xd9][\x80-\xbf] | [\xe0-\xf4][\x80-\xbf]{2}"  # a character in UTF-8
+    rb"| [\x80-\xff]{4}"  # more accents in a row than any word has
+    rb"| [\xa2-\xaa\xac-\xba] [\x80-\xff] | [\x80-\xff] [\xa2-\xaa\xac-\xba]"  # a symbol beside an accent
+    rb"| (?<![A-Za-z\x80-\xff]) [\xa1-\xff]{2,3} (?![A-Za-z\x80-\xff])",  # a word without a plain letter
+    re.VERBOSE,
+)
+"""Almost any bytes are valid Windows-1252. Reading these as that would silently give a tenant or a model a wrong name."""
 
 
 @contextlib.contextmanager
@@ -54,8 +60,8 @@ def decode(data: bytes, file: str, error: type[bad_input.BadInput] = bad_input.B
     except UnicodeDecodeError as failure:
         line = data.count(b"\n", 0, failure.start) + 1
     else:
-        if not (found := encoding == WESTERN and _OTHER_ALPHABET.search(text)):
+        if not (found := encoding == WESTERN and _NOT_WESTERN.search(data)):
             return text
-        line = text.count("\n", 0, found.start()) + 1
-    problem = "bytes that are not UTF-8, UTF-16 or Windows-1252"
+        line = data.count(b"\n", 0, found.start()) + 1
+    problem = "bytes that are not UTF-8 or UTF-16, and do not look like Windows-1252"
     raise error(problem, file=file, line=line, remedy="save the file as UTF-8")

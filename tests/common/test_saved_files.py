@@ -14,7 +14,20 @@ from simulator.fleet import fleets
 
 UNICODE = ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32")
 FORMS = ("name,submit_s,duration_s,gpus,tenant\na,0,10,8,{}", "# {}\napiVersion: v1\n", '{{"items": [{{"a": "{}"}}]}}')
-WESTERN = ("Zürich", "équipe", "Café", "à", "Größe", "“a” — €5", "20°C", "Ångström")
+WESTERN = (
+    "Zürich",
+    "équipe",
+    "Café",
+    "à",
+    "Größe",
+    "“a” — €5",
+    "20°C",
+    "Ångström",
+    "küçük",
+    "þýðing",
+    "„Ärger“",
+    "«été»",
+)
 
 
 @given(st.sampled_from(FORMS), st.text(st.characters(categories=("L", "N", "P", "S")), max_size=8))
@@ -34,9 +47,20 @@ def test_the_only_accent_of_a_large_file_is_found():
     assert saved_files.decode(text.encode("cp1252"), "file") == text
 
 
-def test_another_alphabet_is_refused_with_its_line():
+@pytest.mark.parametrize(
+    "name",
+    [
+        *("наука".encode(encoding) for encoding in ("cp1251", "koi8-r")),
+        *("研究".encode(encoding) for encoding in ("gbk", "big5", "shift_jis")),
+        "연구".encode("euc-kr"),
+        "ИИ".encode("cp1251"),
+        "Łódź".encode("cp1250"),
+        "modèle".encode() + " # café".encode("cp1252"),
+    ],
+)
+def test_another_alphabet_or_a_mix_of_encodings_is_refused_with_its_line(name):
     with pytest.raises(bad_input.BadInput, match=r"jobs\.csv, line 2: .* save the file as UTF-8"):
-        saved_files.decode("name,tenant\na,наука\n".encode("cp1251"), "jobs.csv")
+        saved_files.decode(b"name,tenant\na," + name + b"\n", "jobs.csv")
 
 
 @pytest.mark.parametrize("data", [b"", b"\x1f", b"plain" * 300_000], ids=len)

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from dra_driver import driver_roots
+from scheduler.common import saved_files
 
 T = TypeVar("T")
 Table = Mapping[str, Any]
@@ -172,7 +173,7 @@ def _with_imports(root: Path, main: str) -> Iterator[tuple[str, Table]]:
 
 def _document(root: Path, name: str) -> Table:
     try:
-        return tomllib.loads(driver_roots.resolve(root, name).read_text(encoding="utf-8-sig", errors="replace"))
+        return tomllib.loads(saved_files.decode(driver_roots.resolve(root, name).read_bytes(), name))
     except OSError as error:
         raise ConfigError(f"{name}: {error.strerror}") from error
     except (ValueError, RecursionError) as error:

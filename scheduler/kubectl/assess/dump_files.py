@@ -110,7 +110,7 @@ def _opened(path: Path) -> Iterator[io.TextIOWrapper]:
             yield text
     except UnicodeError as error:
         raise bad_input.BadInput(
-            "is not text in UTF-8, UTF-16 or Windows-1252", file=_called(path), remedy=f"save {COMMAND}"
+            "is not text, or does not keep the encoding of its beginning", file=_called(path), remedy=f"save {COMMAND}"
         ) from error
     except (OSError, EOFError, zlib.error) as error:
         raise bad_input.BadInput(f"can't be read: {error}", file=_called(path)) from error

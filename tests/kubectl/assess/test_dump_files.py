@@ -75,7 +75,7 @@ def test_a_folder_and_files_that_overlap(tmp_path):
             b'{"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "j"}, "spec": 1}',
             "Job j is not in the form that the API",
         ),
-        (b"\xff\x00\xfe", "is not text in UTF-8, UTF-16 or Windows-1252"),
+        (b"\xff\x00\xfe", "is not text"),
         pytest.param(gzip.compress(JSON.encode())[:200], "can't be read", id="truncated gzip"),
     ],
 )
