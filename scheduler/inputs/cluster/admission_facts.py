@@ -32,6 +32,8 @@ class AdmissionFacts:
         Whether the scheduler has the permission to suspend Jobs.
     has_unread_quota_file : bool
         Whether the scheduler has a quota file that this process can't read, so that any name may be a tenant of that file.
+    managed_since : dict of namespace UID to timestamp
+        When a leader first saw each managed namespace with its label. Only the leader has this.
     asked : set of (namespace, tenant)
         The tenants that a namespace has named, and with "" those whose quota was looked up for a PodGroup's queue.
     """
@@ -45,6 +47,7 @@ class AdmissionFacts:
     asked: set[tuple[str, str]] = field(default_factory=set)
     may_suspend: bool = field(default=False, init=False)
     has_unread_quota_file: bool = field(default=False, init=False)
+    managed_since: dict[str, str] = field(default_factory=dict, init=False)
     stops: tuple[queue_controls.QueueStop, ...] = field(default=(), init=False)
     overrides: dict[str, queue_controls.PriorityOverride] = field(default_factory=dict, init=False)
 

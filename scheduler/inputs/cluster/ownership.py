@@ -77,7 +77,8 @@ def was_handed_over(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     if not cache.managed(pod.namespace) or pod.scheduler in OTHER_SCHEDULERS or pod.owner.kind == "Node":
         return False
     labels: namespaces.Labels = cache.store["namespaces"]["", pod.namespace]
-    return pod.created > labels.managed_after
+    since = cache.admission.managed_since.get(labels.uid)
+    return since is not None and pod.created > since
 
 
 def has_bypassed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:

@@ -155,17 +155,35 @@ def test_raising_the_limit_in_time_saves_the_pod_and_lowering_it_spares_what_mus
 
 
 def test_pods_from_before_the_label_count_and_stay():
+    """A second manager of the label, as with GitOps, leaves a time in `managedFields` that is older than the pods."""
+
     async def play(teams):
         await limit(teams, 8)
         spaces = teams.cluster.within("")
+        spaces.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: None}}})
+        await teams.site.wait(2)
+        teams.site.managed = False
+        await teams.task("first", "a")
+        await teams.task("second", "a")
+        await teams.cluster.home.manage()
+        for entry in spaces.get("namespaces", "default")["metadata"]["managedFields"]:
+            entry["time"] = "2020-01-01T00:00:00Z"
+        await teams.site.wait(2)
         async with outage(teams):
-            spaces.patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: None}}})
-            await teams.task("first", "a")
-            await teams.task("second", "a")
-            await teams.cluster.home.manage()
-            await teams.site.wait(2)
             await teams.task("third", "a")
         await teams.job("owner", "b", 2)
         assert await teams.lost(4 * REPAIR_S) == {"third"}
 
     run(play, 3, a=8, b=16)
+
+
+def test_another_label_on_the_namespace_does_not_protect_the_pods_of_an_outage():
+    async def play(teams):
+        await limit(teams, 8)
+        async with outage(teams):
+            await teams.task("first", "a")
+            await teams.task("second", "a")
+            teams.cluster.within("").patch("namespaces", "default", {"metadata": {"labels": {"owner": "vision"}}})
+        assert await teams.lost(2 * REPAIR_S) == {"second"}
+
+    run(play, 2, a=8, b=8)

@@ -51,6 +51,7 @@ from scheduler.programs.service.replica import (
     job_permissions,
     lost_records,
     missed_pods,
+    namespace_records,
     node_autoscalers,
     pod_mixes,
     prometheus_queries,
@@ -211,6 +212,7 @@ class Term:
         runs, past_use = await run_time_records.restore(hasty, self.config.namespace) if remembers else ((), ())
         past_faults = await fault_records.restore(hasty, self.config.namespace) if self.number else {}
         self._charge = await charge_records.restore(hasty, self.config, self.cache) if self.number else None
+        managed = await namespace_records.restore(hasty, self.config.namespace, self.cache) if self.number else {}
         tracked: dict[str, tracked_gangs.TrackedGang] = {}
         check: check_controller.Controller  # it asks the loop, whose executor answers it, so it is created last
         planner: reservations.Reservations
@@ -287,6 +289,7 @@ class Term:
                 "orphaned overrides": lambda: orphaned_overrides.collect(hasty, cache, self.documents),
                 "lost records": lambda: _after_intake(loop, lost_records.keep),
                 "faults": lambda: fault_records.keep(hasty, space, loop),
+                "managed namespaces": lambda: namespace_records.keep(hasty, space, cache, managed),
                 "prices of the pod mix": lambda: pod_mixes.price(loop),
                 "GPU-hours": accountant.run,
                 "forecasts": lambda: _after_intake(loop, _forecast),
