@@ -21,7 +21,7 @@ from scheduler.core.placement.feasibility import domain_capacity, node_capacity
 from scheduler.core.placement.packing import gang_prices, model_prices
 from scheduler.core.placement.pricing import targets
 from scheduler.core.placement.score import fragmentation
-from scheduler.core.snapshot import demands, snapshots
+from scheduler.core.snapshot import demands, distance_losses, snapshots
 from simulator import faults, kernel, outcomes, peers, pieces, replay
 from simulator.collectives import crossings, runtimes
 from simulator.collectives.speeds import EQUAL, Speeds
@@ -105,6 +105,12 @@ def _likes(trace: jobs.Trace) -> tuple[list[Gang], Ints]:
     return [trace.gang(job) for job in firsts.tolist()], row.astype(np.int64)
 
 
+def _can_span_sockets(empty: snapshots.Snapshot, pod: demands.Demand) -> bool:
+    fleet = empty.topology
+    shapes = np.unique(fleet.shape[node_capacity.pods_that_fit(empty, pod) > 0]).tolist()
+    return any(distance_losses.can_span(fleet.shapes[shape].tables.wires.sockets, pod.gpus) for shape in shapes)
+
+
 def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapshot) -> str:
     """Return why a gang is not plain, "" when it is."""
     role = gang.roles[0]
@@ -130,6 +136,8 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
         return "a standalone pod has a required level" if gang.constraint.required or role.constraint.required else ""
     if int(node_capacity.pods_that_fit(empty, scored.demand(role.request)).max(initial=0)) > 1:
         return "a node can hold several pods of the gang"
+    if role.count > 1 and _can_span_sockets(empty, scored.demand(role.request)):
+        return "it does not look for nodes on which each pod of a gang stays on one socket"
     if (
         len(gang.roles) > 1
         and not engine.fits(empty, gang, scored)

@@ -93,8 +93,8 @@ class PlainClaim(Cluster):
         if isinstance(partition := devices[0], claims.Partition):
             given = Given(node, (partition.gpu.index,), slices=partition.slices)
         else:
-            gpus, nics = self.machine.gpus, self.machine.nics
-            given = Given(node, *(tuple(each.index for each in kind if each in devices) for kind in (gpus, nics)))
+            gpus = tuple(gpu.index for gpu in self.machine.gpus if gpu in devices)
+            given = Given(node, gpus, tuple(nic.index for nic in self.machine.nics if nic in devices))
         self._names[given] = names
         return self.take(given)
 

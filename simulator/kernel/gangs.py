@@ -12,8 +12,9 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.core.placement.bandwidths import EXCHANGE_PERCENT, HALF_PACE_MB_S
+from scheduler.core.placement.bandwidths import EXCHANGE_PERCENT
 from scheduler.core.placement.packing import default_rule
+from scheduler.core.snapshot.rings import HALF_PACE_MB_S
 from simulator.kernel import jit, rules, tree
 from simulator.kernel.rows import is_lost, logged
 
@@ -385,7 +386,13 @@ def price_of(gangs, fabric, counts, nodes, pods, c, chosen, smaller=-1):  # type
     price += fabric.weight[2] * lost_domains + fabric.weight[3] * 1000 * span
     if whole and len(fabric.slower) and (_alone(gangs, c) or gangs.model[c] >= 0):
         price += _models(fabric, counts, need, chosen, k, smaller, fewer, 0 if unknown else speed)
-    price += fabric.crossing_weight * (need * k - fewer) * crossing(fabric, chosen, need)
+    worst = 0
+    for i in range(need if whole else 0):
+        node = chosen[i]
+        own = gangs.pod[gangs.last[c]] if node == smaller else p
+        at = fabric.start[fabric.shape[node]] + mask_of(fabric, nodes, pods, own, node, pods.gpus[own])
+        worst = max(worst, fabric.socket_loss[at])
+    price += fabric.crossing_weight * (need * k - fewer) * (crossing(fabric, chosen, need) + worst)
     return price, bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller)
 
 

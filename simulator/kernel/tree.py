@@ -35,7 +35,7 @@ class Tree(NamedTuple):
 
     `child` lists the children of all vertices, those of v from ``first_child[v]`` to ``first_child[v + 1]``; `at` lists
     the vertices of all levels, those of level l from ``first_at[l]`` to ``first_at[l + 1]``. `row` is the kernel row of
-    every node, `shape` its machine shape. `union`, `ring` and `nic` are the tables of ``bandwidths.Rates``, `worth_*`
+    every node, `shape` its machine shape. The fields from `union` to `fabric` are of ``bandwidths.Rates``, `worth_*`
     those of ``gang_prices.FreePrices``, `factor` the per-mille oversubscription of every level. `pressure` and `speed`
     say for every node what `model_prices` knows of its GPU model. `rule` is the number of the domain rule, `alphabet`
     the rank of every vertex by the names on its path. `with_models` sets `pressure`, by step of use, and the speeds.
@@ -58,6 +58,7 @@ class Tree(NamedTuple):
     masks: Ints
     ring: Ints
     nic: Ints
+    socket_loss: Ints
     start: Ints
     link: Ints
     fabric: Ints
@@ -127,6 +128,7 @@ def tree_of(
         masks=rates.masks,
         ring=rates.ring,
         nic=rates.nic,
+        socket_loss=rates.socket_loss,
         start=rates.start,
         link=rates.link,
         fabric=rates.fabric,

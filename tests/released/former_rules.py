@@ -11,9 +11,9 @@ from scheduler.core.gang.passes import ending_pods
 from scheduler.core.gang.preemption import rights, standings
 from scheduler.core.gang.ways import drafts
 from scheduler.core.model import gangs
-from scheduler.core.placement import bandwidths
+from scheduler.core.placement import bandwidths, device_choice, localities
 from scheduler.core.placement.pricing import machine_demand
-from scheduler.core.placement.score import broken_domains
+from scheduler.core.placement.score import broken_domains, rings
 from scheduler.core.snapshot import wiring
 
 
@@ -22,6 +22,33 @@ def use_former_links(monkeypatch: pytest.MonkeyPatch) -> None:
     today = wiring.wiring
     monkeypatch.setattr(wiring, "wiring", lambda machine: dataclasses.replace(today(machine), switched=True))
     monkeypatch.setattr(bandwidths, "between_pods", lambda *_: bandwidths.NO_LIMIT)
+
+
+def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
+    """GPUs were chosen before NICs. Neither sockets nor a pod's own NICs changed a score or a predicted bandwidth."""
+    today, fastest = wiring.wiring, rings.Rings._fastest
+
+    def without_losses(machine):
+        return dataclasses.replace(today(machine), sockets=(), nic_loss=((0,) * len(machine.nics),) * len(machine.gpus))
+
+    def gpus_first(snapshot, pod, nodes, counts):
+        for node, count in zip(nodes, counts, strict=True):
+            grants = device_choice.grants(snapshot, dataclasses.replace(pod, nics=0), node, count, "best-subset")
+            nics = device_choice._nics(snapshot, pod, node, [grant.mask for grant in grants])
+            yield from (dataclasses.replace(grant, nic_mask=own) for grant, own in zip(grants, nics, strict=True))
+
+    def without_nics(tables, snapshot, pod, nodes):
+        return fastest(tables, snapshot, dataclasses.replace(pod, nics=0), nodes)
+
+    def beside_gpus(fleet, shape, mask, _):
+        return bandwidths.outward(fleet.shapes[shape], mask)
+
+    monkeypatch.setattr(wiring, "wiring", without_losses)
+    monkeypatch.setattr(device_choice, "_with_nics", gpus_first)
+    monkeypatch.setattr(device_choice, "_best_set", lambda *_: localities.Choice())
+    monkeypatch.setattr(rings.Rings, "_fastest", without_nics)
+    monkeypatch.setattr(localities, "can_lose", lambda *_: False)
+    monkeypatch.setattr(bandwidths, "_through_nics", beside_gpus)
 
 
 def use_former_ties(monkeypatch: pytest.MonkeyPatch) -> None:

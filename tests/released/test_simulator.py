@@ -13,7 +13,8 @@ import pytest
 from scheduler.core.model import fabrics, mig_modes
 from scheduler.core.placement import gpu_speeds
 from scheduler.core.placement.pricing import machine_demand, speed_prices
-from scheduler.core.placement.score import rings, tables
+from scheduler.core.placement.score import tables
+from scheduler.core.snapshot import subsets
 from simulator import cli, settings
 from simulator.trace import traces
 from tests.released import former_rules, stored
@@ -54,7 +55,9 @@ def decisions(folder: Path) -> list[dict[str, Any]]:
 def use_former_prices(monkeypatch: pytest.MonkeyPatch, tray: int) -> None:
     """Undo intended changes: a pod paid for lost bandwidth, and a fixed price for an NVL72 tray whatever the demand."""
     monkeypatch.setattr(tables, "SPEED_SCALE", 1)
-    monkeypatch.setattr(rings.Rings, "paced", lambda self: self)
+    monkeypatch.setattr(
+        subsets.Subsets, "peak_speed", property(lambda own: own.peak_bandwidth.astype(np.int64).clip(0))
+    )
     monkeypatch.setattr(machine_demand, "for_partitions", lambda fleet, _: 0)
     monkeypatch.setattr(machine_demand, "for_size_and_links", lambda fleet, _: tray * machine_demand._on_fabric(fleet))
 
@@ -74,6 +77,7 @@ def use_former_run_times(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rules and measures were corrected after 0.1.0, so its results keep their form, and those of later ones their values."""
     options = list(OPTIONS)
+    former_rules.use_former_devices(monkeypatch)
     if release in stored.RELEASES[:6]:
         former_rules.use_former_preemptors(monkeypatch)
         former_rules.use_former_queue(monkeypatch)

@@ -1,7 +1,8 @@
 """Predicted bandwidth of a gang's collectives, in MB/s, from node shapes and the tiers of the network.
 
 A ring collective over nodes runs at the speed of the slower of two parts: the worst ring inside a node, and the NICs
-beside the GPUs that a node contributes, divided by the oversubscription of the highest tier that the gang crosses.
+that the pods hold there, divided by the oversubscription of the highest tier that the gang crosses. Pods that claim no
+NICs are taken to use those beside their GPUs.
 Nodes of one multi-node NVLink fabric (GB200 NVL72) count as one large node whose NICs add up, to a limit.
 
 On machines with `Links.UNKNOWN` the figures only rank placements by distance. They are compared with those of other such
@@ -16,14 +17,25 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
+from itertools import compress
 from typing import TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.core.model import distances, node_graphs
 from scheduler.core.model.nodes import Links
 from scheduler.core.placement import device_choice, scoring_policies
-from scheduler.core.snapshot import fabrics, fleet_caches, shapes, snapshots, subsets, topologies, trees
+from scheduler.core.snapshot import (
+    distance_losses,
+    fabrics,
+    fleet_caches,
+    shapes,
+    snapshots,
+    subsets,
+    topologies,
+    trees,
+)
 
 Ints = NDArray[np.int64]
 Number = TypeVar("Number", int, Ints)
@@ -71,9 +83,6 @@ DEFAULT = Tiers()
 END = np.zeros(1, dtype=np.int64)
 """A sentinel appended to the flat tables, so that lookups succeed even if a table is otherwise empty."""
 
-HALF_PACE_MB_S = 50_000
-"""The ring bandwidth at which a pod is assumed to spend half its time communicating. On an HGX H100 that makes 9 %."""
-
 HOST_NETWORK_MB_S = 3_125
 """Bandwidth to other nodes of machines that list no NICs, as in published traces: 25 Gb/s Ethernet. Assumption."""
 
@@ -96,6 +105,8 @@ class Rates:
         ``[union_start[shape] + gpus * masks[shape] + free]``: the GPUs that `device_choice.union` takes.
     ring, nic : ndarray of int64
         ``[start[shape] + mask]``: bandwidth of the best ring inside, and of the NICs beside the mask.
+    socket_loss : ndarray of int64
+        ``[start[shape] + mask]``: see `Subsets.socket_loss`.
     dense : ndarray of bool, shape (S,)
         False for shapes with too many GPUs for tables; `Rates` has no valid entries for them.
     link : ndarray of int64, shape (S,)
@@ -109,6 +120,7 @@ class Rates:
     masks: Ints
     ring: Ints
     nic: Ints
+    socket_loss: Ints
     start: Ints
     dense: NDArray[np.bool_]
     link: Ints
@@ -135,6 +147,7 @@ def rates(fleet: topologies.Topology, rule: scoring_policies.DeviceRule) -> Rate
         masks=np.array([1 << shape.gpus for shape in fleet.shapes], dtype=np.int64),
         ring=np.concatenate([*rings, END]),
         nic=np.concatenate([*nics, END]),
+        socket_loss=np.concatenate([*(each.tables.socket_loss for each in compress(fleet.shapes, dense)), END]),
         start=_starts(rings),
         dense=dense,
         link=np.array([int(s.bandwidth_table.max(initial=0)) for s in fleet.shapes], dtype=np.int64),
@@ -150,6 +163,7 @@ def predict(  # noqa: PLR0913
     masks: Ints,
     starts: Ints,
     joined: bool = False,
+    nics: Sequence[int] = (),
 ) -> Ints:
     """Predict the bus bandwidth of several gangs at once.
 
@@ -163,6 +177,8 @@ def predict(  # noqa: PLR0913
         Where each gang begins; every gang has at least one node.
     joined : bool
         Count all multi-node NVLink fabrics as one, for a caller that prices leaving them by itself.
+    nics : sequence of int, length P
+        The mask of the NICs that the gang holds on each node. It may be empty if there are none.
 
     Returns
     -------
@@ -180,6 +196,9 @@ def predict(  # noqa: PLR0913
     table = rates(snapshot_fleet, rule)
     gpus = np.bitwise_count(masks.astype(np.uint32)).astype(np.int64)
     ring, nic = _look_up(snapshot_fleet, table, nodes, masks)
+    for row, held in enumerate(nics):
+        if held:
+            nic[row] = _through_nics(snapshot_fleet, int(snapshot_fleet.shape[nodes[row]]), int(masks[row]), held)
     used = gpus > 0
     inside = np.minimum.reduceat(np.where(gpus > 1, ring, NO_LIMIT), starts)
     count = np.add.reduceat(used.astype(np.int64), starts)
@@ -236,9 +255,13 @@ def between_pods(fleet: topologies.Topology, grants: Sequence[snapshots.Grant]) 
     their links. Pods that share the host's namespaces and devices can use those.
     """
     pods, fabric = Counter(grant.node for grant in grants if grant.mask), fabrics.fabric_numbers(fleet)
-    shape = {node: fleet.shapes[fleet.shape[node]] for node, count in pods.items() if count > 1 and fabric[node] < 0}
-    isolated = {(shape[grant.node], grant.mask) for grant in grants if grant.node in shape and grant.mask}
-    return min((outward(*each) for each in isolated), default=NO_LIMIT)
+    shape = {node: int(fleet.shape[node]) for node, count in pods.items() if count > 1 and fabric[node] < 0}
+    isolated = {(shape[each.node], each.mask, each.nic_mask) for each in grants if each.node in shape and each.mask}
+    each_mb_s = (
+        _through_nics(fleet, row, mask, nics) if nics else outward(fleet.shapes[row], mask)
+        for row, mask, nics in isolated
+    )
+    return min(each_mb_s, default=NO_LIMIT)
 
 
 def _look_up(fleet: topologies.Topology, table: Rates, nodes: Ints, masks: Ints) -> tuple[Ints, Ints]:
@@ -275,6 +298,19 @@ def outward(shape: shapes.NodeShape, mask: int) -> int:
     return _outward(shape.tables, *_uplink(shape), mask)
 
 
+@fleet_caches.per_fleet(1 << 14)
+def _through_nics(fleet: topologies.Topology, shape: int, mask: int, nics: int) -> int:
+    """Return the bandwidth at which the GPUs of a mask reach other nodes through the NICs of the mask `nics`."""
+    machine, wires = fleet.shapes[shape].machine, fleet.shapes[shape].tables.wires
+    gpus, total = [gpu.index for gpu in machine.gpus if mask >> gpu.index & 1], 0
+    for nic in (nic for nic in machine.nics if nics >> nic.index & 1):
+        rate = nic.gbps * 125 or machine.network_mb_s or HOST_NETWORK_MB_S  # Other drivers publish no speed.
+        if all(wires.nic_loss[gpu][nic.index] == distance_losses.NIC_ON_OTHER_SOCKET for gpu in gpus):
+            rate = rate * node_graphs.EDGE_PERCENT[distances.Distance.SYS] // 100
+        total += rate
+    return min(total, sum(wires.slot_mbps[gpu] for gpu in gpus))
+
+
 def _uplink(shape: shapes.NodeShape) -> tuple[int, bool]:
     """Return a node type's configured network MB/s per GPU, and whether it has a working NIC with a published speed."""
     linked = any(not (nic.link_down or nic.driver) for nic in shape.machine.nics)  # Other drivers publish no speed.
@@ -291,17 +327,6 @@ def _outward(tables: subsets.Subsets, network_mb_s: int, linked: bool, mask: int
 def unknown_links(fleet: topologies.Topology) -> NDArray[np.bool_]:
     """Return for each node whether the links between its GPUs are unknown."""
     return np.array([shape.machine.links is Links.UNKNOWN for shape in fleet.shapes], dtype=np.bool_)[fleet.shape]
-
-
-def pace(mb_s: Ints) -> Ints:
-    """Return how fast a pod runs on rings of these bandwidths, in millionths of its speed without any communication.
-
-    Only the time spent communicating shrinks with bandwidth. So generations of NVLink differ little, and PCIe much:
-
-    >>> (pace(np.array([956_000, 478_000, 300_000, 24_000])) // 10_000).tolist()
-    [95, 90, 85, 32]
-    """
-    return np.asarray(1_000_000 * mb_s // (mb_s + HALF_PACE_MB_S))
 
 
 def are_assumed(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> bool:

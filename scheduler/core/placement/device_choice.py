@@ -9,7 +9,7 @@ from operator import or_
 import numpy as np
 
 from scheduler.core.model import devices, requests
-from scheduler.core.placement import scoring_policies
+from scheduler.core.placement import localities, scoring_policies
 from scheduler.core.placement.feasibility import device_capacity, matchings, partitions
 from scheduler.core.snapshot import demands, shapes, snapshots, subsets
 
@@ -41,9 +41,10 @@ def grants(
 
     Notes
     -----
-    With best-subset, `cut` chooses whole GPUs, `NodeShape.nics` NICs, `partitions.choose` partitions, and `_matched`
-    the GPUs of multi-part requests. A share goes to the fullest GPU that fits it, with ties to the lowest index. Each
-    pod chooses from the devices that the earlier pods left.
+    With best-subset, `localities.choose` chooses whole GPUs together with their NICs, `partitions.choose` partitions,
+    and `_matched` the GPUs of multi-part requests. A share goes to the fullest GPU that fits it, with ties to the
+    lowest index. Shares and partitions then get their nearest NICs. Each pod chooses from the devices that the earlier
+    pods left.
     """
     if pod.groups is not None:
         return _agreeing(snapshot, pod, node, count, rule)
@@ -52,6 +53,8 @@ def grants(
             parts: Iterable[tuple[int, tuple[int, ...]]] = ((0, ()),) * count
         case _ if pod.parts:
             parts = _matched(snapshot, pod, node, count, rule, gpu)
+        case requests.RequestKind.WHOLE if pod.nics and rule == "best-subset":
+            return list(_with_nics(snapshot, pod, [node], [count]))
         case requests.RequestKind.WHOLE:
             free = int(snapshot.free_mask[node]) & int(pod.eligible[node])
             parts = cut(_shape(snapshot, node), pod.gpus, count, free, rule)
@@ -84,10 +87,13 @@ def grants_of_role(
 
     Notes
     -----
-    The result is that of calling `grants` for each node. The common case, whole GPUs without NICs, is vectorised, and
-    nodes in the same state get copies of the same grants.
+    The result is that of calling `grants` for each node, except that pods with NICs prefer the same rails. The common
+    case, whole GPUs without NICs, is vectorised, and nodes in the same state get copies of the same grants.
     """
-    if pod.kind is not requests.RequestKind.WHOLE or pod.nics or pod.groups is not None or pod.parts:
+    is_plain = pod.kind is requests.RequestKind.WHOLE and pod.groups is None and not pod.parts
+    if is_plain and pod.nics and rule == "best-subset":
+        return tuple(_with_nics(snapshot, pod, nodes, counts))
+    if not is_plain or pod.nics:
         each = zip(nodes, counts, strict=True)
         return tuple(grant for node, count in each for grant in grants(snapshot, pod, node, count, rule))
     fleet, rows = snapshot.topology, np.asarray(nodes, dtype=np.int64)
@@ -103,6 +109,20 @@ def grants_of_role(
         for key in set(keys)
     }
     return tuple([grant.on(node) for node, key in zip(nodes, keys, strict=True) for grant in alike[key]])
+
+
+def _with_nics(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Sequence[int], counts: Sequence[int]
+) -> Iterator[snapshots.Grant]:
+    """Yield the grants of pods with whole GPUs and NICs, in rank order."""
+    cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
+    choices = localities.for_role(snapshot, pod, np.array(nodes, dtype=np.int64), np.array(counts, dtype=np.int64))
+    for node, count, choice in zip(nodes, counts, choices, strict=True):
+        if len(choice.parts) < count:
+            raise snapshots.InvariantError(f"node {node} has too few GPUs or NICs left for {count} pods")
+        for mask, nics in choice.parts:
+            order = _order(_shape(snapshot, node).tables, mask)
+            yield snapshots.Grant(node, mask, snapshots.FULL, cpu, memory, (), order, nics, more, 1, rest)
 
 
 def cut(shape: shapes.NodeShape, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule) -> Cut:
@@ -124,17 +144,9 @@ def _cut(tables: subsets.Subsets, gpus: int, count: int, free: int, rule: scorin
         raise snapshots.InvariantError(f"{count} pods of {gpus} GPUs do not fit into the GPU mask {free:#b}")
     if rule == "first-fit":
         return tuple((mask, ()) for mask in _lowest(free, gpus, count))
-    together = tables.best_of(gpus * count, free)
-    ring = tables.ring(together)
     if gpus == 1:
-        return tuple((1 << index, ()) for index in ring)
-    masks = []
-    for _ in range(count):
-        masks.append(tables.best_of(gpus, together))
-        together ^= masks[-1]
-    place = {index: turn for turn, index in enumerate(ring)}
-    masks.sort(key=lambda mask: min(place[i] for i in ring if mask >> i & 1))
-    return tuple((mask, _order(tables, mask)) for mask in masks)
+        return tuple((1 << index, ()) for index in tables.ring(tables.best_of(count, free)))
+    return tuple((mask, _order(tables, mask)) for mask, _ in localities.choose(tables, gpus, 0, count, free, 0).parts)
 
 
 def union(shape: shapes.NodeShape, gpus: int, free: int, rule: scoring_policies.DeviceRule) -> int:
@@ -206,7 +218,8 @@ def _matched(
     liked = [g for g in range(len(free)) if eligible >> g & 1 and free[g] >= pod.gpu_milli]
     whole = pod.kind is requests.RequestKind.WHOLE and rule != "first-fit"
     if whole and len(liked) >= pod.gpus * count:
-        best = shape.best(pod.gpus * count, _mask_of(1 << g for g in liked))
+        usable, nics = _mask_of(1 << g for g in liked), _free_nics(snapshot, pod, node)
+        best = localities.choose(shape.tables, pod.gpus, pod.nics, count, usable, nics).gpus
         liked = list(dict.fromkeys((*shape.ring(best), *liked)))
     else:
         liked.sort(key=lambda g: (g != gpu, 0 if rule == "first-fit" else free[g]))
@@ -330,9 +343,9 @@ def _sets(
     """Allocate one pod's devices in `work` under its ``matchAttribute`` or ``distinctAttribute``, and yield each set.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node. A
-    matching set comes from the attribute group with the best NICs, then the least free capacity that suffices. Distinct
-    devices come from the groups with the most free capacity. GPUs are chosen as if for `pods` pods, because a
-    multi-part request could otherwise take GPUs that the next pod needs.
+    matching set comes from the attribute group with the best NICs, then the fastest devices, then the least free
+    capacity that suffices. Distinct devices come from the groups with the most free capacity. GPUs are chosen as if for
+    `pods` pods, because a multi-part request could otherwise take GPUs that the next pod needs.
     """
     assert pod.groups is not None
     wanted, shape = pod.groups.rule, _shape(work, node)
@@ -350,11 +363,13 @@ def _sets(
             raise snapshots.InvariantError(f"node {node} has no {device_capacity.spelled(pod)} left")
         free_nics = _free_nics(work, pod, node) if wanted.nics and pod.nics else 0
         usable = [free_nics & members for members in pod.groups.nics[int(work.topology.shape[node])].tolist()]
-        *_, group = min((shape.nic_grade(usable[group]), sets, group) for sets, group in able)
+        best = {group: _best_set(work, pod, node, group, rule) for _, group in able}
+        *_, group = min((shape.nic_grade(usable[group]), -best[group].speed, sets, group) for sets, group in able)
         mask, nics = 0, 0
         part = snapshots.Grant(node, pods=0)
         if wanted.gpus and pod.gpus:
             eligible = pod.eligible & pod.groups.gpus[work.topology.shape, group]
+            eligible[node] = best[group].gpus or eligible[node]
             one_set = replace(free, gpus=pod.gpus // turns, eligible=eligible)
             part = replace(grants(work, one_set, node, min(pods, capacity[group]), rule)[0], pods=0)
             mask = part.mask
@@ -370,6 +385,21 @@ def _sets(
         part = replace(grants(work, free, node, pods, rule)[0], pods=0)
         work.take(part)
         yield part
+
+
+def _best_set(
+    work: snapshots.Snapshot, pod: demands.Demand, node: int, group: int, rule: scoring_policies.DeviceRule
+) -> localities.Choice:
+    """Return the fastest whole GPUs for one ``matchAttribute`` set in an attribute group. Other requests get none."""
+    assert pod.groups is not None
+    wanted, shape = pod.groups.rule, int(work.topology.shape[node])
+    if rule == "first-fit" or pod.kind is not requests.RequestKind.WHOLE or pod.parts:
+        return localities.Choice()
+    if wanted.distinct or not wanted.gpus:
+        return localities.Choice()
+    free = int(work.free_mask[node] & pod.eligible[node] & pod.groups.gpus[shape, group])
+    nics = _free_nics(work, pod, node) & (int(pod.groups.nics[shape, group]) if wanted.nics else demands.ALL_GPUS)
+    return localities.choose(_shape(work, node).tables, pod.gpus // wanted.sets, pod.nics // wanted.sets, 1, free, nics)
 
 
 def _mask_of(masks: Iterable[int]) -> int:

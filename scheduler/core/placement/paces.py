@@ -8,7 +8,6 @@ from scheduler.core.model import gangs, requests
 from scheduler.core.placement import bandwidths, engine, gpu_speeds, placements, scorings, slowdowns
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.placement.packing import role_choice
-from scheduler.core.placement.score import rings
 
 COMMUNICATION = 0.3
 """Assumed fraction of run time spent on communication: 30 to 50 % in training (Arnold, arXiv 2509.15940)."""
@@ -71,4 +70,6 @@ def best(gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers) -> 
         return pace
     wanted = score.demand(pod)
     nodes = np.flatnonzero((node_capacity.pods_that_fit(empty, wanted) > 0) & ~bandwidths.unknown_links(fleet))
-    return Pace(int(rings.compile_rings(fleet).speed(empty, wanted, nodes).min(initial=pace.mb_s)))
+    kinds = set(zip(fleet.shape[nodes].tolist(), (wanted.eligible & fleet.all_gpus)[nodes].tolist(), strict=True))
+    rings = (fleet.shapes[shape].bandwidth(fleet.shapes[shape].best(pod.gpus, usable)) for shape, usable in kinds)
+    return Pace(min([pace.mb_s, *rings]))

@@ -44,9 +44,9 @@ class NodeShape:
 
         Notes
         -----
-        The criteria, in order, are ring bandwidth, total NVLink bandwidth, PCIe, NUMA and NIC locality, the
-        quality of the GPUs left free (to keep NVLink pairs and islands intact), and the lowest mask. Nodes with up to 8
-        GPUs need one lookup. Larger nodes need a memoised search of at most 12,870 subsets.
+        The criteria, in order, are `Subsets.speed`, ring bandwidth, total NVLink bandwidth, PCIe, NUMA and NIC
+        locality, the quality of the GPUs left free (to keep NVLink pairs and islands intact), and the lowest mask.
+        Nodes with up to 8 GPUs need one lookup. Larger nodes need a memoised search of at most 12,870 subsets.
         """
         return self.tables.best_of(k, free)
 
@@ -69,8 +69,8 @@ class NodeShape:
     def nics(self, mask: int, count: int, free: int) -> int:
         """Return the bitmask of the `count` NICs in `free` that are best for the GPUs of `mask`.
 
-        It is 0 if fewer are free, or `count` is 0. NICs of the GPU interconnect (rails) go before other NICs, and each
-        GPU gets its nearest before any gets a second one.
+        It is 0 if fewer are free, or `count` is 0. NICs of the GPU interconnect (rails) go before other NICs, and the
+        nearest ones are divided evenly among the GPUs.
         """
         return self.tables.nics(mask, count, free)
 

@@ -9,7 +9,7 @@ from functools import cached_property, lru_cache
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.core.snapshot import rings, wiring
+from scheduler.core.snapshot import distance_losses, rings, wiring
 
 Ints = NDArray[np.int64]
 
@@ -65,6 +65,30 @@ class Subsets:
         return np.maximum(both_ways, np.where(rings.bandwidths(nvlinks) > 0, cuts, 0)).astype(np.int32)
 
     @cached_property
+    def pace(self) -> Ints:
+        """For each bitmask of GPUs, the `rings.pace` of their all-reduce. A single GPU has the full pace."""
+        return np.where(self.sizes == 1, 1_000_000, rings.pace(self.bandwidth.astype(np.int64)))
+
+    @cached_property
+    def socket_loss(self) -> Ints:
+        """For each bitmask of GPUs, the thousandths of its speed that one pod on them loses to a second socket."""
+        loss = np.zeros(1 << self.gpus, dtype=np.int64)
+        for size in range(2, self.gpus):
+            masks = np.flatnonzero(self.sizes == size)
+            loss[masks] = distance_losses.of_sockets(self.wires.sockets, masks, size, pods=1)
+        return loss
+
+    @cached_property
+    def speed(self) -> Ints:
+        """For each bitmask of GPUs, how fast one pod without NICs runs on them: `pace` less `socket_loss`."""
+        return self.pace * (1000 - self.socket_loss) // 1000
+
+    @cached_property
+    def peak_speed(self) -> Ints:
+        """The `speed` of the best k GPUs in each GPU bitmask, or 0 if it has fewer, shape (G + 1, 2**G)."""
+        return np.maximum(self._peaks(self.speed), 0)
+
+    @cached_property
     def points(self) -> Ints:
         """For each bitmask of GPUs, a score of their PCIe and NUMA locality to each other and to their nearest NICs."""
         return _pair_sums(self.wires.closeness) + _sums(self.wires.nic_closeness or (0,) * self.gpus)
@@ -112,7 +136,7 @@ class Subsets:
             raise ValueError(f"no dense table for {self.gpus} GPUs, only up to {DENSE_GPUS}")
         masks = np.arange(1 << self.gpus, dtype=np.int64)
         free, subset = np.nonzero(masks[None, :] & ~masks[:, None] == 0)
-        order = np.lexsort((-subset, self.promise[free ^ subset], self.quality[subset]))
+        order = np.lexsort((-subset, self.promise[free ^ subset], self.quality[subset], self.speed[subset]))
         table = np.zeros((self.gpus + 1, 1 << self.gpus), dtype=np.uint16)
         # Ascending quality: of several writes to one cell NumPy keeps the last, which is the best.
         table[self.sizes[subset[order]], free[order]] = subset[order]
@@ -127,6 +151,11 @@ class Subsets:
         if (k, free) not in self._best:
             self._best[k, free] = self._search(k, free)
         return self._best[k, free]
+
+    def within(self, k: int, free: int) -> Ints:
+        """Return all bitmasks of `k` GPUs in the bitmask `free`, ascending."""
+        masks = np.flatnonzero(self.sizes == k)
+        return np.asarray(masks[masks & ~free == 0])
 
     def nic_bandwidth(self, mask: int) -> int:
         """Return the MB/s of the NICs nearest to the GPUs of a mask, at most what their PCIe slots carry."""
@@ -159,8 +188,8 @@ class Subsets:
 
     def _search(self, k: int, free: int) -> int:
         """Return the best `k` GPUs of the mask `free` by a vectorised search of all subsets of that size."""
-        masks = np.flatnonzero(self.sizes == k)
-        masks = masks[masks & ~free == 0]
+        masks = self.within(k, free)
+        masks = masks[self.speed[masks] == self.speed[masks].max()]
         masks = masks[self.quality[masks] == self.quality[masks].max()]
         return int(masks[np.argmax(self.promise[free ^ masks])])
 
@@ -212,9 +241,10 @@ def _narrowest_cuts(inside: Ints, sides: Ints) -> Ints:
 def _nearest_nics(wires: wiring.Wiring, mask: int, count: int, free: int) -> int:
     """Return the mask of `count` NICs from `free` that are nearest to the GPUs of `mask` on PCIe.
 
-    The node's best class of NICs is assigned first, each to the nearest of the GPUs that have the fewest NICs so far.
-    Among equally near NICs a GPU prefers those paired with it (its rails). Without GPUs, the fastest NICs are chosen.
-    Ties go to the lowest GPU, then the lowest NIC.
+    The node's best class of NICs is assigned first, nearest pairs first, and no GPU gets more than its share, rounded
+    up. That gives the least `distance_losses.of_nics`. At equal loss, GPUs with fewer NICs go first, and a GPU prefers
+    the NICs paired with it (its rails). Without GPUs, the fastest NICs are chosen. Ties go to the lowest GPU, then the
+    lowest NIC.
     """
     gpus = [g for g in range(len(wires.slot_mbps)) if mask >> g & 1]
     held = dict.fromkeys(gpus, 0)
@@ -224,9 +254,12 @@ def _nearest_nics(wires: wiring.Wiring, mask: int, count: int, free: int) -> int
         grade = min(map(wires.grade, left))
         best = [n for n in left if wires.grade(n) == grade]
         pairs = [
-            (held[g], wires.nic_distance[g][n], wires.turn(g, n), -wires.nic_mbps[n], g, n) for g in gpus for n in best
+            (wires.nic_loss[g][n], held[g], wires.nic_distance[g][n], wires.turn(g, n), -wires.nic_mbps[n], g, n)
+            for g in gpus
+            if held[g] * len(gpus) < count
+            for n in best
         ]
-        pairs = pairs or [(0, 0, 0, -wires.nic_mbps[n], -1, n) for n in best]
+        pairs = pairs or [(0, 0, 0, 0, -wires.nic_mbps[n], -1, n) for n in best]
         *_, gpu, nic = min(pairs)
         left.remove(nic)
         taken |= 1 << nic

@@ -7,7 +7,10 @@ the order of bus IDs matters, and only which devices share a PCIe switch or root
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+import networkx as nx
+
 from scheduler.core.model import devices, distances, node_graphs, nodes, rails
+from scheduler.core.snapshot import distance_losses
 
 CLOSENESS = {
     distances.Distance.PIX: 10,
@@ -46,6 +49,10 @@ class Wiring:
         Line rate; 0 for NICs that collectives don't use.
     slot_mbps : tuple of int, length G
         PCIe bandwidth of each GPU, the most that a NIC can feed it.
+    sockets : tuple of int
+        The mask of the GPUs on each socket. GPUs whose NUMA node is unknown count as one socket.
+    nic_loss : Matrix
+        The assumed loss of speed if a NIC serves a GPU, in thousandths, shape (G, K); see `distance_losses`.
     nic_grade : tuple of int, length K
         0 for the rails, higher for each worse grade of NIC; () for machines without `has_rails`.
     paired_nics : Matrix
@@ -61,6 +68,8 @@ class Wiring:
     nic_closeness: tuple[int, ...]
     nic_mbps: tuple[int, ...]
     slot_mbps: tuple[int, ...]
+    sockets: tuple[int, ...]
+    nic_loss: Matrix
     nic_grade: tuple[int, ...] = ()
     paired_nics: Matrix = ()
     switched: bool = True
@@ -68,6 +77,11 @@ class Wiring:
     def grade(self, nic: int) -> int:
         """Return a NIC's quality rank among its node's NICs, 0 for the best."""
         return self.nic_grade[nic] if self.nic_grade else 0
+
+    def best_nics(self, count: int, free: int) -> int:
+        """Return the mask `free` without the NICs of grades that are worse than `count` NICs need."""
+        grades = sorted(grade for nic, grade in enumerate(self.nic_grade) if free >> nic & 1)[:count]
+        return free & ~sum(1 << nic for nic, grade in enumerate(self.nic_grade) if grade > max(grades, default=0))
 
     def turn(self, gpu: int, nic: int) -> int:
         """Return a NIC's position among the NICs paired with a GPU, in order of preference. Any other NIC sorts last."""
@@ -89,6 +103,13 @@ def wiring(machine: nodes.NodeTopology) -> Wiring:
         on_one_socket = apart is distances.Distance.SYS and min(numas) >= 0 and machine.numa_neighbours(*numas)
         return SAME_SOCKET if on_one_socket else CLOSENESS[apart]
 
+    def nic_loss(gpu: str, nic: str) -> int:
+        on_one_socket = distance_losses.NIC_ON_SAME_SOCKET[routes.distance(gpu, nic)]
+        return on_one_socket if points(gpu, nic) else distance_losses.NIC_ON_OTHER_SOCKET
+
+    sockets = nx.connected_components(
+        nx.from_edgelist((i, j) for i, a in enumerate(gpus) for j, b in enumerate(gpus) if points(a, b))
+    )
     return Wiring(
         edge_mbps=tuple(tuple(routes.mb_s(a, b) for b in gpus) for a in gpus),
         nvlink_mbps=tuple(tuple(routes.nvlink_mb_s(a, b) for b in gpus) for a in gpus),
@@ -97,6 +118,8 @@ def wiring(machine: nodes.NodeTopology) -> Wiring:
         nic_closeness=tuple(max((points(gpu, nic) for nic in aligned), default=0) for gpu in gpus if nics),
         nic_mbps=tuple(map(routes.slot_mb_s, nics)),
         slot_mbps=tuple(map(routes.slot_mb_s, gpus)),
+        sockets=tuple(sum(1 << gpu for gpu in socket) for socket in sockets),
+        nic_loss=tuple(tuple(nic_loss(gpu, nic) for nic in nics) for gpu in gpus),
         nic_grade=tuple(grades.index(rails.grade(nic)) for nic in graded),
         paired_nics=tuple(tuple(nic.index for nic in own) for own in paired),
         switched=routes.switched,

@@ -17,11 +17,13 @@ from scheduler.core.snapshot import demands, snapshots, topologies
 
 Ints = NDArray[np.int64]
 
+NIC_ORDER = tuple(range(nodes.MAX_NICS))
+
 
 def rule(priced: cost_rows.Rule, fleet: topologies.Topology) -> cost_rows.Rule:
     """Wrap a node scoring rule to score the GPUs that kube-scheduler's first-fit allocator picks, not the best ones.
 
-    For whole GPUs the choice affects only the all-reduce bandwidth. For a fraction of a GPU it affects all costs.
+    For whole GPUs the choice affects only the pod's speed. For a fraction of a GPU it affects all costs.
     """
     orders = tuple(listed(shape.machine) for shape in fleet.shapes)
 
@@ -40,7 +42,7 @@ def listed(machine: nodes.NodeTopology) -> tuple[int, ...]:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FirstFitRings(rings.Rings):
-    """Predicts the ring all-reduce bandwidth of the first free GPUs, which kube-scheduler allocates, not of the best ones.
+    """Predicts a pod's speed on the first free GPUs and NICs, which kube-scheduler allocates, not of the best ones.
 
     `orders` holds, for each node hardware layout, its GPU indices in the allocator's order.
     """
@@ -48,9 +50,13 @@ class FirstFitRings(rings.Rings):
     orders: tuple[tuple[int, ...], ...]
 
     def speed(self, s: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
-        """Return, for each of `nodes`, the ring all-reduce bandwidth in MB/s of the GPUs that kube-scheduler would allocate."""
-        masks = given(s, wanted, nodes, self.orders)
-        return rings.Rings.speed(self, replace(s, free_mask=_put(s.free_mask, nodes, masks)), wanted, nodes)
+        """Return, for each of `nodes`, the pod's speed on the devices that kube-scheduler would allocate."""
+        first_free = replace(s, free_mask=_put(s.free_mask, nodes, given(s, wanted, nodes, self.orders)))
+        if wanted.nics and wanted.groups is None:  # Under a constraint, the allocator skips the NICs that break it.
+            free = wanted.suiting_nics(s.nic_mask, nodes).tolist()
+            nics = np.array([first(NIC_ORDER, mask, wanted.nics) for mask in free], dtype=np.uint32)
+            first_free = replace(first_free, nic_mask=_put(s.nic_mask, nodes, nics))
+        return rings.Rings.speed(self, first_free, wanted, nodes)
 
 
 def _rings(best: rings.Rings, orders: tuple[tuple[int, ...], ...]) -> FirstFitRings:
@@ -88,7 +94,7 @@ def _put(masks: NDArray[np.uint32], nodes: Ints, new: NDArray[np.uint32]) -> NDA
 
 @lru_cache(maxsize=1 << 16)
 def first(order: tuple[int, ...], free: int, count: int) -> int:
-    """Return the mask of the first `count` free GPUs in an order.
+    """Return the mask of the first `count` free devices in an order.
 
     >>> first((0, 2, 1, 3), 0b1110, 2) == 0b0110
     True

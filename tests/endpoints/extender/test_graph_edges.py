@@ -5,14 +5,17 @@ from dataclasses import replace
 from unittest import mock
 
 import hypothesis
+import numpy as np
+import pytest
 from hypothesis import strategies
 
-from scheduler.core.model import node_graphs, nodes
+from scheduler.core.model import node_graphs, nodes, requests
 from scheduler.core.model.machine_models import catalog
 from scheduler.core.model.resource_slices import node_slices
+from scheduler.core.placement.score import opportunity
 from scheduler.core.snapshot import snapshots
 from scheduler.endpoints import server
-from scheduler.endpoints.extender import answers
+from scheduler.endpoints.extender import answers, first_fit
 from scheduler.inputs.objects import resource_slices
 from tests.endpoints import given
 from tests.support import fleets
@@ -66,3 +69,20 @@ def test_a_narrower_edge_of_the_graph_alone_sends_a_pod_to_the_other_node(narrow
     live = fleets.told(bridged("a", 4), replace(bridged("b", 4), numa_distances=((10, 99), (99, 10))))
     with mock.patch.object(node_graphs, "graph", changed):
         assert favourite(live, taken=0 if is_nvlink else 0b11) != narrowed
+
+
+@pytest.mark.parametrize(
+    ("pod", "taken"),
+    [
+        (requests.PodRequest(gpus=2), [(0b0000_0111, 0), (0b0000_0011, 0)]),
+        (requests.PodRequest(gpus=1, nics=1), [(0b0000_1111, 0), (0b0000_0111, 0b0000_0111)]),
+    ],
+)
+def test_a_fuller_node_loses_if_the_first_free_devices_are_on_two_sockets(pod, taken):
+    compiled = fleets.told(*(catalog.build("hgx-h100", name) for name in NAMES)).compile(fleets.MUSTER)
+    free, scoring = snapshots.empty(compiled.topology), compiled.scoring
+    for node, (gpus, nics) in enumerate(taken):
+        free.take(snapshots.Grant(node, gpus, snapshots.FULL, nic_mask=nics))
+    by_first_fit = first_fit.rule(opportunity.opportunity_cost, compiled.topology)
+    assert by_first_fit(scoring.tables, free, scoring.demand(pod), np.arange(2))[0].argmin() == 1
+    assert scoring.choose(free, scoring.demand(pod)).node == 0

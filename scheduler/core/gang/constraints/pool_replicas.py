@@ -22,7 +22,7 @@ from numpy.typing import NDArray
 
 from scheduler.core.gang.parts import holdings
 from scheduler.core.model import gangs, node_constraints, reasons, requests
-from scheduler.core.placement import placements, searches
+from scheduler.core.placement import localities, placements, searches
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import snapshots, topologies, trees
 
@@ -178,16 +178,19 @@ def improve(
 def on_used_node(
     search: searches.Search, gang: gangs.Gang, answer: placements.Placement, place: Placer
 ) -> placements.Placement:
-    """If `answer` breaks up an idle node for one pod, return a placement on an equal machine that is in use, if any."""
+    """If `answer` breaks up an idle node for one pod, return a placement on a used machine whose links are as good."""
     snapshot, fleet, row = search.snapshot, search.snapshot.topology, answer.grants[0].node
     if gang.size > 1 or not 0 < gang.gpus < fleet.gpus[row] or snapshot.free_mask[row] != fleet.all_gpus[row]:
         return answer
     fits = node_capacity.pods_that_fit(snapshot, search.score.demand(gang.roles[0].request)) > 0
     used = fits & ~_idle(snapshot) & (fleet.shape == fleet.shape[row])
     other = place(gangs.closed_to(gang, [*_closed(fleet.tree, used)])) if used.any() else None
-    return (
-        other if isinstance(other, placements.Placement) and other.bandwidth_mb_s >= answer.bandwidth_mb_s else answer
-    )
+    if not isinstance(other, placements.Placement) or other.bandwidth_mb_s < answer.bandwidth_mb_s:
+        return answer
+    # An idle node is worth more to services than one socket for the GPUs, but less than a close NIC.
+    has_nics = bool(answer.grants[0].nic_mask)
+    is_farther = has_nics and localities.lost_by(fleet, other.grants) > localities.lost_by(fleet, answer.grants)
+    return answer if is_farther else other
 
 
 def less_redundant(tree: trees.CompiledTree, nodes: Sequence[int], siblings: Sequence[Peer]) -> list[str]:

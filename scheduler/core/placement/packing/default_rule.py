@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.core.model import requests
-from scheduler.core.placement import searches
+from scheduler.core.placement import localities, searches
 from scheduler.core.placement.feasibility import domain_capacity
 from scheduler.core.placement.packing import gang_prices, model_prices, packs
 from scheduler.core.placement.pricing import speed_prices
@@ -60,8 +60,14 @@ def ranked(search: searches.Search, pod: demands.Demand, held: domain_capacity.C
        it is below 2 or a domain at the level of step 1 is found. Steps 4 and 5 may use a coarser level, but never give
        up a preferred level that step 1 satisfied.
     6. Duplicates are dropped, and `gang_prices.prices` prices the rest. Ties go to the pack that was generated first.
+    7. If the cheapest pack has several nodes and loses speed to distant devices, `_with_close_devices` adds packs.
     """
-    return by_price(search, pod, list(_distinct(_candidates(search, pod, held, need))))
+    candidates = list(_distinct(_candidates(search, pod, held, need)))
+    scored = by_price(search, pod, candidates)
+    if scored and len(scored[0].pack.nodes) > 1 and gang_prices.DISTANCE in dict(scored[0].price.terms):
+        closer = _with_close_devices(search, pod, held, need, scored[0].pack)
+        return by_price(search, pod, list(_distinct((*candidates, *closer))))
+    return scored
 
 
 def by_price(search: searches.Search, pod: demands.Demand, candidates: Sequence[packs.Pack]) -> list[Scored]:
@@ -118,6 +124,26 @@ def _candidates(
             if tree.level[vertices[0]] >= level:
                 return
         least //= 2
+
+
+def _with_close_devices(
+    search: searches.Search, pod: demands.Demand, held: domain_capacity.Capacity, need: int, best: packs.Pack
+) -> Iterator[packs.Pack]:
+    """Yield distributions over the nodes whose free devices are closest together, and over the empty nodes.
+
+    Empty nodes have all rails free. Like the other candidates, these keep a preferred level that `best` satisfies.
+    """
+    snapshot, tree = search.snapshot, search.tree
+    nodes = np.flatnonzero(held.pods)
+    losses = np.array([choice.loss for choice in localities.on_each_node(snapshot, pod, nodes, np.ones_like(nodes))])
+    closest = np.isin(np.arange(len(held.pods)), nodes[losses == losses.min()])
+    coarsest = held.bounds.preferred if tree.level[best.domain] >= held.bounds.preferred else 0
+    dear = packs.dearness(snapshot)
+    for allowed in (closest, packs.untouched(snapshot.topology, snapshot)):
+        capacity = domain_capacity.capacity(tree, np.where(allowed, held.pods, 0), held.bounds)
+        for vertex in _ordered(search, capacity, need, dear)[:BEAM].tolist():
+            if tree.level[vertex] >= coarsest:
+                yield packs.fill(tree, capacity, vertex, need, "fewest", dear)
 
 
 def _ordered(

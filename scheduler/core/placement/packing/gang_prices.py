@@ -5,7 +5,7 @@ several domains, and may get less than the best bandwidth. This module prices th
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 
 import numpy as np
@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from scheduler.core.model import requests
 from scheduler.core.model.nodes import Links
-from scheduler.core.placement import bandwidths, placements, scoring_policies, searches, slowdowns
+from scheduler.core.placement import bandwidths, localities, placements, scoring_policies, searches, slowdowns
 from scheduler.core.placement.packing import packs
 from scheduler.core.snapshot import demands, fleet_caches, snapshots, topologies
 
@@ -21,6 +21,9 @@ Ints = NDArray[np.int64]
 
 TERMS = ("bandwidth", "nodes", "domains", "span")
 """Terms of the price, integers in milli-GPU; the policy's weight of the same name multiplies each."""
+
+DISTANCE = "distance"
+"""The term for `distance_losses`. It has the weight of lost run time, and is listed only if it is not 0."""
 
 LOST_TIME_SCALE = 2.5
 """Turns the weight `bandwidth` into that of lost run time. By default, a wasted GPU then costs one GPU."""
@@ -115,6 +118,7 @@ def prices(
       nodes
       before to those after.
     * ``span``: 1000 for each node and for each domain strictly between root and node.
+    * ``distance``: GPUs of the pack times what its worst node loses to a second socket, distant NICs and other rails.
 
     The price is the sum of weight times term, without any rounding. Shares and partitions have only ``span``.
     """
@@ -124,7 +128,13 @@ def prices(
     gpus = pods * (pod.gpus if whole else 0)
     eligible = pod.eligible if whole else np.zeros_like(pod.eligible)
     masks = bandwidths.unions(snapshot, gangs.devices, eligible, nodes, gpus)
-    speed = bandwidths.predict(fleet, gangs.devices, tiers, nodes, masks, starts, joined=True)
+    nics, worst = [], np.zeros(len(packs), dtype=np.int64)
+    if localities.can_lose(fleet, pod):
+        choices = _device_choices(snapshot, pod, packs, masks if gangs.devices == "first-fit" else None)
+        masks = np.array([choice.gpus for choice in choices], dtype=np.int64)
+        nics = [choice.nics for choice in choices] if pod.nics else []
+        worst = np.maximum.reduceat([choice.loss for choice in choices], starts)
+    speed = bandwidths.predict(fleet, gangs.devices, tiers, nodes, masks, starts, joined=True, nics=nics)
     total = np.add.reduceat(gpus, starts)
     terms = np.zeros((len(TERMS), len(packs)), dtype=np.int64)
     unknown = np.logical_or.reduceat(bandwidths.unknown_links(fleet)[nodes], starts)
@@ -135,7 +145,26 @@ def prices(
     weights = scoring_policies.gang_weights(gangs)
     totals = np.array([weights[name] for name in TERMS], dtype=np.int64) @ terms
     columns = zip(totals.tolist(), terms.T.tolist(), speed.tolist(), strict=True)
-    return [Price(cost, tuple(zip(TERMS, column, strict=True)), mb_s) for cost, column, mb_s in columns]
+    priced = [Price(cost, tuple(zip(TERMS, column, strict=True)), mb_s) for cost, column, mb_s in columns]
+    return [with_distance(price, own, gangs) for price, own in zip(priced, (total * worst).tolist(), strict=True)]
+
+
+def with_distance(price: Price, lost: int, gangs: scoring_policies.GangScoring) -> Price:
+    """Return a price with the term ``distance``, for so many `lost` milli-GPUs."""
+    return with_terms(price, ((DISTANCE, lost),), [lost_time_weight(gangs)]) if lost else price
+
+
+def _device_choices(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, packs: Sequence[packs.Pack], fixed: Ints | None
+) -> list[localities.Choice]:
+    """Return the devices on each node of each pack. If the GPU masks are `fixed`, only the NICs are chosen."""
+    choices: list[localities.Choice] = []
+    for pack in packs:
+        if fixed is not None:
+            pod = replace(pod, eligible=np.zeros_like(pod.eligible))
+            pod.eligible[pack.nodes] = fixed[len(choices) : len(choices) + len(pack.nodes)]
+        choices += localities.for_role(snapshot, pod, pack.nodes, pack.pods)
+    return choices
 
 
 def with_crossings(search: searches.Search, pod: demands.Demand, candidates: Sequence[packs.Pack]) -> list[Price]:

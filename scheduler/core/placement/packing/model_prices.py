@@ -10,10 +10,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.core.model import requests
-from scheduler.core.placement import bandwidths, gpu_speeds, scoring_policies, scorings, searches
+from scheduler.core.placement import gpu_speeds, scoring_policies, scorings, searches
 from scheduler.core.placement.packing import gang_prices, packs
 from scheduler.core.placement.pricing import speed_prices
-from scheduler.core.snapshot import demands, topologies
+from scheduler.core.snapshot import demands, rings, topologies
 
 Ints = NDArray[np.int64]
 
@@ -51,7 +51,7 @@ def added(
     score, weight, result = search.score, weights(search, pod), []
     speeds = gpu_speeds.of_nodes(score.topology, score.policy.spec.run_time.speeds)
     pressure, slowest = pressure_at(score, speed_prices.use(search.snapshot)), int(score.slower.max())
-    enough = bandwidths.HALF_PACE_MB_S
+    enough = rings.HALF_PACE_MB_S
     for pack, price in zip(candidates, priced, strict=True):
         gpus, speed = pack.pods * pod.gpus, speeds[pack.nodes]
         mixed = np.maximum(1000 - 1000 * speed[speed > 0].min(initial=1000) // np.maximum(speed, 1), 0)

@@ -146,14 +146,18 @@ def link_bandwidth(
     if any(grant.mask and grant.milli != snapshots.FULL for grant in grants):
         return 0
     masks: dict[int, int] = {}
+    nics: dict[int, int] = {}
     for grant in grants:
         masks[grant.node] = masks.get(grant.node, 0) | grant.mask
+        if grant.mask and grant.nic_mask:
+            nics[grant.node] = nics.get(grant.node, 0) | grant.nic_mask
     nodes = np.array(sorted(masks), dtype=np.int64)
     used = np.array([masks[node] for node in sorted(masks)], dtype=np.int64)
     if bandwidths.unknown_links(fleet)[nodes[used > 0]].any():
         return 0
     start = np.zeros(1, dtype=np.int64)
-    return int(bandwidths.predict(fleet, score.policy.spec.gangs.devices, tiers, nodes, used, start, joined)[0])
+    held = [nics.get(node, 0) for node in sorted(masks)] if nics else []
+    return int(bandwidths.predict(fleet, score.policy.spec.gangs.devices, tiers, nodes, used, start, joined, held)[0])
 
 
 def _runners_up(fleet: topologies.Topology, chosen: Chosen) -> tuple[placements.Candidate, ...]:

@@ -8,9 +8,9 @@ from typing import NamedTuple
 import numpy as np
 
 from scheduler.core.model import gangs, requests
-from scheduler.core.placement import searches
+from scheduler.core.placement import localities, searches
 from scheduler.core.placement.feasibility import domain_capacity, refusals
-from scheduler.core.placement.packing import default_rule, model_prices, packs, role_choice, role_parts
+from scheduler.core.placement.packing import default_rule, gang_prices, model_prices, packs, role_choice, role_parts
 from scheduler.core.placement.packing.role_parts import ByRole, Part
 from scheduler.core.snapshot import bulk, topologies
 
@@ -163,7 +163,9 @@ def _scored(search: searches.Search, parts: Sequence[Part], candidate: _Candidat
     np.bitwise_or.at(masks, [grant.node for grant in grants], np.array([grant.mask for grant in grants], masks.dtype))
     nodes = np.flatnonzero(masks)
     pack = packs.Pack(candidate.domain, nodes, np.bitwise_count(masks[nodes]).astype(np.int64))
-    return default_rule.by_price(search, replace(parts[0].pod, gpus=1, eligible=masks), [pack])[0]
+    [scored] = default_rule.by_price(search, replace(parts[0].pod, gpus=1, nics=0, eligible=masks), [pack])
+    lost = localities.lost_by(search.snapshot.topology, grants)
+    return replace(scored, price=gang_prices.with_distance(scored.price, lost, search.score.policy.spec.gangs))
 
 
 def _fill_domain(search: searches.Search, parts: Sequence[Part]) -> ByRole | None:

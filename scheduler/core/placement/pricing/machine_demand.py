@@ -10,9 +10,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.core.model import devices, nodes, requests
-from scheduler.core.placement import bandwidths
 from scheduler.core.placement.pricing import targets
-from scheduler.core.snapshot import fabrics, topologies
+from scheduler.core.snapshot import fabrics, rings, topologies
 
 Ints = NDArray[np.int64]
 
@@ -75,10 +74,10 @@ def for_size_and_links(fleet: topologies.Topology, wanted: targets.TargetWorkloa
     on_fabric = _on_fabric(fleet)
     for (gpus, models), milli in demand.items():
         allowed = np.array([not models or name in models for name in topologies.shape_models(fleet)])[fleet.shape]
-        rings = [int(shape.peak_table[-1, -1]) if gpus <= shape.gpus else 0 for shape in fleet.shapes]
+        mb_s = [int(shape.peak_table[-1, -1]) if gpus <= shape.gpus else 0 for shape in fleet.shapes]
         factor = np.where(on_fabric & (fleet.gpus == gpus), FABRIC_FACTOR, 1)
         among = allowed & known
-        draw = (bandwidths.pace(np.array(rings, dtype=np.int64))[fleet.shape] * factor)[among]
+        draw = (rings.pace(np.array(mb_s, dtype=np.int64))[fleet.shape] * factor)[among]
         if draw.any():
             even = 1000 * milli * fleet.total_gpus // (total * int(fleet.gpus[allowed].sum()))
             capacity = fleet.gpus[among].astype(np.int64)

@@ -10,7 +10,7 @@ value          the value to the expected workload that the pod's GPUs, or their 
 gpu_left       the fraction left free on a shared GPU
 pressure       the use of a machine that other pods need for its GPU model, size or links
 left_cpu       for pods without GPUs, the node's free GPUs divided by 8
-bandwidth      a multi-GPU pod's GPUs, times the fraction of its speed that it loses against the cluster's best ring
+bandwidth      a pod's GPUs, times the fraction of its speed that it loses to slow links, a second socket or distant NICs
 scarcity       grows as empty nodes run short (`opening_prices`)
 speed          the pod's GPUs, times how much longer it runs on their model (`speed_prices`)
 
@@ -122,8 +122,8 @@ def _fragmentation(t: tables.Tables, free: Ints, cpu: Ints, after: Ints, w: dema
 
 
 def _shortfall(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Ints:
-    """Return how much slower the pod runs on each node than on the cluster's best ring, in thousandths."""
-    if w.gpus < 2:
+    """Return how much slower the pod runs on each node than on the cluster's best devices, in thousandths."""
+    if w.gpus < 2 and not w.nics:
         return np.zeros(len(nodes), dtype=np.int64)
     best = np.full(len(nodes), t.rings.best(w, s.topology), dtype=np.int64)
     if (unknown := bandwidths.unknown_links(s.topology)[nodes]).any():

@@ -1,11 +1,12 @@
-"""Looks up the best ring bandwidth that each node's free GPUs offer to a standalone pod."""
+"""Looks up how fast a standalone pod runs on the best free devices of each node."""
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.core.placement import bandwidths
+from scheduler.core.placement import bandwidths, localities
+from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import demands, snapshots, topologies
 
 Ints = NDArray[np.int64]
@@ -13,12 +14,12 @@ Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Rings:
-    """Lookup tables of the best ring collective bandwidth, by node type ("shape"), GPU count and set of free GPUs.
+    """Lookup tables of `Subsets.peak_speed`, by node type ("shape"), GPU count and set of free GPUs.
 
     Attributes
     ----------
     peak : ndarray of int64
-        ``[start[shape] + gpus * masks[shape] + free] -> MB/s`` of the best ring of so many of the free GPUs, flat.
+        ``[start[shape] + gpus * masks[shape] + free]``: the speed on the best of the free GPUs without NICs, flat.
     start, masks : ndarray of int64, shape (S,)
         Where a shape begins, and its number of masks.
     sizes : ndarray of int64, shape (S,)
@@ -30,48 +31,40 @@ class Rings:
     masks: Ints
     sizes: Ints
 
-    def paced(self) -> "Rings":
-        """Return tables whose lookups give `bandwidths.pace` instead of MB/s."""
-        return replace(self, peak=bandwidths.pace(np.maximum(self.peak, 0)))
-
     def best(self, wanted: demands.Demand, fleet: topologies.Topology, unknown: bool = False) -> int:
-        """Return the best ring bandwidth for one pod in the empty cluster, in MB/s, or 0 for fewer than two GPUs.
+        """Return the best speed for one pod in the empty cluster, or 0 for a single GPU without NICs.
 
         One node per shape is checked, because all allowed nodes of a shape have the same eligible GPUs. If `unknown` is
         set, only nodes with unknown links count, and otherwise only the others.
         """
-        if wanted.gpus < 2:
+        if wanted.gpus < 2 and not wanted.nics:
             return 0
         nodes = np.arange(len(fleet.nodes)) if wanted.admitted is None else np.flatnonzero(wanted.admitted.both)
         first = nodes[np.unique(fleet.shape[nodes], return_index=True)[1]]
         first = first[bandwidths.unknown_links(fleet)[first] == unknown]
-        return max((int(self._at(fleet, n, wanted, int(fleet.all_gpus[n]))) for n in first.tolist()), default=0)
+        return int(self._fastest(node_capacity.empty_fleet(fleet), wanted, first).max(initial=0))
 
     def speed(self, s: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
-        """Return the pod's best ring bandwidth on each of `nodes`, in MB/s, or 0 where too few GPUs are free."""
+        """Return the pod's speed on the devices that it would get on each of `nodes`, or 0 where too few are free."""
+        return self._fastest(s, wanted, nodes)
+
+    def _fastest(self, s: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
+        if wanted.nics:
+            choices = localities.on_each_node(s, wanted, nodes, np.ones_like(nodes))
+            return np.array([choice.speed for choice in choices], dtype=np.int64)
         fleet = s.topology
         shape = fleet.shape[nodes]
         free = (s.free_mask[nodes] & wanted.eligible[nodes] & fleet.all_gpus[nodes]).astype(np.int64)
         row = self.start[shape] + wanted.gpus * self.masks[shape] + free
-        return np.maximum(self.peak[np.where(wanted.gpus <= self.sizes[shape], row, 0)], 0)
-
-    def _at(self, fleet: topologies.Topology, node: int, wanted: demands.Demand, free: int) -> int:
-        shape = int(fleet.shape[node])
-        if wanted.gpus > self.sizes[shape]:
-            return 0
-        usable = free & int(wanted.eligible[node])
-        return int(self.peak[self.start[shape] + wanted.gpus * self.masks[shape] + usable])
+        return self.peak[np.where(wanted.gpus <= self.sizes[shape], row, 0)]
 
 
 def compile_rings(fleet: topologies.Topology) -> Rings:
-    """Concatenate the ring bandwidth tables of all node shapes. A shape without GPUs has the single entry 0.
+    """Concatenate the speed tables of all node shapes. A shape without GPUs has the single entry 0.
 
     A node shape is the device layout that nodes with the same hardware share.
     """
-    tables = [
-        shape.peak_table.astype(np.int64).ravel() if shape.gpus else np.zeros(1, dtype=np.int64)
-        for shape in fleet.shapes
-    ]
+    tables = [shape.tables.peak_speed.ravel() if shape.gpus else np.zeros(1, dtype=np.int64) for shape in fleet.shapes]
     return Rings(
         peak=np.concatenate([*tables, np.zeros(1, dtype=np.int64)]),
         start=np.cumsum([0, *(len(table) for table in tables[:-1])], dtype=np.int64)[: max(1, len(tables))],

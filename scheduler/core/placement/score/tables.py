@@ -29,7 +29,7 @@ class Tables:
     partitions : ndarray of int64, shape (S, G, 512)
         Worth of every GPU in MIG mode by its used slices, micro-GPU.
     rings : Rings
-        How fast a pod runs on the best GPUs of every free mask; see `bandwidths.pace`.
+        How fast a pod runs on the best GPUs of every free mask; see `Subsets.speed`.
     thresholds : ndarray of int64, shape (99,)
         Least fall of fragmentation (times ``popular.total``) that scores 1, 2, ... 99 in FGD.
     """
@@ -66,7 +66,7 @@ def compile_tables(
         thresholds=sigmoid_thresholds(popular.total),
         prices=price_tables.compile_prices(fleet, wanted) if any(weights.values()) else price_tables.unpriced(fleet),
         partitions=partition_prices.of_fleet(fleet, wanted if any(weights.values()) else targets.TargetWorkload(())),
-        rings=rings.compile_rings(fleet).paced(),
+        rings=rings.compile_rings(fleet),
         weights=weights,
         seed=seed,
     )

@@ -177,5 +177,5 @@ def test_a_pair_goes_where_it_is_bridged() -> None:
         chosen = scoring.choose(snapshot, wanted)
         assert chosen is not None and chosen.node == (1 if weight else 0)
         by_weight[weight] = scoring.costs(snapshot, wanted, np.array([0, 1]))
-    short = 775  # 12 GB/s give 12/62 of the full speed, and 300 GB/s give 300/350
+    short = 797  # 12 GB/s give 12/62 of the full speed, less a tenth for two sockets, and 300 GB/s give 300/350
     assert (by_weight[400] - by_weight[0]).tolist() == [400 * 3750 * 2 * short, 0]

@@ -1,0 +1,162 @@
+"""Chooses whole GPUs and NICs together, so that a pod runs as fast as the free devices of a node allow.
+
+One figure compares all choices, on a node and between nodes: the pace of the GPUs' ring, less the
+`distance_losses` for a second socket and for distant NICs. Without NICs, `Subsets.speed` has it as a table.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from functools import lru_cache, reduce
+from operator import and_
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import requests
+from scheduler.core.snapshot import demands, distance_losses, snapshots, subsets, topologies
+
+Ints = NDArray[np.int64]
+
+RAIL_TRIES = 4
+"""How many of the nodes' own choices of NICs are tried as the rails of a whole role."""
+
+
+class Choice(NamedTuple):
+    """The masks of the GPUs and NICs for some pods on a node.
+
+    `loss` is the pods' mean loss to distances in thousandths, and `speed` their mean in the unit of `Subsets.speed`.
+    `parts` has the GPU and NIC mask of each pod, in the order in which the ring of all their GPUs meets them.
+    """
+
+    gpus: int = 0
+    nics: int = 0
+    loss: int = 0
+    speed: int = 0
+    parts: tuple[tuple[int, int], ...] = ()
+
+
+class _Node(NamedTuple):
+    """What a choice on one node depends on, beside the request."""
+
+    tables: subsets.Subsets
+    pods: int
+    free: int
+    free_nics: int
+
+
+@lru_cache(maxsize=1 << 16)
+def choose(tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int) -> Choice:
+    """Return the fastest devices for `pods` pods with `gpus` GPUs and `nics` NICs each, or none if too few are free.
+
+    The choice for one pod is exact. Several pods divide the devices that are best for all of them together. Those NICs
+    may all be near one pod, so the pods also try choosing in turn from all free NICs, and from all free devices.
+    """
+    if not pods or free.bit_count() < gpus * pods or free_nics.bit_count() < nics * pods:
+        return Choice()
+    together = _fastest(tables, gpus, nics, pods, free, free_nics)
+    if pods == 1:
+        return together
+    pools = [(together.gpus, together.nics), *[(together.gpus, free_nics), (free, free_nics)] * bool(nics)]
+    return max((_in_turn(tables, gpus, nics, pods, *pool) for pool in pools), key=lambda choice: choice.speed)
+
+
+def _in_turn(tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int) -> Choice:
+    """Give each pod the fastest of the devices that the earlier pods left."""
+    each, left, nics_left = [], free, free_nics
+    for _ in range(pods):
+        each.append(choose(tables, gpus, nics, 1, left, nics_left))
+        left, nics_left = left ^ each[-1].gpus, nics_left ^ each[-1].nics
+    mask, loss = free ^ left, sum(own.loss for own in each) // pods
+    each.sort(key=lambda own: next(turn for turn, gpu in enumerate(tables.ring(mask)) if own.gpus >> gpu & 1))
+    speed = sum(own.speed for own in each) // pods
+    return Choice(mask, free_nics ^ nics_left, loss, speed, tuple((own.gpus, own.nics) for own in each))
+
+
+def _fastest(tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int) -> Choice:
+    """Compare all sets of free GPUs. Ties go to GPUs whose own rails are free, and then as in `NodeShape.best`."""
+    wires, all_gpus, all_nics = tables.wires, gpus * pods, nics * pods
+    masks = tables.within(all_gpus, free)
+    loss = distance_losses.of_sockets(wires.sockets, masks, gpus, pods)
+    on_own_rail = np.zeros_like(masks)
+    if nics:
+        usable = wires.best_nics(all_nics, free_nics)
+        loss = loss + distance_losses.of_nics(wires.nic_loss, masks, all_gpus, all_nics, usable)
+        served = sum(1 << gpu for gpu, own in enumerate(wires.paired_nics) if any(usable >> nic & 1 for nic in own))
+        on_own_rail = np.minimum(np.bitwise_count(masks & served).astype(np.int64), all_nics)
+    speed = tables.pace[masks] * (1000 - loss) // 1000
+    best = np.lexsort((-masks, tables.promise[free ^ masks], tables.quality[masks], on_own_rail, speed))[-1]
+    mask = int(masks[best])
+    taken = tables.nics(mask, all_nics, free_nics)
+    return Choice(mask, taken, int(loss[best]), int(speed[best]), ((mask, taken),))
+
+
+def can_lose(fleet: topologies.Topology, pod: demands.Demand) -> bool:
+    """Return whether any choice of devices in the cluster could cost the pod one of the `distance_losses`."""
+    if pod.kind is not requests.RequestKind.WHOLE:
+        return False
+    return bool(pod.nics) or any(distance_losses.can_span(each.tables.wires.sockets, pod.gpus) for each in fleet.shapes)
+
+
+def on_each_node(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints) -> list[Choice]:
+    """Return the best choice for so many `pods` on each of `nodes`, without regard to the other nodes."""
+    return [_choose_on(node, pod) for node in _states(snapshot, pod, nodes, pods)]
+
+
+def for_role(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints) -> list[Choice]:
+    """Return the choices for the pods of one role on `nodes`, which prefer the same rails.
+
+    A rail is the NICs of one index on all nodes. A few sets of rails are tried, and the one whose worst node loses least wins.
+    """
+    states = _states(snapshot, pod, nodes, pods)
+    repeats = Counter(states)
+    own = {node: _choose_on(node, pod) for node in repeats}
+    if len({choice.nics for choice in own.values()}) > 1:
+        tries = [{node: _on_rails(node, pod, rails) for node in repeats} for rails in _likely_rails(repeats, pod)]
+        own = min(tries, key=lambda each: sorted((each[node].loss for node in states), reverse=True))
+    return [own[node] for node in states]
+
+
+def lost_by(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> int:
+    """Return the milli-GPUs that a gang loses to the distances within its nodes. Its slowest pod sets the pace."""
+    worst, total = 0, 0
+    for grant in grants:
+        if grant.mask and grant.milli == snapshots.FULL:
+            tables, gpus = fleet.shapes[fleet.shape[grant.node]].tables, grant.mask.bit_count()
+            worst = max(worst, choose(tables, gpus, grant.nic_mask.bit_count(), 1, grant.mask, grant.nic_mask).loss)
+            total += gpus
+    return total * worst
+
+
+def _states(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints) -> list[_Node]:
+    fleet = snapshot.topology
+    tables = [fleet.shapes[shape].tables for shape in fleet.shape[nodes].tolist()]
+    free = snapshot.free_mask[nodes] & pod.eligible[nodes]
+    free_nics = pod.suiting_nics(snapshot.nic_mask, nodes) if pod.nics else np.zeros_like(free)
+    return list(map(_Node, tables, pods.tolist(), free.tolist(), free_nics.tolist()))
+
+
+def _choose_on(node: _Node, pod: demands.Demand) -> Choice:
+    return choose(node.tables, pod.gpus, pod.nics, node.pods, node.free, node.free_nics)
+
+
+def _likely_rails(repeats: Counter[_Node], pod: demands.Demand) -> Sequence[int]:
+    """Return NIC masks for the node with the most pods: from the devices that are free everywhere, then its own choice."""
+    most = max(node.pods for node in repeats)
+    fullest = [node for node, _ in repeats.most_common() if node.pods == most][:RAIL_TRIES]
+    common = fullest[0]._replace(free_nics=reduce(and_, (node.free_nics for node in repeats)))
+    tries = common._replace(free=reduce(and_, (node.free for node in repeats))), common, *fullest
+    return list(dict.fromkeys(filter(None, (_choose_on(node, pod).nics for node in tries))))
+
+
+def _on_rails(node: _Node, pod: demands.Demand, rails: int) -> Choice:
+    """Return a node's best choice if each NIC outside the mask `rails` has a loss. It takes no worse grade of NIC."""
+    needed = pod.nics * node.pods
+    usable = node.tables.wires.best_nics(needed, node.free_nics)
+
+    def with_loss(choice: Choice) -> Choice:
+        loss = choice.loss + distance_losses.NIC_ON_OTHER_RAIL * (choice.nics & ~rails).bit_count() // needed
+        return choice._replace(loss=loss, speed=choice.speed * (1000 - loss) // (1000 - choice.loss))
+
+    choices = _choose_on(node._replace(free_nics=usable & rails), pod), _choose_on(node, pod)
+    return max((with_loss(choice) for choice in choices if choice.gpus), key=lambda choice: choice.speed)

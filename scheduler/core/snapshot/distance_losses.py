@@ -1,0 +1,80 @@
+"""How much of its speed a pod loses because its devices are far apart on a node, in thousandths.
+
+All losses are assumptions, not measurements. Their order decides which devices of a node a pod gets. Their size decides
+how much packing Muster gives up for closer devices on another node.
+"""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from itertools import pairwise
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model.distances import Distance
+
+Ints = NDArray[np.int64]
+
+GPUS_ACROSS_SOCKETS = 100
+"""The loss of a pod that would fit on one socket, but has GPUs on several. Some of them are far from its memory."""
+
+NIC_ON_SAME_SOCKET = {
+    Distance.PIX: 0,
+    Distance.PXB: 0,
+    Distance.PHB: 50,
+    Distance.NODE: 100,
+    Distance.SYS: 150,
+}
+"""The loss by the distance between a NIC and the GPU that it serves. Beyond a PCIe switch, traffic crosses the CPU."""
+
+NIC_ON_OTHER_SOCKET = 300
+"""The link between sockets halves the network bandwidth, and a pod spends 30 % of its time communicating."""
+
+NIC_ON_OTHER_RAIL = 200
+"""The loss for a NIC whose rail the rest of the gang does not use. Its traffic crosses the spine, if there is one."""
+
+
+def of_sockets(sockets: Sequence[int], masks: Ints, gpus: int, pods: int) -> Ints:
+    """Return the mean loss of `pods` pods with `gpus` GPUs each, if they divide each of the GPU `masks` among them.
+
+    `sockets` has the mask of each socket's GPUs.
+
+    >>> of_sockets((0x0F, 0xF0), np.array([0b0011_0011, 0b0001_0111]), gpus=2, pods=2).tolist()
+    [0, 50]
+    """
+    if not can_span(sockets, gpus):
+        return np.zeros_like(masks)
+    on_one_socket = (_counts(masks, sockets) // gpus).sum(axis=1)
+    return np.asarray(GPUS_ACROSS_SOCKETS * (pods - on_one_socket) // pods)
+
+
+def can_span(sockets: Sequence[int], gpus: int) -> bool:
+    """Return whether a pod with so many GPUs fits on one socket, and could also get GPUs on several."""
+    return len(sockets) > 1 and 1 < gpus <= max(socket.bit_count() for socket in sockets)
+
+
+def of_nics(losses: Sequence[Sequence[int]], masks: Ints, gpus: int, nics: int, free: int) -> Ints:
+    """Return the mean loss of the best `nics` NICs in the mask `free`, for each of the `masks` of `gpus` GPUs.
+
+    `losses` has the loss for each GPU and NIC. A NIC serves one GPU, and no GPU has more than its share, rounded up.
+
+    Notes
+    -----
+    PCIe is a tree, so the nearest pairs can be matched first. It is therefore enough to count, for each level of loss,
+    the NICs that cannot be matched within that level.
+    """
+    levels = sorted({0, *(loss for row in losses for loss in row)})
+    total, share = np.zeros_like(masks), -(-nics // gpus)
+    for level, above in pairwise(levels):
+        gpus_by_nics: dict[int, int] = defaultdict(int)
+        for gpu, row in enumerate(losses):
+            gpus_by_nics[sum(1 << nic for nic, loss in enumerate(row) if loss <= level) & free] |= 1 << gpu
+        near = [group.bit_count() for group in gpus_by_nics]
+        matched = np.minimum(share * _counts(masks, list(gpus_by_nics.values())), near).sum(axis=1)
+        total += (above - level) * np.maximum(0, nics - matched)
+    return np.asarray(total // nics)
+
+
+def _counts(masks: Ints, groups: Sequence[int]) -> Ints:
+    """Count the GPUs that each mask has in each group, shape (masks, groups)."""
+    return np.bitwise_count(masks[:, None] & np.array(groups, dtype=np.int64)).astype(np.int64)

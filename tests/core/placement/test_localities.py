@@ -1,0 +1,194 @@
+"""A pod's GPUs and NICs are chosen together, and their distances rank nodes and set the predicted bandwidth."""
+
+import itertools
+import random
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+
+from scheduler.core.gang import effects, events
+from scheduler.core.model import distances, gangs, requests
+from scheduler.core.model.machine_models import catalog
+from scheduler.core.placement import engine, localities, scorings
+from scheduler.core.snapshot import distance_losses, rings, shapes, snapshots
+from scheduler.inputs import policies
+from tests.core.placement import fleets
+from tests.support.small_core import core
+
+ONE_PER_NODE = (("node", 1),)
+
+
+def mask_of(indices):
+    return sum(1 << index for index in indices)
+
+
+def members(mask):
+    return [index for index in range(mask.bit_length()) if mask >> index & 1]
+
+
+def cluster(kind, *taken):
+    """Return a rack with a node for each entry of `taken`, which has the masks of its used GPUs and NICs."""
+    names = [f"n{number}" for number in range(len(taken))]
+    built = {name: catalog.build(kind, name) for name in names}
+    snapshot = snapshots.empty(fleets.fleet(dict.fromkeys(names, ("b", "r")), built))
+    for node, (gpus, nics) in enumerate(taken):
+        if gpus:
+            snapshot.take(snapshots.Grant(node, gpus, snapshots.FULL, nic_mask=nics))
+    return snapshot
+
+
+def role(gpus, nics=0, pods=1, name="pod", **fields):
+    return gangs.Role(name, pods, requests.PodRequest(gpus=gpus, nics=nics, **fields))
+
+
+def start(snapshot, *roles, policy="muster"):
+    scoring = scorings.compile_scoring(policies.load(policy), snapshot.topology)
+    placement = engine.place(snapshot, gangs.Gang("g", roles), scoring)
+    for grant in placement.grants:
+        snapshot.take(grant)
+    return placement
+
+
+def devices(placement):
+    return [(grant.node, members(grant.mask), members(grant.nic_mask)) for grant in placement.grants]
+
+
+def speed_by_brute_force(shape, gpus, nics):
+    """Return a pod's speed on these devices, from their positions and the best of all ways to pair them."""
+    machine = shape.machine
+
+    def socket(device):
+        return machine.sockets[device.numa]
+
+    def nic_loss(gpu, nic):
+        a, b = machine.gpus[gpu], machine.nics[nic]
+        near = distance_losses.NIC_ON_SAME_SOCKET[distances.between(a, b)]
+        return near if socket(a) == socket(b) else distance_losses.NIC_ON_OTHER_SOCKET
+
+    fits = len(gpus) <= max(Counter(map(socket, machine.gpus)).values())
+    loss = distance_losses.GPUS_ACROSS_SOCKETS * (fits and len({socket(machine.gpus[gpu]) for gpu in gpus}) > 1)
+    if nics:
+        places = gpus * -(-len(nics) // len(gpus))
+        pairings = set(itertools.permutations(places, len(nics)))
+        loss += min(sum(map(nic_loss, served, nics)) for served in pairings) // len(nics)
+    pace = int(rings.pace(shape.bandwidth(mask_of(gpus)))) if len(gpus) > 1 else 1_000_000
+    return pace * (1000 - loss) // 1000
+
+
+@pytest.mark.parametrize("kind", catalog.KINDS)
+def test_no_free_devices_are_faster_than_the_chosen_ones(kind):
+    [shape], _ = shapes.classify((catalog.build(kind, "n"),))
+    dice, nic_count = random.Random(kind), len(shape.machine.nics)
+    for _ in range(40):
+        free = dice.sample(range(shape.gpus), dice.randint(1, min(6, shape.gpus)))
+        free_nics = dice.sample(range(nic_count), dice.randint(1, min(5, nic_count)))
+        gpus, nics = dice.randint(1, min(5, len(free))), dice.randint(0, min(3, len(free_nics)))
+        choice = localities.choose(shape.tables, gpus, nics, 1, mask_of(free), mask_of(free_nics))
+        got, got_nics = members(choice.gpus), members(choice.nics)
+        assert (len(set(got) & set(free)), len(set(got_nics) & set(free_nics))) == (gpus, nics)
+        every = itertools.product(itertools.combinations(free, gpus), itertools.combinations(free_nics, nics))
+        best = max(speed_by_brute_force(shape, *each) for each in every)
+        assert speed_by_brute_force(shape, got, got_nics) == choice.speed == best, (free, free_nics, gpus, nics)
+        if not nics:  # The tables that the compiled engine reads say the same.
+            assert shape.best(gpus, mask_of(free)) == choice.gpus
+            assert shape.tables.peak_speed[gpus, mask_of(free)] == best
+
+
+@pytest.mark.parametrize("kind", ["l40s-8", "aws-p4d"])
+def test_each_pod_gets_a_gpu_on_the_switch_of_a_free_nic(kind):
+    snapshot = cluster(kind, (0, 0))
+    [machine] = snapshot.topology.nodes
+    for _ in machine.nics:
+        [(_, [gpu], [nic])] = devices(start(snapshot, role(1, 1)))
+        assert machine.gpus[gpu].pcie_switch == machine.nics[nic].pcie_switch
+
+
+def test_a_pod_with_two_nics_does_not_shift_the_nics_of_later_pods():
+    snapshot = cluster("hgx-h100", (0, 0))
+    assert devices(start(snapshot, role(1, 2))) == [(0, [0], [0, 1])]
+    assert [devices(start(snapshot, role(1, 1))) for _ in range(6)] == [[(0, [i], [i])] for i in range(2, 8)]
+
+
+def test_a_pod_with_fewer_nics_than_gpus_goes_to_the_socket_of_the_free_nic():
+    assert devices(start(cluster("l40s-8", (0b100, 0b01)), role(2, 1))) == [(0, [6, 7], [1])]
+
+
+def test_the_pods_of_a_gang_on_one_node_do_not_take_the_nics_of_each_other():
+    placement = start(cluster("hgx-h100", (0b1111_1000, 0b1111_0001)), role(1, 1, pods=3))
+    assert devices(placement) == [(0, [0], [3]), (0, [1], [1]), (0, [2], [2])]
+
+
+def test_the_pods_of_a_gang_on_one_node_each_get_a_gpu_beside_their_nic():
+    assert devices(start(cluster("l40s-8", (0, 0)), role(1, 1, pods=2))) == [(0, [2], [0]), (0, [6], [1])]
+
+
+def test_two_pods_on_one_node_each_stay_on_a_socket():
+    placement = start(cluster("hgx-h100", (0b1100_1000, 0)), role(2, pods=2))
+    assert devices(placement) == [(0, [0, 1], []), (0, [4, 5], [])]
+
+
+def test_a_constraint_is_met_in_the_group_with_the_closest_devices():
+    on_one_numa = requests.DeviceConstraint("numa")
+    snapshot = cluster("hgx-h100", (0b0001_1110, 0b0011_0001))
+    assert devices(start(snapshot, role(1, 1, device_constraints=(on_one_numa,)))) == [(0, [6], [6])]
+
+
+@pytest.mark.parametrize("pod", [role(4), role(4, 4), replace(role(4), constraint=gangs.TopologyConstraint("rack"))])
+def test_a_node_in_use_with_a_whole_socket_beats_a_tighter_fit(pod):
+    [(node, gpus, _)] = devices(start(cluster("hgx-h100", (0b0111_1000, 0), (0b1100_0000, 0)), pod))
+    assert (node, gpus) == (1, [0, 1, 2, 3])
+
+
+def test_a_gang_on_several_nodes_takes_those_with_a_whole_socket():
+    snapshot = cluster("hgx-h100", *[(0b0011_1100, 0)] * 3, *[(0b1110_0000, 0)] * 2)
+    assert devices(start(snapshot, role(4, pods=2))) == [(3, [0, 1, 2, 3], []), (4, [0, 1, 2, 3], [])]
+
+
+@pytest.mark.parametrize("policy", ["muster", "preset:training"])
+def test_an_idle_node_beats_a_nic_on_the_other_socket(policy):
+    snapshot = cluster("hgx-h100", (0b1111_1110, 0b0111_1111), *[(0, 0)] * 3)
+    [(_, gpus, nics)] = devices(start(snapshot, role(1, 1), policy=policy))
+    assert gpus == nics
+
+
+def test_a_replica_leaves_a_used_node_for_a_nic_on_its_own_socket():
+    machine, snapshot = core(), cluster("l40s-8", (0, 0), (0, 0))
+    machine.handle(events.TopologyChanged(fleets.compiled(snapshot.topology)), 0)
+    service = gangs.Replica("", service=gangs.ServiceName("ml", "Deployment", "chat"))
+    used = gangs.Gang("used", (role(4),)), gangs.Gang("nic", (role(1, 1),))
+    for gang in (*used, gangs.Gang("replica", (role(1, 1),), replica=service, serves=True)):
+        [started] = machine.handle(events.GangSubmitted(gang), 1)
+    assert isinstance(started, effects.Start)
+    assert devices(started.placement) == [(1, [2], [0])]
+
+
+@pytest.mark.parametrize("taken", [[(0b11, 0b11), (0b1100, 0b1100)], [(0b11, 0), (0b1100, 0)]])
+def test_the_pods_of_a_gang_get_the_rails_that_are_free_on_all_their_nodes(taken):
+    placement = start(cluster("hgx-h100", *taken), role(2, 2, pods=2, caps=ONE_PER_NODE))
+    assert devices(placement) == [(0, [4, 5], [4, 5]), (1, [4, 5], [4, 5])]
+
+
+def test_a_gang_prefers_idle_nodes_to_different_rails():
+    snapshot = cluster("hgx-h100", (0x0F, 0x0F), (0xF0, 0xF0), (0, 0), (0, 0))
+    first, second = start(snapshot, role(4, 4, pods=2, caps=ONE_PER_NODE)).grants
+    assert first.nic_mask == second.nic_mask == first.mask == second.mask
+
+
+def test_different_rails_are_taken_if_there_are_no_others():
+    placement = start(cluster("hgx-h100", (0x0F, 0x0F), (0xF0, 0xF0)), role(4, 4, pods=2))
+    assert dict(placement.terms)["distance"] == 8 * distance_losses.NIC_ON_OTHER_RAIL
+
+
+@pytest.mark.parametrize(("nics", "mb_s"), [(0, 384_000), (1, 50_000), (4, 200_000), (8, 384_000)])
+def test_the_bandwidth_between_nodes_is_that_of_the_claimed_nics(nics, mb_s):
+    assert start(cluster("hgx-h100", (0, 0), (0, 0)), role(8, nics, pods=2)).bandwidth_mb_s == mb_s
+
+
+def test_pods_on_one_node_reach_each_other_through_their_own_nics():
+    assert start(cluster("hgx-h100", (0, 0)), role(4, 1, pods=2)).bandwidth_mb_s == 50_000
+
+
+def test_a_nic_on_the_other_socket_carries_half():
+    snapshot = cluster("hgx-h100", *[(0xF0, 0x0F)] * 2)
+    assert start(snapshot, role(4, 1, pods=2)).bandwidth_mb_s == 25_000
