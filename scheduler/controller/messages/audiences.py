@@ -79,6 +79,12 @@ class Audience:
             return wording.tenant(self.tenant(by.tenant))
         return wording.gang(self.gang(by.gang)) if self.may_read(by.gang) else self._foreign_gang(by.tenant)
 
+    def trigger(self, event: str) -> str:
+        """Return what `events.describe` has made of an event, without the key of a gang in another namespace."""
+        with_uid = "pod/", "claim/"
+        words = event.split(" ")
+        return " ".join(word if word.startswith(with_uid) else self.object("workload", word) for word in words)
+
     def rejection(self, refusal: Rejection) -> Rejection:
         """Return a rejection with the names that its causes may contain."""
         return replace(refusal, causes=tuple(map(self.cause, refusal.causes)))

@@ -81,9 +81,9 @@ wording.define(
         f"capacity for pod {pod}, which needs no devices; preemption would not help"
         + (refusal and f"; {by} says: {refusal}")
     ),
-    MemberWouldPreempt=(
-        "capacity for pod {pod}, which needs no devices; kube-scheduler would preempt pods of the higher-priority "
-        "gang {victim} for it, since their pod priority is lower"
+    MemberWouldPreempt=lambda pod, victim: (
+        f"capacity for pod {pod}, which needs no devices; kube-scheduler would preempt pods of the higher-priority "
+        f"gang {victim or 'of another namespace'} for it, since their pod priority is lower"
     ),
     NodeLabelsPending="the labels of the nodes for pod {pod}",
     PodHeld=lambda causes: f"It is waiting for {wording.describe(causes)}",

@@ -13,6 +13,7 @@ import orjson
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.lifecycle import gang_histories
+from scheduler.controller.messages import audiences
 from scheduler.controller.writer import status_reasons
 from scheduler.core.forecast import start_times
 from scheduler.core.gang.parts import sweeps
@@ -341,7 +342,7 @@ def _plan(plan: plans.Plan, term: int) -> JsonDict:
         "epoch": term,
         "decision": plan.decision,
         "decisionID": plan.decision_id,
-        "because": plan.because,
+        "because": audiences.Audience(plan.identity.namespace).trigger(plan.because),
         "domain": plan.domain,
         "level": plan.level,
         "bandwidthMBs": plan.bandwidth_mb_s,

@@ -54,8 +54,8 @@ def test_segments_and_roles_are_named() -> None:
 def test_lone_pods_and_unknown_levels_have_a_story_too() -> None:
     fleet = fleets.racks(2)
     alone = explanations.explain(snapshots.empty(fleet), fleets.workers(1, gpus=1), fleets.compiled(fleet))
-    assert alone.compared[0].level == "node" and "placed: 1 of 1 pod" in str(alone)
-    assert len(alone.compared) == 2 and "runner-up 1: node" in str(alone)
+    assert alone.compared[0].level == "node" and len(alone.decision.grants) == 1
+    assert len(alone.compared) == 2 and alone.compared[1].level == "node"
     unknown = explanations.explain(
         snapshots.empty(fleet), fleets.workers(1, required="hall", gpus=1), fleets.compiled(fleet)
     )

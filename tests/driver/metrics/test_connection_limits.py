@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from dra_driver.metrics import connection_limits, scrape, server
+from scheduler.common.telemetry import metric_access
 from tests.driver.metrics.samples import background
 from tests.patience import patient, until
 
@@ -30,7 +31,11 @@ async def silent() -> str:
 async def port() -> AsyncIterator[int]:
     """Serve on a port of this test; readiness is never answered."""
     serving = server.Server(
-        "127.0.0.1", 0, scrape.Scraper.__new__(scrape.Scraper), {"driver": well}, {"driver": silent}
+        ("127.0.0.1", 0),
+        scrape.Scraper.__new__(scrape.Scraper),
+        {"driver": well},
+        {"driver": silent},
+        metric_access.MetricAccess(),
     )
     async with background(serving.run):
         await until(lambda: serving.port)

@@ -57,7 +57,7 @@ def container() -> dict[str, Any]:
 
 def variables() -> dict[str, str]:
     """Return the settings that every command in the container has, also one that kubectl exec runs."""
-    of_pod = {"spec.nodeName": "real-0", "metadata.uid": "u"}
+    of_pod = {"spec.nodeName": "real-0", "metadata.uid": "u", "metadata.namespace": "muster-system"}
     return {
         each["name"]: each["value"] if "value" in each else of_pod[each["valueFrom"]["fieldRef"]["fieldPath"]]
         for each in container()["env"]

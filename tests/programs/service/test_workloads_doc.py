@@ -73,7 +73,7 @@ def test_only_the_examples_about_claims_need_the_driver() -> None:
     claiming = {
         file.name for file in files if re.search(r"resourceClaims|deviceClassName|muster\.dev/gpu", file.read_text())
     }
-    assert claiming == {"claims.yaml", "first-gang.yaml"}
+    assert claiming == {"claims.yaml", "first-gang.yaml", "gpus-and-cpus.yaml"}
 
 
 def test_every_word_of_ours_is_one() -> None:

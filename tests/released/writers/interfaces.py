@@ -94,7 +94,7 @@ async def write_routes(out: Path) -> None:
             await home.bound("w-0")
             async with aiohttp.ClientSession() as web, web.get(f"http://127.0.0.1:{port}/openapi.json") as answer:
                 schema = await answer.json()
-    probes = driver_server.Server("", 0, None, {}, {})._app().router.routes()
+    probes = driver_server.Server(("", 0), None, {}, {}, None)._app().router.routes()
     others = {
         "driver": sorted([route.resource.canonical, route.method] for route in probes),
         "evaluations": listed(evaluations.Evaluations(None).routes()),

@@ -111,11 +111,10 @@ def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequ
             f"there is no Tenant {wanted.tenant}, and all other tenants would be excluded; check spec.tenant"
         )
     if entry:
-        if (refusal := entry.refusal) and refusal.fact(
-            "reservations"
-        ):  # Anyone who reaches the webhook gets this answer.
-            facts = dict(refusal.facts) | {"reservations": (wording.Hidden("another Reservation"),)}
-            entry = replace(entry, refusal=replace(refusal, facts=tuple(facts.items())))
+        # Anyone who reaches the webhook gets this answer.
+        if (cause := entry.refusal) and cause.fact("reservations"):
+            facts = dict(cause.facts) | {"reservations": (wording.Hidden("another Reservation"),)}
+            entry = replace(entry, refusal=replace(cause, facts=tuple(facts.items())))
         state = calendar_states.of(machine, entry, loop.clock(), today - loop.clock())
         warnings += [f"refused: {state.refusal}"] if state.refusal else state.warnings
     return warnings

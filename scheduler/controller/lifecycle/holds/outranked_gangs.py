@@ -59,7 +59,7 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
     other = next((name for name in hit if name in theirs), "")
     if not other:
         return None
-    victim = other if other.startswith(f"{member.namespace}/") else "of another namespace"
+    victim = other if other.startswith(f"{member.namespace}/") else ""
     return Held(now + patience.BEHIND_S, Cause.of("MemberWouldPreempt", pod=member.name, victim=victim))
 
 

@@ -77,7 +77,7 @@ def build(
         bandwidth_mb_s=placement.bandwidth_mb_s,
         terms=placement.terms,
         runners_up=tuple(f"{other.domain} ({other.level}): {_terms(other.terms)}" for other in placement.rivals),
-        because=_trigger(gang),
+        because=gang.because,
         links_assumed=placement.links_assumed,
         policy=placement.policy,
     )
@@ -110,15 +110,6 @@ def _assigned(
     except ValueError as error:
         raise Unplannable(f"pod {pod.key} on node {node}: {error}") from error
     return tuple(plans.PlannedClaim(name, own[name].uid, given) for name, given in rows.items() if name in own)
-
-
-def _trigger(gang: tracked_gangs.TrackedGang) -> str:
-    """Return the event that let a gang start, without the key of a gang in another namespace."""
-    shown = (f"{gang.workload.identity.namespace}/", "pod/", "claim/")  # The last two are followed by a UID.
-    words = gang.because.split(" ")
-    return " ".join(
-        word if "/" not in word or word.startswith(shown) else "a workload of another namespace" for word in words
-    )
 
 
 def _terms(terms: placements.Terms) -> str:
