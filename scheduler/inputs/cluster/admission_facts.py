@@ -51,6 +51,9 @@ class AdmissionFacts:
     stops: tuple[queue_controls.QueueStop, ...] = field(default=(), init=False)
     overrides: dict[str, queue_controls.PriorityOverride] = field(default_factory=dict, init=False)
 
+    def set_managed_since(self, times: dict[str, str]) -> None:
+        self.managed_since = times
+
     def set_stops(self, stops: Iterable[queue_controls.QueueStop]) -> None:
         self.stops = tuple(stops)
 

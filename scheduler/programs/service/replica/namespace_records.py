@@ -25,7 +25,7 @@ log = structlog.get_logger()
 async def restore(api: fenced_client.FencedClient, namespace: str, cache: caches.ClusterCache) -> Record:
     """Give the stored times to the cache, and return them."""
     stored = await run_time_records.read_entry(api, namespace, KEY, Record) or {}
-    cache.admission.managed_since = _current(cache, stored)
+    _update(cache, stored)
     cache.gangs.mark_all()
     return stored
 
@@ -35,7 +35,7 @@ async def keep(api: fenced_client.FencedClient, namespace: str, cache: caches.Cl
     has_changed = asyncio.Event()
 
     def update() -> None:
-        cache.admission.managed_since = _current(cache, cache.admission.managed_since)
+        _update(cache, cache.admission.managed_since)
         has_changed.set()
 
     cache.listen_in_task(lambda change: update() if change.kind == "namespaces" else None)
@@ -54,7 +54,8 @@ async def keep(api: fenced_client.FencedClient, namespace: str, cache: caches.Cl
             has_changed.set()
 
 
-def _current(cache: caches.ClusterCache, known: Record) -> Record:
+def _update(cache: caches.ClusterCache, known: Record) -> None:
+    """Forget the namespaces that have lost the label, and add those that have gained it."""
     now = timestamps.timestamp()
     uids = (labels.uid for (_, name), labels in cache.store["namespaces"].items() if cache.managed(name))
-    return {uid: known.get(uid, now) for uid in uids}
+    cache.admission.set_managed_since({uid: known.get(uid, now) for uid in uids})
