@@ -127,3 +127,15 @@ def test_an_upgrade_changes_nobodys_cover_and_warns_a_task_that_is_borrowing(tas
         assert await teams.lost() == {"train" if task_is_first else "notebook"}
 
     run(play, 2, a=8, b=8)
+
+
+@pytest.mark.parametrize(("nominal", "lacks"), [(8, "2 GPUs"), (15, "1 GPU")])
+def test_a_task_is_not_told_that_it_lacks_what_its_team_has_borrowed(nominal, lacks):
+    async def play(teams):
+        await teams.job("first", "a", 1, priority=1000)
+        await teams.job("borrower", "a", 1, 6, priority=1000)
+        await teams.task("notebook", "a", 2)
+        assert teams.running("first", "borrower", "notebook") == [1, 1, 0]
+        assert f"lacks {lacks} for" in teams.reason("notebook")
+
+    run(play, 3, a=nominal, b=8)

@@ -511,11 +511,13 @@ class Ledger:
             reason = reasons.Reason.TOO_LARGE if ever else reasons.Reason.GPUS
             return replace(_rejection(gang, found.milli, ever, *causes), reason=reason, nearest=fabrics.ROOT)
         is_beyond = (gang.avoids_borrowing or not found.model) and self.beyond_cover(gang, found.model, need)
+        # What the tenant's other gangs have borrowed is not something that this gang lacks.
+        missing = min(found.milli, need) if is_beyond and not never.milli else found.milli
         if is_beyond and not self.use.excess(gang.tenant, found.model, need).milli:
-            return _rejection(gang, found.milli, False, self._would_borrow(gang, found.model, need))
+            return _rejection(gang, missing, False, self._would_borrow(gang, found.model, need))
         pods = gang.minimum if had is None and self.least(gang) < self.need(gang) else 0
         causes = quota_causes.of(self.use, gang.tenant, found, need, pods)
-        return _rejection(gang, found.milli, never.milli > 0, *causes)
+        return _rejection(gang, missing, never.milli > 0, *causes)
 
     def _unguaranteed(self, gang: gangs.Gang, need: int, permanent: bool) -> reasons.Rejection:
         """Build the rejection for a gang that would have to borrow quota but, being guaranteed, may not."""
