@@ -37,6 +37,8 @@ def test_a_job_from_before_the_label_costs_no_other_job_its_gpus_and_is_named():
     async def play(site):
         tenant(site, "default", nominal=16, borrowingLimit=0)
         proper = await site.train("a", 2, 8, ignores_disruptions=True)
+        site.cluster.within("").patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: None}}})
+        await site.wait(60)
         await site.cluster.home.stop()
         site.managed = False
         over = await site.train("over", 20, 8, ignores_disruptions=True)
