@@ -56,6 +56,14 @@ def beyond_quota(tenant: str, ledger: quotas.Ledger) -> str:
     )
 
 
+def partial_start_ends(after_s: float) -> str:
+    """Format the warning for a running pod of a gang that has bypassed the queue, and is below its minimum."""
+    return (
+        f"this pod started without Muster, and its gang has too few running pods to work; unless the others can start "
+        f"within {after_s:.0f} seconds, Muster evicts the gang, which then waits in the queue as a whole"
+    )
+
+
 def eviction_is_due(tenant: str, is_running: bool, after_s: float) -> str:
     """Format the warning for a pod that has bypassed the queue, and that is about to be evicted for that."""
     if is_running:

@@ -214,10 +214,11 @@ class Reason(enum.Enum):
 
     STARTED_WITHOUT_MUSTER = ("StartedWithoutMuster", "Warning", "Reading")
     """kube-scheduler bound some pods of a job before its namespace was managed, or while Muster was down, and the other
-    pods do not fit. Muster does not manage such a job, so two such jobs can block each other.
+    pods do not fit. If the job is older than the namespace's label, Muster does not manage it, so two such jobs can block
+    each other. Otherwise Muster evicts it a minute later, and it waits in the queue as a whole.
 
-    Object: the controller of the pending pods, or else one of these pods
-    Remedy: If its pods need each other, suspend and resume the job, or recreate it.
+    Object: the controller of the pending pods, or else one of the job's pods
+    Remedy: If the job is older than the label and its pods need each other, suspend and resume it, or recreate it.
     """
 
     SET_ASIDE = ("SetAside", "Warning", "Reading")

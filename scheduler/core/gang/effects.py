@@ -343,6 +343,17 @@ class Eviction(Enum):
     Remedy: Raise the tenant's `nominal` quota or its `borrowingLimit`. Apply pods without a controller again.
     """
 
+    PARTLY_STARTED = (
+        "PartlyStarted",
+        EvictionRule("it started without Muster with too few pods to work, and its other pods cannot start"),
+    )
+    """Some of the gang's pods started without Muster, for example while it was down, and there was no quota or no
+    capacity for the rest of its minimum. The running pods would have kept their GPUs idle.
+
+    Remedy: The gang waits in the queue as a whole, and its status says what it lacks. Apply pods without a controller
+    again.
+    """
+
     PENDING_OVER_QUOTA = (
         "PendingOverQuota",
         EvictionRule(

@@ -5,7 +5,10 @@ import contextlib
 import pytest
 
 from scheduler.core.model import names
+from scheduler.inputs.workloads.operators import jobsets
+from tests.scenarios.differential import cases
 from tests.scenarios.preemption.team_sites import run
+from tests.support import custom_resources
 
 pytestmark = [pytest.mark.regression, pytest.mark.slow]
 
@@ -119,6 +122,71 @@ def test_a_job_that_started_in_part_is_queued_as_a_whole():
         assert teams.running("train", "owner") == [0, 1]
 
     run(play, 2, a=8, b=8)
+
+
+@pytest.mark.parametrize("retries", [0, 6])
+@pytest.mark.parametrize("lacks", ["quota", "capacity", "capacity without tenants"])
+def test_a_gang_that_cannot_be_made_whole_frees_its_gpus(lacks, retries):
+    async def play(teams):
+        if lacks == "quota":
+            await limit(teams, 4)
+        elif lacks == "capacity without tenants":
+            for name in "ab":
+                teams.cluster.within("").delete("tenants.muster.dev", name)
+        await teams.job("other", "b", 1, 4)
+        async with outage(teams):
+            await teams.job("train", "a", 4, 4, retries=retries, ignores_disruptions=False)
+        assert teams.running("train") == [1]
+        assert await teams.lost(2 * REPAIR_S) == {"train"}
+        assert teams.site.events("StartedWithoutMuster", "train")
+        await teams.job("next", "b", 1, 4)
+        assert teams.running("train", "other", "next") == [0, 1, 1]
+        [job] = teams.site.jobs[1].jobs
+        assert not job.end and not any(name.startswith("train-0-") for name in job.failures)
+
+    run(play, 1, a=4, b=8)
+
+
+def test_a_jobset_whose_minimum_exceeds_the_limit_gives_way_to_another_team():
+    async def play(teams):
+        await custom_resources.install(teams.cluster.home, jobsets.API, jobsets.KIND)
+        await limit(teams, 4)
+        await teams.job("large", "b", 2)
+        await teams.task("other", "b", 4)
+        async with outage(teams):
+            jobset = teams.site.add_job(cases.Workload("train", (4, 1), 4, retries=0, labels={names.TENANT: "a"}))
+            await teams.site.wait(10)
+        assert teams.running("train") == [1]
+        await teams.site.wait(2 * REPAIR_S)
+        assert teams.running("train") == [0] and "TenantQuotaExceeded" in teams.site.events("GangRejected", "train")[-1]
+        teams.cluster.delete("pods", "other")
+        await teams.job("owner", "b", 1)
+        await teams.site.wait(20)
+        assert teams.running("train", "owner") == [0, 1] and not (jobset.end or jobset.jobs[0].failures)
+
+    run(play, 3, a=4, b=24)
+
+
+def test_a_gang_that_can_be_made_whole_keeps_its_running_pod():
+    async def play(teams):
+        async with outage(teams):
+            await teams.task("short", "b")
+            await teams.job("train", "a", 2)
+        await teams.site.wait(30)
+        teams.cluster.delete("pods", "short")
+        assert await teams.lost(2 * REPAIR_S) == {"short"} and teams.running("train") == [2]
+
+    run(play, 2, a=16, b=8)
+
+
+def test_a_gang_that_started_in_part_before_the_label_stays():
+    async def play(teams):
+        async with outage(teams):
+            await teams.job("train", "a", 2)
+        await teams.site.label_again()
+        assert not await teams.lost(2 * REPAIR_S) and teams.running("train") == [1]
+
+    run(play, 1, a=8, b=8)
 
 
 @pytest.mark.parametrize("way", ["nodeName", "removed gate"])

@@ -2,13 +2,15 @@
 
 Running pods are adopted as gangs, so a reclaim or a time limit needs nothing special. Only a tenant's limit is otherwise
 enforced before the start alone. Pending pods cannot be gated any more: `missed_pods` has their controllers replace
-them, and those without such a controller are dealt with here.
+them, and those without such a controller are dealt with here. So is a gang that has started below its minimum, which
+Muster would never have allowed.
 """
 
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from scheduler.controller.lifecycle.context import Context
+from scheduler.controller.lifecycle.holds import stale_gangs
 from scheduler.controller.lifecycle.services import bypassing_pods
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views.eviction import retry_limits
@@ -19,7 +21,7 @@ from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs
 from scheduler.inputs.cluster import ownership
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import gang_builder
+from scheduler.inputs.workloads import gang_builder, identities
 
 
 class Excess(NamedTuple):
@@ -34,10 +36,17 @@ def find(ctx: Context, adopted: Iterable[str]) -> list[Excess]:
     """Return the pending pods that have to go, and then the running ones among the UIDs `adopted`."""
     trial, keys = ctx.machine.ledger.trial(), {ctx.cache.plans.holders.get(uid, "") for uid in adopted}
     held = [ctx.registry.gangs[key] for key in sorted(keys) if key in ctx.machine.held and key in ctx.registry.gangs]
+    partial = {gang.key: gang for gang in held if _has_started_partly(ctx, gang)}
+    for key in partial:
+        trial.charge(ctx.machine.held[key].counted(), -1)
+    idle = [_of_partial(ctx, gang) for gang in partial.values()]
+    if not trial.quotas:
+        return idle
+    held = [gang for gang in held if gang.key not in partial]
     held = [gang for gang in held if exceeded_limits.is_beyond_limit(trial, ctx.machine.held[gang.key].counted())]
     bypassed = {gang.key: own for gang in held if (own := _bypassed(ctx, gang))}
     for holding in ctx.machine.held if bypassed else ():
-        if ranks := _leaving(ctx, ctx.registry.gangs.get(holding.gang.name)):
+        if holding.gang.name not in partial and (ranks := _leaving(ctx, ctx.registry.gangs.get(holding.gang.name))):
             trial.charge(gangs.subset(holding.counted(), ranks), -1)
 
     def turn(key: str) -> tuple[bool, str, str]:
@@ -50,7 +59,30 @@ def find(ctx: Context, adopted: Iterable[str]) -> list[Excess]:
     for part in exceeded_limits.victims(trial, parts):
         chosen.setdefault(part.gang.name, []).extend(part.pods)
     running = [_of_running(ctx, ctx.registry.gangs[key], uids) for key, uids in chosen.items()]
-    return [*_pending(ctx, trial, {each.tenant for each in running}), *running]
+    return [*_pending(ctx, trial, {each.tenant for each in running}), *idle, *running]
+
+
+def _has_started_partly(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether kube-scheduler has started too few pods for a gang to work, and Muster has no devices for the others.
+
+    A gang that has lost pods, or to which Muster has added any, is repaired like one that Muster has started.
+    """
+    workload, own, ranked = gang.workload, _bypassed(ctx, gang), set(gang.ranked)
+    needed = workload.gang.working_minimum if workload.gang else workload.needed
+    if not 0 < len(own) == len(gang.ranked) < needed or ctx.machine.held[gang.key].crippled:
+        return False
+    if all(pod.node or pod.uid in ranked or _is_leaving(ctx, pod) for pod in gang.pods):
+        return False
+    everyone = ctx.members(identities.base(workload.identity).key)
+    if not all(pod.gone or ownership.was_handed_over(pod, ctx.cache) for pod in (*gang.pods, *everyone)):
+        return False
+    has_grace = workload.gang is not None and workload.gang.waits_in_place
+    return not has_grace and not stale_gangs.budgets_against_restart(ctx, gang, workload)
+
+
+def _of_partial(ctx: Context, gang: TrackedGang) -> Excess:
+    eviction = events.EvictionRequested(gang.key, effects.Eviction.PARTLY_STARTED)
+    return Excess(ctx.machine.held[gang.key].gang.tenant, list(_bypassed(ctx, gang).values()), eviction)
 
 
 def _is_leaving(ctx: Context, pod: pods.Pod) -> bool:

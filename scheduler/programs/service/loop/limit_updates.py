@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from scheduler.controller.lifecycle.services import bypassed_limits
 from scheduler.controller.messages import service_messages
 from scheduler.controller.writer import kubernetes_events
+from scheduler.core.gang import effects
+from scheduler.inputs.objects import pods
 from scheduler.programs.service.loop import decisions
 
 LOOK_S = 10.0
@@ -18,7 +20,7 @@ WARNING_S = 60.0
 
 @dataclass(slots=True, eq=False)
 class LimitUpdates:
-    """Makes the limits of tenants hold again after pods have bypassed the queue.
+    """Makes the limits of tenants and the minimums of gangs hold again after pods have bypassed the queue.
 
     Attributes
     ----------
@@ -33,7 +35,7 @@ class LimitUpdates:
     def review(self, adopted: Collection[str], now: float) -> None:
         """Warn and evict if that is due. `adopted` has the UIDs of the gangs' pods that Muster has not placed."""
         core = self.core
-        if not (core.machine.ledger.quotas and (adopted or core.machine.disruptions.competitors)):
+        if not (adopted or (core.machine.ledger.quotas and core.machine.disruptions.competitors)):
             self.next_due, self._evict_at = math.inf, {}
             return
         if now < self.next_due < math.inf:
@@ -46,6 +48,13 @@ class LimitUpdates:
                 continue
             self._evict_at |= times
             if new := next((pod for pod in excess.pods if pod.uid not in warned), None):
-                text = service_messages.eviction_is_due(excess.tenant, bool(new.node), WARNING_S)
-                subject = kubernetes_events.Subject.pod(new)
-                core.executor.recorder.record(subject, kubernetes_events.Reason.QUOTA_EXCEEDED, text)
+                self._warn(excess, new)
+
+    def _warn(self, excess: bypassed_limits.Excess, pod: pods.Pod) -> None:
+        if excess.eviction.reason is effects.Eviction.PARTLY_STARTED:
+            reason = kubernetes_events.Reason.STARTED_WITHOUT_MUSTER
+            text = service_messages.partial_start_ends(WARNING_S)
+        else:
+            reason = kubernetes_events.Reason.QUOTA_EXCEEDED
+            text = service_messages.eviction_is_due(excess.tenant, bool(pod.node), WARNING_S)
+        self.core.executor.recorder.record(kubernetes_events.Subject.pod(pod), reason, text)
