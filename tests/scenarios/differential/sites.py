@@ -34,11 +34,14 @@ class Site:
         await self.cluster.home.manage()
         self.managed = True
 
+    async def set_label(self, value: str | None) -> None:
+        self.cluster.within("").patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: value}}})
+        await self.wait(STEP_S)
+
     async def label_again(self) -> None:
         """Make all present pods older than the namespace's label, so that those without the gate are not Muster's."""
-        for value in (None, "true"):
-            self.cluster.within("").patch("namespaces", "default", {"metadata": {"labels": {names.MANAGED: value}}})
-        await self.wait(STEP_S)
+        await self.set_label(None)
+        await self.set_label("true")
 
     def gates(self) -> Item:
         """Return what the webhook adds to a pod. It is skipped while Muster is down."""
