@@ -40,6 +40,7 @@ async def offered(*words: str) -> tuple[list[str], str]:
                 "bypass",
                 "calendar",
                 "console",
+                "decisions",
                 "doctor",
                 "explain",
                 "gangs",

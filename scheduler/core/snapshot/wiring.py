@@ -7,10 +7,12 @@ the order of bus IDs matters, and only which devices share a PCIe switch or root
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-import networkx as nx
-
+from scheduler.common import lazy_imports
 from scheduler.core.model import devices, distances, node_graphs, nodes, rails
 from scheduler.core.snapshot import distance_losses
+
+with lazy_imports.deferred():
+    import networkx as nx
 
 CLOSENESS = {
     distances.Distance.PIX: 10,

@@ -76,14 +76,14 @@ async def test_an_owners_gpus_are_lent_while_a_service_blocks_it(owner: teams.Te
     await guest.apply(deployment("chat", 1))
     await guest.bound(1)
     await owner.apply(job("train", 8))
-    await status_names(owner, "job-train", f"Deployment {guest.name}/chat", "--preempt execute")
+    await status_names(owner, "job-train", "of another tenant", "--preempt execute")
     await guest.apply(job("more", 1))
     await guest.bound(2)
 
     await guest.delete("apps/v1", "deployments", "chat")
 
     async def chat_is_gone() -> bool:
-        return "chat" not in (await owner.placement("job-train"))["status"]["message"]
+        return "--preempt execute" not in (await owner.placement("job-train"))["status"]["message"]
 
     await owner.until(chat_is_gone)
     await guest.apply(job("late", 2))
