@@ -64,7 +64,9 @@ def _filled(text: str, values: dict[str, str]) -> str:
 
 def test_every_argument_is_a_setting() -> None:
     config = settings()
-    refs = {variable["name"]: variable["valueFrom"]["fieldRef"]["fieldPath"] for variable in container()["env"]}
+    *from_fields, protect = container()["env"]
+    assert protect == {"name": "MUSTER_PROTECT", "value": config.protect}
+    refs = {variable["name"]: variable["valueFrom"]["fieldRef"]["fieldPath"] for variable in from_fields}
     assert refs == {"NAMESPACE": "metadata.namespace", "POD_NAME": "metadata.name"}
     assert (config.namespace, config.identity, config.leader_elect) == (SPACE, "one", True)
     assert not config.kubeconfig, "in a pod its own account is used"
