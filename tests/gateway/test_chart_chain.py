@@ -106,6 +106,7 @@ def install(cluster: clusters.Cluster, folder: Path) -> None:
     text = helm(
         cluster,
         *("template", "muster", str(manifests.CHART), "--show-only=templates/gateway/*", "--kube-version=v1.37.0"),
+        "--show-only=templates/monitoring/metrics-role.yaml",
         *("--set", ",".join(values), "--set-file", f"gateway.policyText={folder / 'policy.yaml'}"),
     )
     cluster.kubectl("create", "namespace", SPACE)

@@ -81,9 +81,11 @@ async def test_an_owners_gpus_are_lent_while_a_service_blocks_it(owner: teams.Te
     await guest.bound(2)
 
     await guest.delete("apps/v1", "deployments", "chat")
+    await guest.bound(1)
 
     async def chat_is_gone() -> bool:
-        return "--preempt execute" not in (await owner.placement("job-train"))["status"]["message"]
+        offer = (await owner.placement("job-train"))["status"].get("offer") or {}
+        return len(offer.get("gangs", ())) == 1
 
     await owner.until(chat_is_gone)
     await guest.apply(job("late", 2))
