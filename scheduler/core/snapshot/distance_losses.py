@@ -77,4 +77,4 @@ def of_nics(losses: Sequence[Sequence[int]], masks: Ints, gpus: int, nics: int, 
 
 def _counts(masks: Ints, groups: Sequence[int]) -> Ints:
     """Count the GPUs that each mask has in each group, shape (masks, groups)."""
-    return np.bitwise_count(masks[:, None] & np.array(groups, dtype=np.int64)).astype(np.int64)
+    return np.asarray(np.bitwise_count(masks[:, None] & np.array(groups, dtype=np.int64)), dtype=np.int64)
