@@ -10,7 +10,6 @@ from tools.manual import sources
 MODULES = {
     "containerd": ("containerd", "github.com/containerd/containerd/v2"),
     "Kueue": ("controllers", "sigs.k8s.io/kueue"),
-    "JobSet": ("controllers", "sigs.k8s.io/jobset"),
     "LeaderWorkerSet": ("controllers", "sigs.k8s.io/lws"),
     "Kubeflow Trainer": ("controllers", "github.com/kubeflow/trainer/v2"),
     "Kubeflow Training Operator": ("controllers", "github.com/kubeflow/training-operator"),
@@ -29,6 +28,7 @@ MODULES = {
 def test_the_table_has_the_pinned_versions() -> None:
     pinned = {name: versions.locked(*module).removeprefix("v") for name, module in MODULES.items()}
     pinned |= {name: versions.PINS["tool"][name.lower()]["conda"][0].split("=")[1] for name in ("Helm", "Prometheus")}
+    pinned["JobSet"] = versions.PINS["tool"]["jobset"]["release"]["version"].removeprefix("v")
     pinned["Helm 3"] = versions.PINS["helm3"]
     pinned["llama.cpp"] = versions.PINS["llama"]
     pinned["Kubernetes"] = f"{versions.FLOOR}, {versions.NEWEST}"
