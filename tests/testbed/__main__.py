@@ -15,7 +15,7 @@ import click
 import psutil
 
 from tests.testbed import build, homes, serve, versions
-from tests.testbed.controllers import agent_sandbox, keda_programs
+from tests.testbed.controllers import agent_sandbox, gpu_operator, keda_programs
 from tests.testbed.fleet import presets
 from tests.testbed.machine import cgroups, doctor, process
 
@@ -149,6 +149,7 @@ def build_command(proofs: bool, without_cluster: bool) -> None:
                 build.everything(version, (*versions.PINS["tool"], *build.OPERATORS), real=True, report=report)
             keda_programs.MODULE.folder(report)
             agent_sandbox.MODULE.folder(report)
+            gpu_operator.MODULE.folder(report)
             build.karpenter_program(report)
             build.cert_manager_program(report)
     except (build.CannotBuild, OSError) as error:

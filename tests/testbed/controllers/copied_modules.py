@@ -19,18 +19,22 @@ SHARED = "controllers"
 
 @dataclass(frozen=True)
 class Module:
-    """`programs` are folders of its ``cmd``, and `manifests` is the folder of its YAML files. `edit` changes the copy."""
+    """`programs` are folders of its ``cmd``, and `manifests` is the folder of its YAML files. 
+
+    `edit` changes the copy, and `files` are those of ours that it adds.
+    """
 
     part: str
     path: str
     programs: Sequence[str]
     manifests: str
     edit: Callable[[Path], None] | None = None
+    files: Sequence[Path] = ()
 
     def folder(self, report: build.Report = print, only: Sequence[str] = ()) -> Path:
         """Return the folder with the manifests and the programs, or `only` some. Build those that the cache lacks."""
         files = [versions.LOCKS / f"{SHARED}.mod", *([Path(self.edit.__code__.co_filename)] if self.edit else [])]
-        made = build.Source(self.part, self.part, files=tuple(files)).folder()
+        made = build.Source(self.part, self.part, files=(*files, *self.files)).folder()
         with build.alone(made, report):
             if missing := [name for name in only or self.programs if not (made / name).exists()]:
                 report(f"building {self.part}")
