@@ -50,6 +50,13 @@ DEPLOY_DRIVER = "nvidia.com/gpu.deploy.dra-driver"
 DEPLOY_MIG_MANAGER = "nvidia.com/gpu.deploy.mig-manager"
 """The node label that enables the GPU Operator's MIG manager, which would reconfigure GPUs that Muster's pods use."""
 
+UPGRADE_MARKER = "nvidia.com/gpu.muster"
+"""The resource of which pods on the GPUs of Muster's driver request 0, so that a GPU driver upgrade evicts them.
+
+The GPU Operator looks for names that begin with ``nvidia.com/gpu``, whatever the amount. That name itself would be
+subject to LimitRanges, and to the tolerations that an admission plugin adds.
+"""
+
 _RESOURCE = re.compile("|".join(GPU_RESOURCES))
 _DRIVER = re.compile("|".join(GPU_DRIVERS))
 

@@ -16,12 +16,13 @@ from typing import Any, Protocol
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.http import admission_review, extender_messages
-from scheduler.core.model import names
+from scheduler.core.model import names, other_owners
 from scheduler.core.model.annotations import Contradiction, misspelt, read, unread
 from scheduler.endpoints.webhook.pod_rules import (
     former_places,
     ineffective_annotations,
     limit_ranges,
+    marker_resources,
     model_servers,
     pinned_spreads,
 )
@@ -80,6 +81,9 @@ class ClusterLookup(Protocol):
 
     def owned(self, namespace: str, kind: str, name: str) -> bool:
         """Return whether a claim certainly requests devices that only Muster may allocate."""
+
+    def uses_own_gpus(self, namespace: str, kind: str, name: str) -> bool | None:
+        """Return whether a claim may take GPUs of Muster's own driver, or None if unknown."""
 
     def accompanies(self, pod: JsonObject) -> bool:
         """Return whether a pod without claims must wait for its gang to fit."""
@@ -173,7 +177,32 @@ def review_pod(
         verdict = replace(verdict, warnings=(*shares, *verdict.warnings))
     if pod.spec.scheduler_name not in (None, pods.DEFAULT_SCHEDULER):
         verdict = replace(verdict, warnings=(*warn(whole()["spec"]), *verdict.warnings))
-    return admission_review.allowed(asked.uid, (*patch, *verdict.patch), verdict.warnings), verdict
+    patch = (*patch, *verdict.patch, *_for_driver_upgrades(lookup, asked.namespace, pod))
+    return admission_review.allowed(asked.uid, patch, verdict.warnings), verdict
+
+
+def _for_driver_upgrades(lookup: ClusterLookup, namespace: str, pod: admission_review.Pod) -> Iterator[Operation]:
+    """Yield JSON patch operations so that the pod has `other_owners.UPGRADE_MARKER` only if it may use Muster's GPUs.
+
+    A DaemonSet gets no benefit of the doubt: the GPU Operator cannot evict its pods, so the upgrade would fail.
+    """
+    uses = _uses_own_gpus(lookup, namespace, pod.spec)
+    if uses is None:
+        uses = all(owner.kind != "DaemonSet" for owner in pod.metadata.owner_references or ())
+    change = marker_resources.add if uses else marker_resources.remove
+    return change(pod.spec.containers or (), other_owners.UPGRADE_MARKER)
+
+
+def _uses_own_gpus(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec) -> bool | None:
+    answers = {lookup.uses_own_gpus(namespace, *_reference(claim)) for claim in spec.resource_claims or ()}
+    return True in answers or (None if None in answers else False)
+
+
+def _reference(claim: extender_messages.PodClaim) -> tuple[str, str]:
+    """Return the kind and the name of the object that an entry of `spec.resourceClaims` refers to."""
+    if claim.resource_claim_name:
+        return CLAIM, claim.resource_claim_name
+    return TEMPLATE, claim.resource_claim_template_name or ""
 
 
 def _extended(spec: admission_review.Spec) -> Iterator[tuple[str, object]]:
@@ -219,17 +248,18 @@ def opt_in_to_extender(lookup: ClusterLookup, body: bytes | bytearray) -> tuple[
     """Handle the AdmissionReview of a pod in an unmanaged namespace, opting it in to the extender if it uses Muster.
 
     The patch requests 0 of `names.SCORED`. kube-scheduler calls the extender only for pods that name this resource, so
-    other pods cost nothing. Every node satisfies a request for 0, even without an extender.
+    other pods cost nothing. Every node satisfies a request for 0, even without an extender. A pod that uses the GPUs
+    of Muster's driver also gets `other_owners.UPGRADE_MARKER`.
 
     Returns the encoded response and the verdict. Raises `BadRequest` if the body is not a review of a pod.
     """
     asked = admission_review.read(body)
     pod = admission_review.pod(asked)
-    if asked.operation != "CREATE" or asked.sub_resource or pod.spec.node_name or not pod.spec.containers:
+    if asked.operation != "CREATE" or asked.sub_resource:
         return admission_review.allowed(asked.uid), AdmissionVerdict()
-    if not _is_scored(lookup, asked.namespace, pod.spec):
-        return admission_review.allowed(asked.uid), AdmissionVerdict()
-    verdict = AdmissionVerdict(patch=tuple(_mark(pod.spec.containers[0].resources)))
+    markers = [names.SCORED] if _is_scored(lookup, asked.namespace, pod.spec) else []
+    markers += [other_owners.UPGRADE_MARKER] if _uses_own_gpus(lookup, asked.namespace, pod.spec) else []
+    verdict = AdmissionVerdict(patch=tuple(marker_resources.add(pod.spec.containers or (), *markers)))
     return admission_review.allowed(asked.uid, verdict.patch), verdict
 
 
@@ -238,31 +268,12 @@ def _is_scored(lookup: ClusterLookup, namespace: str, spec: admission_review.Spe
 
     The pod must claim devices that Muster owns or, if it names Muster's kube-scheduler, devices that may be Muster's.
     """
+    if spec.node_name or spec.scheduler_name == names.SCHEDULER:
+        return False
     claims = spec.resource_claims or ()
     if spec.scheduler_name == names.KUBE_SCHEDULER:
         return _waits(lookup, namespace, claims)
-    return any(
-        lookup.owned(namespace, CLAIM, claim.resource_claim_name)
-        if claim.resource_claim_name
-        else lookup.owned(namespace, TEMPLATE, claim.resource_claim_template_name or "")
-        for claim in claims
-    )
-
-
-def _mark(resources: extender_messages.Resources | None) -> Iterator[Operation]:
-    """Yield JSON patch operations that make the first container request 0 of the marker resource `names.SCORED`.
-
-    kube-scheduler calls Muster's extender only for pods that name this resource.
-    """
-    place = ("spec", "containers", "0", "resources")
-    if resources is None:
-        yield _add(place, {"limits": {names.SCORED: "0"}, "requests": {names.SCORED: "0"}})
-        return
-    for field, amounts in (("limits", resources.limits), ("requests", resources.requests)):
-        if amounts is None:
-            yield _add((*place, field), {names.SCORED: "0"})
-        elif names.SCORED not in amounts:
-            yield _add((*place, field, names.SCORED), "0")
+    return any(lookup.owned(namespace, *_reference(claim)) for claim in claims)
 
 
 def verdict_for(

@@ -12,6 +12,9 @@ from scheduler.inputs.cluster import caches, claimed_resources, ownership_rules
 from scheduler.inputs.objects import claims, device_classes, extended_claims, namespaces, node_selection, pods
 from scheduler.inputs.workloads import operators
 
+WITHOUT_GPUS = ("nic.muster.dev", "accelerator.muster.dev")
+"""The DeviceClasses of Muster's driver whose devices do not need the GPU driver."""
+
 
 def concerns(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
     """Return whether a claim requests devices that Muster allocates, or None if that depends on a missing DeviceClass."""
@@ -34,6 +37,20 @@ def _ours(request: claims.Request, cache: caches.ClusterCache) -> bool | None:
     device_class: device_classes.DeviceClass | None = cache.store["classes"].get(("", request.device_class))
     classes = {} if device_class is None else {device_class.name: device_class}
     return claim_drivers.planned(request, classes, cache.live.catalog())
+
+
+def uses_own_gpus(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
+    """Return whether a claim may take GPUs of Muster's own driver, or None if that depends on a missing DeviceClass."""
+    ways = (way for request in spec.requests for way in request.alternatives or (request,))
+    answers = {_is_for_own_driver(way, cache) for way in ways if not way.admin and way.device_class not in WITHOUT_GPUS}
+    return True in answers or (None if None in answers else False)
+
+
+def _is_for_own_driver(request: claims.Request, cache: caches.ClusterCache) -> bool | None:
+    if not (is_ours := _ours(request, cache)):
+        return is_ours
+    selectors = " ".join((*cache.store["classes"]["", request.device_class].selectors, *request.selectors))
+    return DRIVER in selectors or not any(driver in selectors for driver in cache.options.drivers)
 
 
 def planned_claims(pod: pods.Pod, cache: caches.ClusterCache) -> list[pods.ClaimRef]:
@@ -253,8 +270,11 @@ def barred(pod: pods.Pod, cache: caches.ClusterCache) -> str:
     if pod.node:
         return ""
     elsewhere = pod.scheduler in OTHER_SCHEDULERS
+    # An admission policy adds the toleration to the claims that are generated from templates.
+    coming = {ref.template for ref in pod.claims if not (ref.claim and cache.claim(pod.namespace, ref.claim))}
     for claim, request in _ways(pod, cache):
-        if not (request.admin or elsewhere) or ownership_rules.tolerates(request) or not _ours(request, cache):
+        is_watching = request.admin and claim not in coming
+        if not (is_watching or elsewhere) or ownership_rules.tolerates(request) or not _ours(request, cache):
             continue
         if not candidates((request,), cache).only_owned:
             continue

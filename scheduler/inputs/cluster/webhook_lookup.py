@@ -9,7 +9,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names, plugin_resources
 from scheduler.inputs.claims import plugin_requests
 from scheduler.inputs.cluster import caches, claimed_resources, ownership
-from scheduler.inputs.objects import claims, device_classes, pods
+from scheduler.inputs.objects import claims, device_classes, extended_claims, pods
 from scheduler.inputs.workloads import identities, operators, outlines
 
 CLAIM = "ResourceClaim"
@@ -97,6 +97,15 @@ class WebhookLookup:
         cache = self.cache()
         spec = _spec(cache, namespace, kind, name) if cache else None
         return cache is not None and spec is not None and ownership.asks_for_owned(spec, cache)
+
+    def uses_own_gpus(self, namespace: str, kind: str, name: str) -> bool | None:
+        """Return whether a claim or claim template may take GPUs of Muster's own driver, or None if that is unknown."""
+        if (cache := self.cache()) is None:
+            return None
+        spec = _spec(cache, namespace, kind, name)
+        if spec is None and kind != CLAIM and (generated := extended_claims.template(name)):
+            spec = caches.read_template(generated)
+        return None if spec is None else ownership.uses_own_gpus(spec, cache)
 
     def gang(self, pod: Mapping[str, Any]) -> str:
         """Return the name of the pod's GangPlacement, or "" if the pod is standalone or its gang cannot be determined yet."""

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.core.model import names, node_constraints
+from scheduler.core.model import names, node_constraints, other_owners
 
 Terms = tuple[tuple[node_constraints.Requirement, ...], ...]
 
@@ -180,6 +180,8 @@ def both(
 
 
 def _counts(item: JsonObject) -> bool:
+    if item.get("key") == other_owners.UPGRADE_MARKER:  # from the admission plugin ExtendedResourceToleration
+        return False
     lifecycle, effect = (item.get("key") or "").startswith(LIFECYCLE), item.get("effect")
     return effect in (None, "", ASKING, *BARRING) and not (lifecycle and effect == "NoExecute")
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 import msgspec
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.core.model import plugin_resources, quantities, requests
+from scheduler.core.model import other_owners, plugin_resources, quantities, requests
 from scheduler.inputs.objects.volumes import VolumeClaim, read_claim
 
 EPHEMERAL_STORAGE = "ephemeral-storage"
@@ -150,6 +150,7 @@ def _read(trimmed: bytes, refused: bool, largest_sum: bool) -> PodResources:
 
     asked = {name for each in (*containers, *(each for each, _ in starting)) for step in each for name in step}
     asked |= {name for field in ("requests", "limits") for name in whole.get(field) or {}} | {*overhead, *by_claims}
+    asked.discard(other_owners.UPGRADE_MARKER)  # so that a pod equals its template
     counted = {name: in_mib(total(name)) for name in asked if is_bytes(name)} | dict(_ports(spec))
     counted |= sorted(_disks(spec))
     return PodResources(

@@ -33,6 +33,9 @@ class Cluster:
     def owned(self, namespace: str, kind: str, name: str) -> bool:
         return self.ours(namespace, kind, name) is not False
 
+    def uses_own_gpus(self, namespace: str, kind: str, name: str) -> bool | None:
+        return False
+
     def accompanies(self, pod: Mapping[str, Any]) -> bool:
         return False
 
