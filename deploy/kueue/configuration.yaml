@@ -13,5 +13,6 @@ featureGates:
   TASHandleOverlappingFlavors: false
   TASMultiLayerTopology: false
   TASProfileMixed: false
+  TASRecomputeAssignmentWithinSchedulingCycle: false
   TASReplaceNodeOnNodeTaints: false
   TASReplaceNodeOnPodTermination: false
