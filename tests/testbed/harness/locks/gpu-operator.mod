@@ -16,7 +16,6 @@ require (
 	github.com/moby/term v0.5.2
 	github.com/peterbourgon/diskv v2.0.1+incompatible
 	github.com/russross/blackfriday/v2 v2.1.0
-	k8s.io/cli-runtime v0.36.3
-	k8s.io/kubectl v0.36.3
-	k8s.io/metrics v0.36.3
+	k8s.io/cli-runtime v0.36.2
+	k8s.io/kubectl v0.36.2
 )
