@@ -211,6 +211,7 @@ OF_SOURCES = {
     Source.NODE_FEATURES: ON_NODES,
     Source.OWNERSHIP: ON_NODES,
     Source.HOST_PROGRAMS: ON_NODES,
+    Source.ABSENT_LABELS: ON_NODES,
     Source.TOPOLOGY_MANAGER: "wait for pods on those nodes to end, or request fewer GPUs for each container",
 }
 """The remedies for exclusions that the gang's own user cannot relax."""

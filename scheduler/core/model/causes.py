@@ -24,6 +24,7 @@ class Source(StrEnum):
     OWNERSHIP = "Ownership"
     HOST_PROGRAMS = "HostPrograms"
     TOPOLOGY_MANAGER = "TopologyManager"
+    ABSENT_LABELS = "AbsentLabels"
 
 
 @dataclass(frozen=True, slots=True)

@@ -213,6 +213,7 @@ class Fleet:
     _limited: Counter[str] = field(default_factory=Counter)
     _orders: dict[str, LevelOrder] = field(default_factory=dict)
     _asked: frozenset[str] = frozenset()
+    _topology_labels: frozenset[str] = field(init=False)
     _catalog: device_catalog.Catalog | None = None
     _last_catalog: device_catalog.Catalog | None = None
     _in_order: list[NodeDevices] | None = field(default=None, init=False)
@@ -581,6 +582,10 @@ class Fleet:
         """Return whether a node label names a level, as of the last compilation."""
         return label == levels.HOSTNAME or label in levels.spellings(self._places.named)
 
+    def is_topology_label(self, label: str) -> bool:
+        """Return whether a label is conventional or configured for a topology level, whether or not any node has it."""
+        return label in self._topology_labels
+
     def has_label(self, label: str) -> bool:
         """Return whether any node has a label, also one that `look_for` does not track."""
         return any(key == label for node in self._facts.nodes.values() for key, _ in node.labels)
@@ -622,7 +627,8 @@ class Fleet:
         """Recompute which node labels are tracked for topology levels and selectors, and mark all nodes dirty."""
         orders = (order.labels for order in self._orders.values())
         usual = (*levels.COARSE, *levels.FINE, levels.NODE_POOL, levels.TPU_TOPOLOGY)
-        self._facts.labels = frozenset(self.options.level_labels).union(usual, *orders, self._asked)
+        self._topology_labels = frozenset(self.options.level_labels).union(usual, *orders)
+        self._facts.labels = self._topology_labels | self._asked
         self._stale = True
         self.dirty.update(self._facts.nodes)
 

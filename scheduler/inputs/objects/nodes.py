@@ -68,6 +68,8 @@ class Node:
         When Kubernetes gave a silent node the taint `node_selection.UNREACHABLE`, or "".
     ready_since : str
         When a ready node last became ready, or "".
+    absent_labels : frozenset of str
+        The keys in `labels` that the Node has lost, and that Muster remembers.
     """
 
     name: str
@@ -95,6 +97,12 @@ class Node:
     silent: bool = False
     unreachable_since: str = ""
     ready_since: str = field(default="", compare=False)
+    absent_labels: frozenset[str] = frozenset()
+
+    @property
+    def current_labels(self) -> dict[str, str]:
+        """Return the labels that kube-scheduler and the kubelet see."""
+        return {key: value for key, value in self.labels if key not in self.absent_labels}
 
     @property
     def away(self) -> bool:

@@ -64,7 +64,7 @@ class NodeFilters:
         node = self.cache.live.node(name)
         if node is None or node.deleting or not pod.nodes.tolerates(nodes.barring(node)):
             return Misfit(Cause.of("NodeClosedToPod", state=nodes.closed(node) if node else ""))
-        labels = dict(node.labels)
+        labels = node.current_labels
         if not node_selection.selects(node_selection.asked_by(pod.nodes), name, labels):
             return Misfit(Cause("NodeNotSelected"))
         if pod.volumes and not node_selection.selects(volume_binding.bound(pod, self.cache), name, labels):

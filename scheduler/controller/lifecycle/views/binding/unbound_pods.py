@@ -54,7 +54,7 @@ def exclusion(ctx: Context, name: str, wanted: node_constraints.NodeConstraints)
     if ctx.compiled.closes(name, wanted):
         return Cause.of("NodeUnschedulable", node=name, state=ctx.compiled.closed[name])
     node = ctx.cache.live.node(name)
-    labels = dict(node.labels if node else ())
+    labels = node.current_labels if node else {}
     if node is None or node_selection.selects(node_selection.asked_by(wanted), name, labels):
         return None
     unmet = [str(each) for each in wanted.selector if not node_selection.selects(((each,),), name, labels)]
