@@ -200,12 +200,12 @@ class Compiled:
         self.refused = _refused(trace, scored, tiers)
         submitted = peers.submitted(trace, scored, queue.preempt)
         self.classes, self.pods, self.ganged, kind, examples = _classes(submitted, scored, self.refused)
-        self._examples, self._measure = examples, scored.tables.whole
+        self._examples, self._measure = examples, scored.tables.reported
         self._updates: list[tuple[int, targets.TargetWorkload]] = []  # the next one last
         self._updated = 0
         self.jobs = _jobs(submitted, kind, self.classes)
         self.nodes = arrays.nodes_of(snapshots.empty(fleet))
-        self.rule = arrays.rule_of(scored)
+        self.rule = arrays.rule_of(scored, self._measure)
         stated = scored.policy.spec.run_time.crossings
         self.fabric = tree.with_models(tree.tree_of(fleet, scored.policy.spec.gangs, tiers, stated=stated), scored)
         self.counts = tree.counts_of(fleet)
@@ -263,7 +263,7 @@ class Compiled:
 
     def _note_best(self, rules: "states.Rules", kind: int) -> None:
         pace = paces.best(self._examples[kind], self.scored, self.tiers)
-        rules.best[kind], rules.best_crossing[kind], rules.best_speed[kind] = pace
+        rules.best[kind], rules.best_crossing[kind], rules.best_speed[kind] = pace.mb_s, pace.crossing, pace.speed
 
     def _quick_parts(
         self, queue: queue_config.QueueConfig, examples: list[Gang]

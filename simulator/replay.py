@@ -219,7 +219,7 @@ class Replay:
     def __post_init__(self) -> None:
         fleet = self.scored.topology
         self._measure = (
-            fragmentation.compile_fragmentation(fleet, self.measured) if self.measured else self.scored.tables.whole
+            fragmentation.compile_fragmentation(fleet, self.measured) if self.measured else self.scored.tables.reported
         )
         self.jobs = outcomes.new_jobs(len(self.trace))
         self.machine = decision_machine.Machine(self.scored, self.queue, self.tiers)

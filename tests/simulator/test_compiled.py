@@ -309,8 +309,8 @@ def test_a_learned_mix_is_the_same_replay(name: str, mode: queue_config.Mode, se
     fleet, trace = (
         (wired_fleet(seed), talking_trace(seed, 128)) if seed % 3 else (mixed_fleet(), plain_trace(seed, 150))
     )
-    trays = trace.shapes[-1].gang.roles[0].request  # With no mix, small pods take them as they do with the learned one.
-    outdated = targets.from_requests([(trays, 1)] if seed % 3 else [])
+    hungry = requests.PodRequest(gpus=1, cpu_milli=40_000)  # With no mix, pods go where they do with the learned one.
+    outdated = targets.from_requests([(hungry, 1)])
     trace, scored = with_owners(trace, seed), scorings.compile_scoring(policies.load(name), fleet, outdated)
     queue = defaults.queue(scored.policy, mode, preempt=False)
     same_replay(trace, scored, queue, 1 + 50 * seed, learns=True)
@@ -472,7 +472,7 @@ def test_a_new_queue_mode_and_a_service_are_left_to_the_engine(monkeypatch) -> N
     trace, scored = plain_trace(0, 20), scorings.compile_scoring(policies.load("muster"), mixed_fleet())
     assert compiled.refusal(trace, scored, queue_config.QueueConfig("new")) == "it does not know the queue new"
     services = replace(trace, shapes=tuple(JobShape(replace(each.gang, serves=True)) for each in trace.shapes))
-    assert "no services" in compiled.refusal(services, scored, defaults.INSTALLED)
+    assert "no services" in compiled.refusal(services, scored, queue_config.QueueConfig())
 
 
 def test_what_is_not_plain_is_refused_with_the_reason() -> None:

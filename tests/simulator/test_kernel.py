@@ -144,12 +144,12 @@ def test_choices_and_costs_are_the_engine_s(
 @given(states.snapshots(), states.targets())
 def test_fragmentation_is_the_engine_s(snapshot: snapshots.Snapshot, wanted: targets.TargetWorkload) -> None:
     scored = states.compiled("fgd", snapshot.topology, wanted)
-    nodes, rule = arrays.nodes_of(snapshot), arrays.rule_of(scored)
+    nodes, rule = arrays.nodes_of(snapshot), arrays.rule_of(scored, scored.tables.reported)
     measure = compile_fragmentation(snapshot.topology, wanted)
     every = np.arange(len(snapshot.up))
     engine = measure.of(snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, every)
     answers = np.zeros(len(every), dtype=np.int64)
-    fragments(nodes, rule.full, answers)
+    fragments(nodes, rule.measured, answers)
     assert answers.tolist() == engine[nodes.order].tolist()
 
 

@@ -106,8 +106,8 @@ POD_TERMS = {
     ),
     "fragmentation": Term(
         prefers="nodes whose remaining GPUs stay usable for the expected pods",
-        raise_if="GPUs are free but waiting pods cannot use them",
-        measures="the increase in free GPUs that the average pod cannot use",
+        raise_if="free GPUs are too fragmented by shares, or lack the CPUs, for waiting pods to use them",
+        measures="the increase in free GPUs that the average pod cannot use, if it requested at most one GPU",
         needs_expected_pods=True,
     ),
     "stranded": Term(

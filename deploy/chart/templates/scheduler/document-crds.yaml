@@ -629,8 +629,9 @@ spec:
                         maximum: 1000000
                       fragmentation:
                         description: 'Prefers nodes whose remaining GPUs stay usable for the expected pods. Raise
-                          it if GPUs are free but waiting pods cannot use them. It multiplies the increase in free
-                          GPUs that the average pod cannot use. It depends on the pod mix. Default: 300.'
+                          it if free GPUs are too fragmented by shares, or lack the CPUs, for waiting pods to use
+                          them. It multiplies the increase in free GPUs that the average pod cannot use, if it requested
+                          at most one GPU. It depends on the pod mix. Default: 300.'
                         type: integer
                         minimum: 0
                         maximum: 1000000

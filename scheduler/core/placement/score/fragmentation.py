@@ -5,7 +5,7 @@ than probabilities, so that equal states have equal values on every machine and 
 Source: Weng et al., "Beware of Fragmentation", ATC'23, and its simulator's semantics.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 from numpy.typing import NDArray
@@ -44,6 +44,10 @@ class Fragmentation:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "_sizes", np.unique(self.milli, return_inverse=True))
+
+    def per_gpu(self) -> "Fragmentation":
+        """Return the measure for a workload in which each pod of several GPUs requests one, with its share of the CPU."""
+        return replace(self, cpu=self.cpu // np.maximum(self.gpus, 1), gpus=np.minimum(self.gpus, 1))
 
     def of(self, gpu_free: Ints, cpu_free: Ints, nodes: Ints) -> Ints:
         """Return each node's free GPU capacity that the expected pods cannot use, in milli-GPUs times `total`.

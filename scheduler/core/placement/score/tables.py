@@ -25,7 +25,10 @@ class Tables:
     popular : Fragmentation
         Over the most popular 95 % of the target, as FGD publishes it.
     whole : Fragmentation
-        Over the whole target.
+        Over the whole target, `per_gpu`, for scoring. If sizes counted, a small pod would spare a node's last two or
+        four free GPUs and go to an emptier node, which then does not drain for the pods that need all of it.
+    reported : Fragmentation
+        Over the whole target as it is, for metrics and reports.
     partitions : ndarray of int64, shape (S, G, 512)
         Worth of every GPU in MIG mode by its used slices, micro-GPU.
     rings : Rings
@@ -36,6 +39,7 @@ class Tables:
 
     popular: fragmentation.Fragmentation
     whole: fragmentation.Fragmentation
+    reported: fragmentation.Fragmentation
     thresholds: Ints
     prices: price_tables.Prices
     partitions: Ints
@@ -60,9 +64,11 @@ def compile_tables(
     fleet: topologies.Topology, wanted: targets.TargetWorkload, weights: Mapping[str, int], seed: int
 ) -> Tables:
     popular = fragmentation.compile_fragmentation(fleet, wanted.popular())
+    reported = fragmentation.compile_fragmentation(fleet, wanted)
     return Tables(
         popular=popular,
-        whole=fragmentation.compile_fragmentation(fleet, wanted),
+        whole=reported.per_gpu(),
+        reported=reported,
         thresholds=sigmoid_thresholds(popular.total),
         prices=price_tables.compile_prices(fleet, wanted) if any(weights.values()) else price_tables.unpriced(fleet),
         partitions=partition_prices.of_fleet(fleet, wanted if any(weights.values()) else targets.TargetWorkload(())),

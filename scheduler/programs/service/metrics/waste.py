@@ -63,7 +63,7 @@ class Waste:
     def _compiled(self, core: decision_machine.MachineView) -> fragmentation.Fragmentation:
         """Return the fragmentation measure for the policy's target workload, or else for the current gangs."""
         if core.scoring.target.items and not core.scoring.learned:  # A learned mix includes gangs that have ended.
-            return core.scoring.tables.whole
+            return core.scoring.tables.reported
         wanted = observed(core)
         key = core.scoring.topology, wanted
         if self._measure is None or self._key is None or self._key[0] is not key[0] or self._key[1] != wanted:

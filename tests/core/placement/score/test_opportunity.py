@@ -1,5 +1,7 @@
 """The opportunity cost against its terms written out, GPU by GPU, and what the terms are for."""
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 from hypothesis import given, settings, strategies
@@ -33,6 +35,10 @@ def strand(scoring: scorings.Scoring, cpu: int, free: int) -> int:
     return sum(over) // (1024 * len(kappa))
 
 
+def on_one_gpu(pod: requests.PodRequest) -> requests.PodRequest:
+    return replace(pod, gpus=1, cpu_milli=pod.cpu_milli // pod.gpus) if pod.gpus else pod
+
+
 def price(scoring: scorings.Scoring, snapshot: snapshots.Snapshot, row: int, pod: requests.PodRequest, gpu: int) -> int:
     """Return the cost of a pod on a node, a share on `gpu`, in plain integers."""
     weight, table = scoring.tables.weights, scoring.tables.prices
@@ -42,7 +48,8 @@ def price(scoring: scorings.Scoring, snapshot: snapshots.Snapshot, row: int, pod
     work.cpu_free[row] -= pod.cpu_milli
     for g in [gpu] if is_share(pod) else [g for g, r in enumerate(free) if r == 1000][: pod.gpus]:
         work.gpu_free[row, g] -= pod.gpu_milli
-    growth = expected(work, row, scoring.target) - expected(snapshot, row, scoring.target)
+    singly = targets.from_requests((on_one_gpu(item.pod), item.count) for item in scoring.target.items)
+    growth = expected(work, row, singly) - expected(snapshot, row, singly)
     cost = weight["fragmentation"] * (1000 * growth // scoring.target.total)
     cost += weight["stranded"] * (strand(scoring, cpu - pod.cpu_milli, total - need) - strand(scoring, cpu, total))
     if not pod.gpus:
@@ -153,6 +160,19 @@ def test_the_last_untouched_machine_is_kept_for_the_pods_that_need_it() -> None:
     assert chosen is not None and (chosen.node, chosen.gpu) == (1, 7)
     whole = scoring.choose(snapshot, scoring.demand(requests.PodRequest(gpus=8, cpu_milli=88_000)))
     assert whole is not None and whole.node == 0
+
+
+@pytest.mark.parametrize("cpu_per_gpu", [0, 12_000])
+@pytest.mark.parametrize("free", [2, 4])
+def test_a_small_pod_takes_the_fuller_node_so_that_the_other_can_drain(free: int, cpu_per_gpu: int) -> None:
+    fleet = states.fleet([states.machine("a", 8, 96_000), states.machine("b", 8, 96_000)])
+    pods = [requests.PodRequest(gpus=gpus, cpu_milli=gpus * cpu_per_gpu) for gpus in (1, 2, 4, 8)]
+    scoring = states.compiled("opportunity-cost", fleet, targets.from_requests((pod, 1) for pod in pods))
+    snapshot = snapshots.empty(fleet)
+    states.loads(snapshot, 0, (1, 1000, cpu_per_gpu))
+    states.loads(snapshot, 1, (0xFF >> free, 1000, (8 - free) * cpu_per_gpu))
+    chosen = scoring.choose(snapshot, scoring.demand(pods[0]))
+    assert chosen is not None and chosen.node == 1
 
 
 def bridged() -> topologies.Topology:
