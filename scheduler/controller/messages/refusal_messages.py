@@ -185,6 +185,8 @@ def _slowly(refusal: Rejection) -> str:
         return "only on a mix of GPU models"
     if refusal.fact("EndingPods", "wait_s"):
         return "more devices are about to become free"
+    if refusal.fact("CloserNic", "wait_s"):
+        return "only with a NIC on another CPU socket than its GPUs"
     if refusal.fact("FasterPlacement", "crosses"):
         return "only if split over several topology domains"
     return "only on slower GPUs" if refusal.fact("FasterPlacement", "percent") else "only on slow links"
@@ -307,6 +309,7 @@ wording.define(
         f"it would run {percent} % longer, so it will wait up to {run_times.span(wait_s)} "
         f"for {'a more compact placement' if crosses else 'faster GPUs'}"
     ),
+    CloserNic=lambda wait_s: f"it will wait up to {run_times.span(wait_s)} for GPUs and a NIC on the same socket",
     EndingPods=lambda wait_s: (
         f"it will wait up to {run_times.span(wait_s)} for pods that are ending, so that it or a larger workload gets "
         "a better placement"

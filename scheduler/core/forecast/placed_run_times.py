@@ -53,4 +53,4 @@ def _pace(placement: placements.Placement, score: scorings.Scoring, tiers: bandw
     speeds = gpu_speeds.of_nodes(score.topology, score.policy.spec.run_time.speeds)
     speed = min((int(speeds[grant.node]) for grant in placement.grants if grant.mask), default=0)
     crossing = slowdowns.of_gang(score, placement.gang, placement.grants)
-    return paces.of(placement, score, tiers)._replace(crossing=crossing, speed=speed)
+    return paces.of(placement, score, tiers)._replace(crossing=crossing, speed=speed, nic_percent=0)

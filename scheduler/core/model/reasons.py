@@ -188,8 +188,8 @@ class Reason(Enum):
     """
 
     SLOW = "WaitsForBetterPlace"
-    """The gang could start now, but would run more slowly: it would get slow links or GPUs, cross a topology level that
-    slows it down, or get a mix of GPU models. A better placement is expected to become free.
+    """The gang could start now, but would run more slowly: it would get slow links, slow GPUs or a distant NIC, cross a
+    topology level that slows it down, or get a mix of GPU models. A better placement is expected to become free.
 
     Remedy: None is needed. A workload with `muster.dev/communicates: "false"` takes whatever is free. To make all gangs
         do that, set the scheduler's `--least-bandwidth` to 0.

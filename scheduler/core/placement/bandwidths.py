@@ -301,14 +301,26 @@ def outward(shape: shapes.NodeShape, mask: int) -> int:
 @fleet_caches.per_fleet(1 << 14)
 def _through_nics(fleet: topologies.Topology, shape: int, mask: int, nics: int) -> int:
     """Return the bandwidth at which the GPUs of a mask reach other nodes through the NICs of the mask `nics`."""
-    machine, wires = fleet.shapes[shape].machine, fleet.shapes[shape].tables.wires
-    gpus, total = [gpu.index for gpu in machine.gpus if mask >> gpu.index & 1], 0
+    machine, wires, total = fleet.shapes[shape].machine, fleet.shapes[shape].tables.wires, 0
     for nic in (nic for nic in machine.nics if nics >> nic.index & 1):
         rate = nic.gbps * 125 or machine.network_mb_s or HOST_NETWORK_MB_S  # Other drivers publish no speed.
-        if all(wires.nic_loss[gpu][nic.index] == distance_losses.NIC_ON_OTHER_SOCKET for gpu in gpus):
-            rate = rate * node_graphs.EDGE_PERCENT[distances.Distance.SYS] // 100
-        total += rate
-    return min(total, sum(wires.slot_mbps[gpu] for gpu in gpus))
+        total += rate * _reaching_percent(fleet.shapes[shape], mask, nic.index) // 100
+    return min(total, sum(mb_s for gpu, mb_s in enumerate(wires.slot_mbps) if mask >> gpu & 1))
+
+
+def nic_percent(fleet: topologies.Topology, grant: snapshots.Grant) -> int:
+    """Return the mean percentage of its NICs' bandwidth that reaches a pod's GPUs, or 0 if it lacks NICs or GPUs."""
+    if not (grant.mask and grant.nic_mask):
+        return 0
+    nics = [nic for nic in range(grant.nic_mask.bit_length()) if grant.nic_mask >> nic & 1]
+    return sum(_reaching_percent(fleet.shapes[fleet.shape[grant.node]], grant.mask, nic) for nic in nics) // len(nics)
+
+
+def _reaching_percent(shape: shapes.NodeShape, mask: int, nic: int) -> int:
+    """Return the percentage of a NIC's bandwidth that reaches the nearest GPU of a mask."""
+    losses = (row[nic] for gpu, row in enumerate(shape.tables.wires.nic_loss) if mask >> gpu & 1)
+    is_distant = all(loss == distance_losses.NIC_ON_OTHER_SOCKET for loss in losses)
+    return node_graphs.EDGE_PERCENT[distances.Distance.SYS] if is_distant else 100
 
 
 def _uplink(shape: shapes.NodeShape) -> tuple[int, bool]:

@@ -11,7 +11,7 @@ import numpy as np
 from scheduler.core.model import devices, requests
 from scheduler.core.placement import localities, scoring_policies
 from scheduler.core.placement.feasibility import device_capacity, matchings, partitions
-from scheduler.core.snapshot import demands, shapes, snapshots, subsets
+from scheduler.core.snapshot import demands, distance_losses, shapes, snapshots, subsets
 
 Cut = tuple[tuple[int, tuple[int, ...]], ...]
 """For every pod in rank order its GPU mask and its ring order; () stands for ascending order."""
@@ -42,9 +42,9 @@ def grants(
     Notes
     -----
     With best-subset, `localities.choose` chooses whole GPUs together with their NICs, `partitions.choose` partitions,
-    and `_matched` the GPUs of multi-part requests. A share goes to the fullest GPU that fits it, with ties to the
-    lowest index. Shares and partitions then get their nearest NICs. Each pod chooses from the devices that the earlier
-    pods left.
+    and `_matched` the GPUs of multi-part requests. A share goes to the fullest GPU that fits it. Shares and partitions
+    with NICs stay on the socket of a free NIC if they can, and break ties by its distance. Other ties go to the lowest
+    index. Each pod chooses from the devices that the earlier pods left.
     """
     if pod.groups is not None:
         return _agreeing(snapshot, pod, node, count, rule)
@@ -182,6 +182,7 @@ def _share(
     free: list[int] = snapshot.free_for(pod.request.sharing, node).tolist()
     suits = [g for g in range(len(free)) if int(pod.eligible[node]) >> g & 1]
     parts: list[tuple[int, tuple[int, ...]]] = []
+    shape, free_nics = _shape(snapshot, node), _free_nics(snapshot, pod, node) if pod.nics else 0
     for _ in range(count):
         fitting = [g for g in suits if free[g] >= pod.gpu_milli]
         if not fitting:
@@ -191,7 +192,9 @@ def _share(
         elif rule == "first-fit":
             chosen = fitting[0]
         else:
-            chosen = min(fitting, key=lambda g: (free[g], g))
+            loss = localities.nic_losses(shape.tables, pod.nics, free_nics)
+            *_, chosen = min((loss[g] >= distance_losses.NIC_ON_OTHER_SOCKET, free[g], loss[g], g) for g in fitting)
+        free_nics ^= shape.nics(1 << chosen, pod.nics, free_nics)
         free[chosen] -= pod.gpu_milli
         parts.append((1 << chosen, ()))
         gpu = -1
@@ -236,10 +239,14 @@ def _partitioned(
 ) -> list[snapshots.Grant]:
     """Return grants with MIG partitions and NICs for `count` pods on a node."""
     fleet = snapshot.topology
-    shape, layouts = _shape(snapshot, node), pod.layouts[int(fleet.shape[node])]
-    usable = partitions.usable(snapshot, node, int(pod.eligible[node]))
+    shape, usable = _shape(snapshot, node), partitions.usable(snapshot, node, int(pod.eligible[node]))
+    layouts = tuple((usable & among, placements) for among, placements in pod.layouts[int(fleet.shape[node])])
     used: list[int] = snapshot.slices_used[node].tolist()
-    held = [_take_partitions(shape, pod.gpus, used, usable, layouts, rule) for _ in range(count)]
+    held, free_nics = [], _free_nics(snapshot, pod, node) if pod.nics else 0
+    for _ in range(count):
+        loss = localities.nic_losses(shape.tables, pod.nics, free_nics)
+        held.append(_take_partitions(shape, pod.gpus, used, layouts, rule, loss))
+        free_nics ^= shape.nics(_mask(held[-1]), pod.nics, free_nics)
     if devices.BESIDE in pod.request.mig:
         held = [_one_by_one(shape, pod.request.mig, instances) for instances in held]
     masks = [_mask(instances) for instances in held]
@@ -410,19 +417,29 @@ def _take_partitions(
     shape: shapes.NodeShape,
     count: int,
     used: list[int],
-    usable: int,
     layouts: demands.Layouts,
     rule: scoring_policies.DeviceRule,
+    nic_losses: Sequence[int],
 ) -> tuple[tuple[int, int], ...]:
     """Choose ``(GPU, slice mask)`` for `count` MIG partitions, and mark the slices in `used`."""
+
+    def cost(place: tuple[int, int]) -> tuple[int, ...]:
+        *packing, gpu = partitions.cost(shape, used, place)
+        return nic_losses[gpu] >= distance_losses.NIC_ON_OTHER_SOCKET, *packing, nic_losses[gpu], gpu
+
+    equally_far = [_mask_of(1 << g for g, own in enumerate(nic_losses) if own == loss) for loss in set(nic_losses)]
     taken: list[tuple[int, int]] = []
     for _ in range(count):
         if rule == "first-fit":
-            places = (partitions.first(used, usable & among, placements) for among, placements in layouts)
+            places = (partitions.first(used, among, placements) for among, placements in layouts)
             place = min(filter(None, places), default=None)
         else:
-            places = (partitions.choose(shape, used, usable & among, placements) for among, placements in layouts)
-            place = min(filter(None, places), key=lambda place: partitions.cost(shape, used, place), default=None)
+            places = (
+                partitions.choose(shape, used, among & gpus, placements)
+                for among, placements in layouts
+                for gpus in equally_far
+            )
+            place = min(filter(None, places), key=cost, default=None)
         if place is None:
             raise snapshots.InvariantError("a MIG partition finds no free slices")
         used[place[0]] |= place[1]

@@ -91,6 +91,23 @@ def _fastest(tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int
     return Choice(mask, taken, int(loss[best]), int(speed[best]), ((mask, taken),))
 
 
+@lru_cache(maxsize=1 << 12)
+def nic_losses(tables: subsets.Subsets, nics: int, free_nics: int) -> tuple[int, ...]:
+    """Return for each GPU what a share or a partition of it loses to the distance of the best `nics` free NICs."""
+    if not 0 < nics <= free_nics.bit_count():
+        return (0,) * tables.gpus
+    gpus, usable = 1 << np.arange(tables.gpus), tables.wires.best_nics(nics, free_nics)
+    return tuple(distance_losses.of_nics(tables.wires.nic_loss, gpus, 1, nics, usable).tolist())
+
+
+def nic_losses_on(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints) -> Ints:
+    """Return the `nic_losses` of a pod on each of `nodes`, shape (n, G)."""
+    losses = np.zeros((len(nodes), snapshot.topology.width), dtype=np.int64)
+    for row, node in enumerate(_states(snapshot, pod, nodes, np.ones_like(nodes)) if pod.nics else ()):
+        losses[row, : node.tables.gpus] = nic_losses(node.tables, pod.nics, node.free_nics)
+    return losses
+
+
 def can_lose(fleet: topologies.Topology, pod: demands.Demand) -> bool:
     """Return whether any choice of devices in the cluster could cost the pod one of the `distance_losses`."""
     if pod.kind is not requests.RequestKind.WHOLE:
@@ -117,15 +134,24 @@ def for_role(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pod
     return [own[node] for node in states]
 
 
-def lost_by(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> int:
-    """Return the milli-GPUs that a gang loses to the distances within its nodes. Its slowest pod sets the pace."""
+def lost_by(fleet: topologies.Topology, grants: Iterable[snapshots.Grant], rails: int = 0) -> int:
+    """Return the milli-GPUs that a gang loses to the distances within its nodes. Its slowest pod sets the pace.
+
+    If the mask `rails` is given, NICs outside it have a loss too.
+    """
     worst, total = 0, 0
     for grant in grants:
         if grant.mask and grant.milli == snapshots.FULL:
             tables, gpus = fleet.shapes[fleet.shape[grant.node]].tables, grant.mask.bit_count()
-            worst = max(worst, choose(tables, gpus, grant.nic_mask.bit_count(), 1, grant.mask, grant.nic_mask).loss)
+            loss = choose(tables, gpus, grant.nic_mask.bit_count(), 1, grant.mask, grant.nic_mask).loss
+            worst = max(worst, loss + _off_rails(grant.nic_mask, rails))
             total += gpus
     return total * worst
+
+
+def _off_rails(nics: int, rails: int) -> int:
+    """Return the mean loss of the NICs of a mask for being outside the mask `rails`, or 0 if either is empty."""
+    return distance_losses.NIC_ON_OTHER_RAIL * (nics & ~rails).bit_count() // nics.bit_count() if nics and rails else 0
 
 
 def _states(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints) -> list[_Node]:
@@ -151,11 +177,10 @@ def _likely_rails(repeats: Counter[_Node], pod: demands.Demand) -> Sequence[int]
 
 def _on_rails(node: _Node, pod: demands.Demand, rails: int) -> Choice:
     """Return a node's best choice if each NIC outside the mask `rails` has a loss. It takes no worse grade of NIC."""
-    needed = pod.nics * node.pods
-    usable = node.tables.wires.best_nics(needed, node.free_nics)
+    usable = node.tables.wires.best_nics(pod.nics * node.pods, node.free_nics)
 
     def with_loss(choice: Choice) -> Choice:
-        loss = choice.loss + distance_losses.NIC_ON_OTHER_RAIL * (choice.nics & ~rails).bit_count() // needed
+        loss = choice.loss + _off_rails(choice.nics, rails)
         return choice._replace(loss=loss, speed=choice.speed * (1000 - loss) // (1000 - choice.loss))
 
     choices = _choose_on(node._replace(free_nics=usable & rails), pod), _choose_on(node, pod)

@@ -5,7 +5,7 @@ from typing import NamedTuple
 import numpy as np
 
 from scheduler.core.model import gangs, requests
-from scheduler.core.placement import bandwidths, engine, gpu_speeds, placements, scorings, slowdowns
+from scheduler.core.placement import bandwidths, device_choice, engine, gpu_speeds, placements, scorings, slowdowns
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.placement.packing import role_choice
 
@@ -14,7 +14,7 @@ COMMUNICATION = 0.3
 
 
 class Pace(NamedTuple):
-    """The three things that set a gang's run time. Unknown ones are 0.
+    """The things that set a gang's run time. Unknown ones are 0.
 
     Attributes
     ----------
@@ -24,15 +24,21 @@ class Pace(NamedTuple):
         See `slowdowns`.
     speed : int
         The slowest GPU's; see `gpu_speeds`.
+    nic_percent : int
+        A single pod's `bandwidths.nic_percent`. For several pods, `mb_s` accounts for distant NICs.
     """
 
     mb_s: int = 0
     crossing: int = 0
     speed: int = 0
+    nic_percent: int = 0
 
     def by_links(self, other: "Pace") -> float:
         """Return how many times as long the gang runs here as at the `other` pace, because of the bandwidth."""
-        return 1 + COMMUNICATION * (other.mb_s / self.mb_s - 1) if self.mb_s and other.mb_s else 1.0
+        return _stretch(self.mb_s, other.mb_s)
+
+    def by_nics(self, other: "Pace") -> float:
+        return _stretch(self.nic_percent, other.nic_percent)
 
     def by_crossing(self, other: "Pace") -> float:
         return (1000 + self.crossing) / (1000 + other.crossing)
@@ -41,13 +47,18 @@ class Pace(NamedTuple):
         return other.speed / self.speed if self.speed and other.speed else 1.0
 
     def by_all(self, other: "Pace") -> float:
-        return self.by_links(other) * self.by_crossing(other) * self.by_gpus(other)
+        return self.by_links(other) * self.by_crossing(other) * self.by_gpus(other) * self.by_nics(other)
+
+
+def _stretch(own: int, other: int) -> float:
+    """Return how many times as long a job runs with its `own` bandwidth as with the `other`, or 1 if either is unknown."""
+    return 1 + COMMUNICATION * (other / own - 1) if own and other else 1.0
 
 
 def of(placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers) -> Pace:
     """Return the pace of a placement. A single pod's has no speed; see `best`."""
     if len(placement.grants) == 1:
-        return Pace(placement.bandwidth_mb_s)
+        return Pace(placement.bandwidth_mb_s, nic_percent=bandwidths.nic_percent(score.topology, placement.grants[0]))
     score, fleet, grants = score.for_gang(placement.gang), score.topology, placement.grants
     stated = score.policy.spec.run_time
     tiers = slowdowns.unpriced_tiers(fleet, stated.crossings, tiers)
@@ -66,10 +77,17 @@ def best(gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers) -> 
     empty = node_capacity.empty_fleet(fleet)
     answer = engine.place(empty, gang, score, tiers)
     pace = of(answer, score, tiers) if isinstance(answer, placements.Placement) else Pace()
-    if gang.size > 1 or not pace.mb_s or pod.kind is not requests.RequestKind.WHOLE:
+    if gang.size > 1 or not (pace.mb_s or pace.nic_percent):
         return pace
     wanted = score.demand(pod)
-    nodes = np.flatnonzero((node_capacity.pods_that_fit(empty, wanted) > 0) & ~bandwidths.unknown_links(fleet))
+    nodes = np.flatnonzero(node_capacity.pods_that_fit(empty, wanted) > 0)
+    if pace.nic_percent:
+        examples = nodes[np.unique(fleet.shape[nodes], return_index=True)[1]].tolist()
+        grants = (device_choice.grants(empty, wanted, node, 1, "best-subset")[0] for node in examples)
+        pace = pace._replace(nic_percent=min((bandwidths.nic_percent(fleet, each) for each in grants), default=0))
+    if not pace.mb_s or pod.kind is not requests.RequestKind.WHOLE:
+        return pace
+    nodes = nodes[~bandwidths.unknown_links(fleet)[nodes]]
     kinds = set(zip(fleet.shape[nodes].tolist(), (wanted.eligible & fleet.all_gpus)[nodes].tolist(), strict=True))
     rings = (fleet.shapes[shape].bandwidth(fleet.shapes[shape].best(pod.gpus, usable)) for shape, usable in kinds)
-    return Pace(min([pace.mb_s, *rings]))
+    return pace._replace(mb_s=min([pace.mb_s, *rings]))

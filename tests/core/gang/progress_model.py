@@ -28,7 +28,7 @@ NAMED_BY = {
 }
 """The cause by which a status names a reservation of nodes."""
 
-BETTER_PLACES = "FasterPlacement", "FasterLinks", "FasterAssumedLinks", "OneModel"
+BETTER_PLACES = "FasterPlacement", "FasterLinks", "FasterAssumedLinks", "CloserNic", "OneModel"
 """The causes of the reason ``WaitsForBetterPlace`` in a cluster without terminating pods."""
 
 

@@ -7,7 +7,9 @@ from dataclasses import replace
 
 import pytest
 
+from scheduler.controller.messages import refusal_messages
 from scheduler.core.gang import effects, events
+from scheduler.core.gang.constraints import replacements
 from scheduler.core.model import distances, gangs, requests
 from scheduler.core.model.machine_models import catalog
 from scheduler.core.placement import engine, localities, scorings
@@ -27,10 +29,11 @@ def members(mask):
     return [index for index in range(mask.bit_length()) if mask >> index & 1]
 
 
-def cluster(kind, *taken):
+def cluster(kind, *taken, **of_gpus):
     """Return a rack with a node for each entry of `taken`, which has the masks of its used GPUs and NICs."""
     names = [f"n{number}" for number in range(len(taken))]
     built = {name: catalog.build(kind, name) for name in names}
+    built = {name: replace(m, gpus=tuple(replace(gpu, **of_gpus) for gpu in m.gpus)) for name, m in built.items()}
     snapshot = snapshots.empty(fleets.fleet(dict.fromkeys(names, ("b", "r")), built))
     for node, (gpus, nics) in enumerate(taken):
         if gpus:
@@ -42,9 +45,12 @@ def role(gpus, nics=0, pods=1, name="pod", **fields):
     return gangs.Role(name, pods, requests.PodRequest(gpus=gpus, nics=nics, **fields))
 
 
+def scoring_of(snapshot, policy="muster"):
+    return scorings.compile_scoring(policies.load(policy), snapshot.topology)
+
+
 def start(snapshot, *roles, policy="muster"):
-    scoring = scorings.compile_scoring(policies.load(policy), snapshot.topology)
-    placement = engine.place(snapshot, gangs.Gang("g", roles), scoring)
+    placement = engine.place(snapshot, gangs.Gang("g", roles), scoring_of(snapshot, policy))
     for grant in placement.grants:
         snapshot.take(grant)
     return placement
@@ -192,3 +198,88 @@ def test_pods_on_one_node_reach_each_other_through_their_own_nics():
 def test_a_nic_on_the_other_socket_carries_half():
     snapshot = cluster("hgx-h100", *[(0xF0, 0x0F)] * 2)
     assert start(snapshot, role(4, 1, pods=2)).bandwidth_mb_s == 25_000
+
+
+PARTS_OF_A_GPU = pytest.mark.parametrize(
+    ("part", "of_gpus"),
+    [({"gpu_milli": 250}, {"shareable": True}), ({"mig": "1g.10gb"}, {"mig_enabled": True, "mig_on_demand": True})],
+    ids=["share", "partition"],
+)
+
+
+@PARTS_OF_A_GPU
+@pytest.mark.parametrize("pods", [1, 2])
+def test_a_part_of_a_gpu_is_on_the_switch_of_a_free_nic(part, of_gpus, pods):
+    first, *others = devices(start(cluster("hgx-h100", (1, 0b0011_1111), **of_gpus), role(1, 1, pods, **part)))
+    assert first == (0, [6], [6]) and others == [(0, [6], [7])] * (pods - 1)
+
+
+@PARTS_OF_A_GPU
+def test_parts_of_gpus_in_one_gang_follow_the_free_nics_to_the_other_socket(part, of_gpus):
+    placement = start(cluster("hgx-h100", (1, 0b1011_1101), **of_gpus), role(1, 1, pods=2, **part))
+    assert devices(placement) == [(0, [1], [1]), (0, [6], [6])]
+
+
+@PARTS_OF_A_GPU
+@pytest.mark.parametrize("near", [0, 1])
+def test_a_part_of_a_gpu_prefers_the_node_with_a_close_nic(part, of_gpus, near):
+    taken = [(0x0F, 0x0F if node == near else 0xF0) for node in (0, 1)]
+    assert devices(start(cluster("hgx-h100", *taken, **of_gpus), role(1, 1, **part))) == [(near, [4], [4])]
+
+
+@pytest.mark.parametrize(
+    ("others", "expected"),
+    [
+        ([(0, 0)], (1, [4, 5], [4, 5])),
+        ([(0xF0, 0xF0), (0, 0)], (2, [4, 5], [4, 5])),
+        ([(0xF0, 0xF0)], (1, [0, 1], [0, 1])),
+        ([(0xF0, 0)], (1, [0, 1], [0, 1])),
+    ],
+    ids=["on-an-idle-node", "not-on-the-fuller-node", "unless-they-are-taken", "unless-they-are-on-the-other-socket"],
+)
+def test_a_replacement_gets_the_rails_of_the_running_pods(others, expected):
+    snapshot = cluster("hgx-h100", (0x30, 0x30), *others)
+    gang = gangs.Gang("g", (role(2, 2, pods=2, caps=ONE_PER_NODE),))
+    kept = {0: snapshots.Grant(0, 0x30, snapshots.FULL, nic_mask=0x30)}
+    assert devices(replacements.fill(snapshot, gang, kept, scoring_of(snapshot)))[1] == expected
+
+
+def beside_a_distant_nic(others_s, **settings):
+    """Return a machine whose only free NIC is on a full socket, where a gang `near` is expected to run for `others_s`."""
+    machine = core(**settings)
+    machine.handle(events.TopologyChanged(fleets.compiled(cluster("l40s-8", (0, 0)).topology)), 0)
+    machine.handle(events.GangSubmitted(gangs.Gang("near", (role(4),), expected_s=others_s)), 0)
+    machine.handle(events.GangSubmitted(gangs.Gang("far", (role(1, 1),), expected_s=10_000)), 0)
+    for name in ("near", "far"):
+        machine.handle(events.Bound(name), 0)
+    return machine
+
+
+WITH_A_NIC = gangs.Gang("pod", (role(1, 1),), expected_s=1000)
+
+
+def test_a_pod_waits_for_a_nic_on_its_own_socket():
+    machine = beside_a_distant_nic(others_s=200)
+    [wait] = machine.handle(events.GangSubmitted(WITH_A_NIC), 0)
+    assert "only with a NIC on another CPU socket than its GPUs" in refusal_messages.text(wait.rejection)
+    assert "up to 5 min for GPUs and a NIC on the same socket" in refusal_messages.detail(wait.rejection)
+    [started] = machine.handle(events.GangFinished("near"), 200)
+    assert devices(started.placement) == [(0, [2], [0])]
+
+
+def test_the_wait_for_a_nic_ends_when_it_has_cost_as_much_as_the_distant_one():
+    machine = beside_a_distant_nic(others_s=200)
+    machine.handle(events.GangSubmitted(WITH_A_NIC), 0)
+    [started] = machine.handle(events.Tick(), 301)
+    assert devices(started.placement) == [(0, [7], [0])]
+
+
+@pytest.mark.parametrize(
+    ("others_s", "settings", "fields"),
+    [(400, {}, {}), (200, {"least_bandwidth": 50}, {}), (200, {}, {"communicates": False})],
+    ids=["too-late", "half-is-enough", "does-not-communicate"],
+)
+def test_a_pod_takes_a_distant_nic_if_waiting_does_not_pay(others_s, settings, fields):
+    machine = beside_a_distant_nic(others_s, **settings)
+    [answer] = machine.handle(events.GangSubmitted(replace(WITH_A_NIC, **fields)), 0)
+    assert isinstance(answer, effects.Start)

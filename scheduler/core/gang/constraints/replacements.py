@@ -8,11 +8,22 @@ import itertools
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import reduce
+from operator import or_
 from types import MappingProxyType
 
 from scheduler.core.gang.constraints import label_segments, label_values
 from scheduler.core.model import gangs, reasons
-from scheduler.core.placement import alike_devices, bandwidths, placements, scorings, searches, slowdowns, transactions
+from scheduler.core.placement import (
+    alike_devices,
+    bandwidths,
+    localities,
+    placements,
+    scorings,
+    searches,
+    slowdowns,
+    transactions,
+)
 from scheduler.core.placement.feasibility import domain_capacity
 from scheduler.core.placement.packing import assigned_domains, role_choice
 from scheduler.core.snapshot import snapshots, topologies, trees
@@ -228,8 +239,23 @@ def _place(
     for within in _climb(search.snapshot.topology, gang, group, grants):
         answer = label_values.place(search.inside(within), part, running=running)
         if isinstance(answer, placements.Placement):
-            return answer
+            rails = (grants[rank].nic_mask for rank, each, _ in gang.ranks_of(grants) if each.name == group.role.name)
+            return _on_rails(search.inside(within), answer, reduce(or_, rails, 0), running)
     return answer or label_values.place(search, part, running=running)
+
+
+def _on_rails(
+    search: searches.Search, answer: placements.Placement, rails: int, running: Sequence[tuple[str, int]]
+) -> placements.Placement:
+    """Place new pods again on the `rails`, which is the NIC mask of their role's running pods, if they then lose less."""
+    if not rails or not any(grant.nic_mask & ~rails for grant in answer.grants):
+        return answer
+    fleet, narrowed = search.snapshot.topology, search.snapshot.copy()
+    narrowed.nic_mask &= rails
+    other = label_values.place(search.on(narrowed), answer.gang, running=running)
+    if isinstance(other, reasons.Rejection) or other.choices != answer.choices or not other.is_as_well_linked(answer):
+        return answer
+    return min(answer, other, key=lambda each: localities.lost_by(fleet, each.grants, rails))
 
 
 def _label_rules(

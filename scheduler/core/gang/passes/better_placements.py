@@ -29,6 +29,7 @@ class Better:
     The wait began at `since` and ends by `until`. `wanted_mb_s` is the predicted bandwidth of the awaited placement and
     `free_mb_s` that of the one available now. `assumed` means that the links were assumed, not discovered. `percent` is
     how much longer the gang would run now, if that is not only because of its links. `check_at` is when to look again.
+    `for_nic` means that a single pod is waiting because its NIC would be on another socket.
     """
 
     since: float
@@ -39,11 +40,14 @@ class Better:
     percent: int = 0
     crosses: bool = False
     check_at: float = math.inf
+    for_nic: bool = False
 
     @property
     def cause(self) -> Cause:
         """The cause that explains the wait to users."""
         wait_s = self.until - self.since
+        if self.for_nic:
+            return Cause.of("CloserNic", wait_s=wait_s)
         if self.percent:
             return Cause.of("FasterPlacement", wait_s=wait_s, percent=self.percent, crosses=self.crosses)
         if self.assumed:
@@ -56,7 +60,7 @@ def wait_for(
 ) -> Better | None:
     """Return the faster placement that a gang should wait for, or None if it should start on `placement` now."""
     config, gang = state.config, entry.gang
-    is_exempt = gang.serves or not gang.communicates or gang.gpus < 2
+    is_exempt = gang.serves or not gang.communicates or (gang.gpus < 2 and not placement.grants[0].nic_mask)
     if is_exempt or not config.waits_for_better or added_nodes.are_in(state, placement):
         return None
     free = paces.of(placement, state.scoring, state.tiers)
@@ -76,7 +80,8 @@ def wait_for(
         return None
     assumed, crosses = placement.links_assumed or later.links_assumed, free.crossing > then.crossing
     percent = max(1, round(100 * (free.by_all(then) - 1))) if crosses or not _lacks_links(state, free, then) else 0
-    return Better(since, until, later.bandwidth_mb_s, placement.bandwidth_mb_s, assumed, percent, crosses, horizon)
+    wanted_mb_s, for_nic = later.bandwidth_mb_s, _has_distant_nic(state, free, then)
+    return Better(since, until, wanted_mb_s, placement.bandwidth_mb_s, assumed, percent, crosses, horizon, for_nic)
 
 
 def _limit_of_kueue(entry: queues.Waiting, gain_s: float, now: float) -> float:
@@ -93,6 +98,10 @@ def _lacks_links(state: machine_state.MachineState, own: paces.Pace, other: pace
     return 0 < own.mb_s * 100 < other.mb_s * state.config.least_bandwidth
 
 
+def _has_distant_nic(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:
+    return 0 < own.nic_percent * 100 < other.nic_percent * state.config.least_bandwidth
+
+
 def _losses(
     state: machine_state.MachineState, gang: gangs.Gang, own: paces.Pace, other: paces.Pace
 ) -> tuple[float, float]:
@@ -102,7 +111,8 @@ def _losses(
     """
     links = own.by_links(other) if _lacks_links(state, own, other) else 1.0
     gpus = own.by_gpus(other) if state.scoring.for_gang(gang).policy.spec.run_time.speeds else 1.0
-    return links * gpus - 1, own.by_crossing(other) - 1
+    nics = own.by_nics(other) if _has_distant_nic(state, own, other) else 1.0
+    return links * gpus * nics - 1, own.by_crossing(other) - 1
 
 
 def _placement_at(state: machine_state.MachineState, entry: queues.Waiting, time: float) -> placements.Placement | None:

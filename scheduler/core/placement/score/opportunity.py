@@ -2,7 +2,7 @@
 
 Costs are in nano-GPUs (micro-GPUs times a weight in thousandths). All terms are integers, and all divisions round down:
 
-fragmentation  the increase in GPU capacity that the whole expected workload cannot use
+fragmentation  the increase in GPU capacity that the expected pods cannot use, if each requested at most one GPU
 stranded       the increase in free GPUs that lack the CPU to be used, at eight quantiles of CPU per GPU
 left           the GPUs left free on the node, divided by 8, which favours a tight fit
 open           whether all GPUs of the node were free
@@ -26,10 +26,10 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.core.model import requests
-from scheduler.core.placement import bandwidths
+from scheduler.core.placement import bandwidths, localities
 from scheduler.core.placement.pricing import partition_prices, price_tables
 from scheduler.core.placement.score import feasible, fragmentation, published, tables
-from scheduler.core.snapshot import demands, snapshots
+from scheduler.core.snapshot import demands, distance_losses, snapshots
 
 Ints = NDArray[np.int64]
 
@@ -148,6 +148,8 @@ def _share(
     value = t.prices.residual
     per_gpu = t.weights["value"] * (value[free] - value[left]) + t.weights["gpu_left"] * 1000 * left
     per_gpu += _fragmentation(t, free, cpu, fragmentation.states_after_share(free, w.gpu_milli), w, nodes)
+    if w.nics:
+        per_gpu += t.weights["bandwidth"] * w.gpu_milli * localities.nic_losses_on(s, w, nodes)
     enough = feasible.fits_share(s, w, nodes)
     per_gpu = np.where(enough, per_gpu, np.iinfo(np.int64).max // 4)
     gpu = per_gpu.argmin(axis=1)
@@ -165,36 +167,41 @@ def _cpu_only(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes:
 
 def _partition(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Ints:
     """Return the cost of a MIG pod on each node, including the value lost by the GPUs that would carry its partitions."""
-    lost, cut = np.zeros(len(nodes), dtype=np.int64), np.zeros(len(nodes), dtype=np.int64)
+    lost, cut, slowed = np.zeros((3, len(nodes)), dtype=np.int64)
     for number, shape in enumerate(s.topology.shapes):
         here = np.flatnonzero(s.topology.shape[nodes] == number)
         if len(here) and w.partitions[number]:
             masks, losses = partition_prices.steps_by_layout(shape, s.topology.width, w.layouts[number])
-            lost[here], cut[here] = _instances(t.partitions[number], masks, losses, s, w, nodes[here])
+            lost[here], cut[here], slowed[here] = _instances(t.partitions[number], masks, losses, s, w, nodes[here])
     total, cpu = s.gpu_free[nodes].sum(axis=1, dtype=np.int64), s.cpu_free[nodes]
     left = total - cut * snapshots.FULL
     cost = t.weights["stranded"] * (stranded(t, cpu - w.cpu_milli, left) - stranded(t, cpu, total))
-    cost += t.weights["left"] * 125 * left + t.weights["value"] * lost
+    cost += t.weights["left"] * 125 * left + t.weights["value"] * lost + t.weights["bandwidth"] * slowed
     return np.asarray(cost + t.weights["open"] * MICRO * untouched(s, nodes))
 
 
 def _instances(
     worth: Ints, masks: Ints, losses: Ints, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints
-) -> tuple[Ints, Ints]:
+) -> tuple[Ints, Ints, Ints]:
     """Simulate placing a pod's MIG instances on nodes of one hardware type, each where it fragments the GPUs least.
 
-    Return, per node, the value lost in micro-GPUs and the number of newly partitioned GPUs.
+    Return, per node, the value lost in micro-GPUs, the number of newly partitioned GPUs, and the part of that value
+    that distant NICs waste. The order of the GPUs is that of `device_choice`.
     """
     used = s.slices_used[nodes].astype(np.int64)
     gpus, every = np.arange(used.shape[1])[None, :], np.arange(len(nodes))
     able = feasible.usable(w, nodes, used.shape[1]) & ((s.gpu_free[nodes] == snapshots.FULL) | (used != 0))
-    lost, cut = np.zeros(len(nodes), dtype=np.int64), np.zeros(len(nodes), dtype=np.int64)
+    lost, cut, slowed = np.zeros((3, len(nodes)), dtype=np.int64)
+    to_nics = localities.nic_losses_on(s, w, nodes)
+    by_nics = (to_nics >= distance_losses.NIC_ON_OTHER_SOCKET) * (1 << 51) + to_nics
     for _ in range(w.gpus):
-        key = losses[gpus, used] + (used == 0) * (1 << 40)
+        key = losses[gpus, used].astype(np.int64) * 1024 + (used == 0) * (1 << 50) + by_nics
         gpu = np.where(able & (masks[gpus, used] > 0), key, 1 << 60).argmin(axis=1)
         before = used[every, gpu]
         after = before | masks[gpu, before]
-        lost += worth[gpu, before] - worth[gpu, after]
+        value = worth[gpu, before] - worth[gpu, after]
+        lost += value
+        slowed += value * to_nics[every, gpu] // 1000
         cut += before == 0
         used[every, gpu] = after
-    return lost, cut
+    return lost, cut, slowed
