@@ -23,6 +23,7 @@ from dra_driver.protocols.dra.v1beta1 import dra_v1beta1_pb2, dra_v1beta1_pb2_gr
 
 PATIENCE_S = 45.0  # of the kubelet, for one call
 MARGIN_S = 2.0  # to write and send the answer
+MAX_CLAIMS = 1024  # of one call, which is for one pod; each costs a task and a request to the API server
 
 T = TypeVar("T")
 
@@ -184,6 +185,9 @@ class Plugin:
         self, method: str, context: grpc.aio.ServicerContext[Any, Any], claims: Sequence[Any]
     ) -> dict[str, Any]:
         """Carry out one call."""
+        if len(claims) > MAX_CLAIMS:
+            problem = f"the call names {len(claims)} claims; give a pod at most {MAX_CLAIMS} claims of this driver"
+            await context.abort(grpc.StatusCode.INVALID_ARGUMENT, problem)
         began = time.monotonic()
         if (call := asyncio.current_task()) is not None:
             self._calls.add(call)  # it ends when the answer is on its way

@@ -56,6 +56,8 @@ class WholeRequests:
 
     def read(self, data: bytes) -> WholeRequest | None:
         """Return the request; None where the data is no whole one, more than one, or the last of its connection."""
+        if len(data) > connection_limits.MAX_HEAD:  # the usual way limits the head
+            return None
         self._begun, self._is_whole = 0, False
         try:
             self._parser.feed_data(data)

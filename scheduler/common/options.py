@@ -9,7 +9,7 @@ from typing import Any, Literal, TypeVar, get_args, get_origin
 import click
 import pydantic
 
-from scheduler.common import bad_input, duration_flags, lazy_imports, saved_files
+from scheduler.common import duration_flags, lazy_imports, saved_files, yaml_limits
 
 with lazy_imports.deferred():
     import yaml
@@ -83,8 +83,8 @@ def _take_defaults(
     if path.stat().st_size > MAX_FILE:
         raise click.BadParameter(f"{path}: more than {MAX_FILE} bytes")
     try:
-        values = yaml.safe_load(saved_files.decode(path.read_bytes(), "")) or {}
-    except (yaml.YAMLError, bad_input.BadInput) as error:
+        values = yaml_limits.load(saved_files.decode(path.read_bytes(), ""), "") or {}
+    except (yaml.YAMLError, ValueError) as error:
         raise click.BadParameter(f"{path}: {error}") from error
     if not isinstance(values, dict):
         raise click.BadParameter(f"{path}: must be a mapping of settings to values")

@@ -191,7 +191,7 @@ class Scheduler:
         try:
             return await self.api.request(method, path, body, YAML, params)
         except errors.ApiError as error:
-            if error.status != 401 or not _of_muster(error):
+            if error.status != 401 or not error.is_problem:
                 raise
         self.api.added_headers[TOKEN] = await self._token()
         return await self.api.request(method, path, body, YAML, params)
@@ -217,7 +217,7 @@ class Scheduler:
 
     def _explained(self, error: errors.ApiError) -> Unreachable | Refused:
         """Convert an HTTP error from the scheduler, the API server or a proxy into a user-facing exception."""
-        own = _of_muster(error)
+        own = error.is_problem
         if own and error.status != 503:
             return Refused(error.message, error.missing)
         if own:
@@ -250,11 +250,6 @@ async def _new_token(api: client.Client, space: str) -> str:
 def _leads(answer: Answer) -> bool:
     """Return whether a response came from the scheduler's leader replica rather than a standby."""
     return bool((answer.get("by") or {}).get("leads", True))
-
-
-def _of_muster(error: errors.ApiError) -> bool:
-    """Return whether the error came from the scheduler itself, rather than the API server or a proxy."""
-    return isinstance(error.details, dict) and "type" in error.details
 
 
 @contextlib.asynccontextmanager

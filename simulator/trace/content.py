@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from scheduler.common import bad_input, document, saved_files
+from scheduler.common import bad_input, document, object_json, saved_files
 from simulator.trace import jobs
 
 MAX_BYTES = 2 << 30
@@ -129,7 +129,10 @@ def documents(file: str, text: str, error: type[bad_input.BadInput]) -> list[Any
         Of the class `error`; it names the fault in the format that the text has.
     """
     try:
-        return [json.loads(text)]
+        try:
+            return [json.loads(text)]
+        except RecursionError:  # One object of a dump has a deeply nested free-form field, which no trace reads.
+            return [json.loads(object_json.pruned(text))]
     except RecursionError as failure:
         raise error("nested too deeply", file=file) from failure
     except json.JSONDecodeError as failure:

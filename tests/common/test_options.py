@@ -12,6 +12,7 @@ import dra_driver.cli
 import scheduler.programs.service.cli
 from scheduler.common import options
 from scheduler.programs.service import config
+from tests.support import oversized
 from tools.manual import flags
 
 COMMANDS = {"muster-scheduler": scheduler.programs.service.cli.group, "muster-dra-driver": dra_driver.cli.main}
@@ -113,3 +114,15 @@ def test_the_simulator_takes_the_names_of_the_scheduler():
         (live[stem], each.opts) for each in options_of("flags-simulator") if (stem := each.opts[0].rstrip("-s")) in live
     ]
     assert shared and [own for name, own in shared if name not in own] == []
+
+
+@pytest.mark.parametrize(("text", "problem"), oversized.YAML.values(), ids=oversized.YAML)
+def test_a_file_beyond_a_limit_is_refused_before_it_is_loaded(tmp_path, monkeypatch, text, problem):
+    monkeypatch.setattr("yaml.load", lambda *_: pytest.fail("the file was loaded"))
+    result = echo(tmp_path, text)
+    assert result.exit_code == 2 and problem in result.output and "settings.yaml" in result.output
+
+
+def test_a_file_may_use_aliases(tmp_path):
+    result = echo(tmp_path, "host: &name same\nnamespace: *name\n")
+    assert config.Config.model_validate_json(result.output).namespace == "same"

@@ -94,3 +94,27 @@ async def test_who_connects_most_frees_capacity_for_others(port: int, monkeypatc
     assert [await answered(streams) for streams in flood] == [False] * 5 + [True] * 3
     for _, writer in (api_server, *flood):
         writer.close()
+
+
+@pytest.mark.parametrize(
+    "head",
+    [
+        b"GET /healthz HTTP/1.1\r\nX: " + b"x" * connection_limits.MAX_HEAD,
+        b"GET /healthz HTTP/1.1\r\n" + b"a:b\r\n" * connection_limits.MAX_HEAD,
+        b"GET /" + b"x" * connection_limits.MAX_HEAD,
+    ],
+    ids=["one header", "many headers", "the path"],
+)
+async def test_a_head_is_refused_at_its_first_byte_past_the_limit(port: int, head: bytes) -> None:
+    reader, writer = await connected(port)
+    writer.write(head[: connection_limits.MAX_HEAD + 1])
+    assert b" 431 " in await asyncio.wait_for(reader.read(), patient(10))
+    writer.close()
+
+
+async def test_each_request_of_a_connection_may_have_a_head_at_the_limit(port: int) -> None:
+    reader, writer = await connected(port)
+    for _ in range(3):
+        writer.write((ASK[:-2] + b"X: ").ljust(connection_limits.MAX_HEAD - 4, b"x") + b"\r\n\r\n")
+        assert (await asyncio.wait_for(reader.readuntil(b"ok\n"), patient(10))).startswith(ANSWER)
+    writer.close()

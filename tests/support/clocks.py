@@ -60,7 +60,7 @@ class Clock(selectors.DefaultSelector):
 @contextlib.contextmanager
 def _kept(clock: Clock, loop: asyncio.BaseEventLoop, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Let the loop, and everybody who asks for the time, go by a clock."""
-    asked = client.Client.request
+    asked = client.Client._request_once  # The pauses between the attempts of a read pass in virtual time.
 
     async def request(self: client.Client, *args: Any, **options: Any) -> bytes:
         clock.requests += 1
@@ -80,7 +80,7 @@ def _kept(clock: Clock, loop: asyncio.BaseEventLoop, monkeypatch: pytest.MonkeyP
         patched.setattr(loop, "run_in_executor", run_in_executor)
         patched.setattr(time, "monotonic", clock.monotonic)
         patched.setattr(time, "time", clock.time)
-        patched.setattr(client.Client, "request", request)
+        patched.setattr(client.Client, "_request_once", request)
         patched.setattr(client.Client, "_connected", direct.connected)
         for timed in (control_loop.ControlLoop, lease.Lease):  # their default clocks were bound at import
             patched.setattr(timed, "__init__", functools.partialmethod(timed.__init__, clock=clock.monotonic))

@@ -10,20 +10,23 @@ import asyncio
 import functools
 import http.client
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, NamedTuple, Self, TypeVar
 
 import aiohttp
 import msgspec
 import orjson
 
+from scheduler.common import object_json
 from scheduler.common.apiserver import access, credentials, errors
 from scheduler.common.apiserver.wire import metadata_fields
 
 PAGE = 500  # objects per list page, as in kubectl and client-go
 AT_ONCE = 100  # objects of a page that are decoded before other tasks run
+RETRIES = 10  # of a throttled read, as in client-go
+MAX_PAUSE_S = 60.0  # the longest Retry-After that a read waits for; after a longer one, its caller decides
 JSON = "application/json"
 MERGE = "application/merge-patch+json"
 JSON_PATCH = "application/json-patch+json"
@@ -34,6 +37,7 @@ Observe = Callable[[str, str, int, float], None]
 """Called with each request when it has ended: method, path, HTTP status (0 where there was no answer), seconds."""
 
 Projected = TypeVar("Projected")
+Result = TypeVar("Result")
 
 
 class _Page(msgspec.Struct):
@@ -41,16 +45,47 @@ class _Page(msgspec.Struct):
 
     metadata: dict[str, Any]
     items: list[msgspec.Raw] | None = None
+    kind: str = ""
 
 
-_read_page = msgspec.json.Decoder(_Page).decode
+_split_page = msgspec.json.Decoder(_Page).decode
+
+
+class Page(NamedTuple):
+    """A page of a list. Its objects are decoded one at a time, because all pods of a large cluster take gigabytes."""
+
+    kind: str
+    metadata: dict[str, Any]
+    items: Iterator[dict[str, Any]]
+
+
+def _read_page(body: bytes) -> Page:
+    try:
+        page = _split_page(body)
+    except (msgspec.DecodeError, RecursionError):  # one object has a value that msgspec cannot even skip
+        whole = object_json.parsed(body)
+        return Page(whole.get("kind", ""), whole["metadata"], map(object_json.checked, whole.get("items") or ()))
+    return Page(page.kind, page.metadata, (object_json.loads(memoryview(item)) for item in page.items or ()))
+
+
+async def _repeated(method: str, send: Callable[[], Awaitable[Result]]) -> Result:
+    """Send a request, and repeat a read while the server throttles it. Each attempt has its own timeout."""
+    for _ in range(RETRIES if method == "GET" else 0):
+        try:
+            return await send()
+        except errors.ApiError as error:
+            if (pause_s := error.throttled_s) is None or pause_s > MAX_PAUSE_S:
+                raise
+        await asyncio.sleep(pause_s)
+    return await send()
 
 
 class Client:
     """Requests to one API server; use it as an async context manager.
 
     Every call raises `errors.ApiError` for an answer that is no success, `TimeoutError` after `timeout_s`, and
-    `aiohttp.ClientError` where there was no answer.
+    `aiohttp.ClientError` where there was no answer. A throttled read is first repeated up to `RETRIES` times. Any
+    decoded object may be `object_json.Partial`.
 
     Attributes
     ----------
@@ -130,6 +165,10 @@ class Client:
         if former is not None:
             await former.close()
 
+    async def stream(self, path: str, **params: str) -> aiohttp.ClientResponse:
+        """Begin a read and return its open response."""
+        return await _repeated("GET", lambda: self.open("GET", path, params=params))
+
     async def open(
         self,
         method: str,
@@ -139,9 +178,9 @@ class Client:
         params: Mapping[str, str] | None = None,
         timeout_s: float | None = None,
     ) -> aiohttp.ClientResponse:
-        """Send one request and return the open response of a success.
+        """Send one request and return the open response of a success. The caller handles throttling.
 
-        After a 401 it is sent once more if there is a newer credential.
+        After a 401 the request is sent once more if there is a newer credential.
         """
         send = functools.partial(self._send, method, path, body, content, params)
         async with asyncio.timeout(timeout_s or self.timeout_s):
@@ -185,7 +224,12 @@ class Client:
         content: str = JSON,
         params: Mapping[str, str] | None = None,
     ) -> bytes:
-        """Send one request and return the body of the answer."""
+        """Send a request and return the body of the answer."""
+        return await _repeated(method, lambda: self._request_once(method, path, body, content, params))
+
+    async def _request_once(
+        self, method: str, path: str, body: bytes | None, content: str, params: Mapping[str, str] | None
+    ) -> bytes:
         began, status = time.perf_counter(), 0
         try:
             async with asyncio.timeout(self.timeout_s):
@@ -217,15 +261,15 @@ class Client:
             raise errors.ApiError(error.status, reason, f"no WebSocket was opened at {path}") from error
 
     async def get(self, path: str, **params: str) -> Any:
-        return orjson.loads(await self.request("GET", path, params=params))
+        return object_json.loads(await self.request("GET", path, params=params))
 
-    async def pages(self, path: str, **params: str) -> AsyncIterator[bytes]:
-        """Yield the bodies of a list, page by page, all of one resource version."""
+    async def pages(self, path: str, **params: str) -> AsyncIterator[Page]:
+        """Yield the pages of a list, all of one resource version."""
         more = {"limit": str(PAGE)} | params
         while True:
-            body = await self.request("GET", path, params=more)
-            yield body
-            token = _read_page(body).metadata.get("continue")
+            page = _read_page(await self.request("GET", path, params=more))
+            yield page
+            token = page.metadata.get("continue")
             if not token:
                 return
             more["continue"] = token
@@ -233,16 +277,12 @@ class Client:
     async def projected(
         self, path: str, project: Callable[[dict[str, Any]], Projected | None], **params: str
     ) -> tuple[list[Projected], str]:
-        """List a collection, and return the non-None results of `project` for its objects, and the resource version.
-
-        Objects are decoded one at a time, because all pods of a large cluster would take gigabytes.
-        """
+        """List a collection, and return the non-None results of `project` for its objects, and the resource version."""
         kept, version = [], ""
-        async for body in self.pages(path, **params):
-            page = _read_page(body)
+        async for page in self.pages(path, **params):
             version = page.metadata.get("resourceVersion", "")
-            for count, item in enumerate(page.items or (), 1):
-                if (projection := project(orjson.loads(memoryview(item)))) is not None:
+            for count, item in enumerate(page.items, 1):
+                if (projection := project(item)) is not None:
                     kept.append(projection)
                 if count % AT_ONCE == 0:
                     await asyncio.sleep(0)
@@ -253,18 +293,18 @@ class Client:
         return await self.projected(path, lambda item: item, **params)
 
     async def create(self, path: str, obj: Mapping[str, Any], **params: str) -> Any:
-        return orjson.loads(await self.request("POST", path, orjson.dumps(obj), params=params))
+        return object_json.loads(await self.request("POST", path, orjson.dumps(obj), params=params))
 
     async def replace(self, path: str, obj: Mapping[str, Any], **params: str) -> Any:
-        return orjson.loads(await self.request("PUT", path, orjson.dumps(obj), params=params))
+        return object_json.loads(await self.request("PUT", path, orjson.dumps(obj), params=params))
 
     async def patch(self, path: str, change: Any, content: str = MERGE, **params: str) -> Any:
-        return orjson.loads(await self.request("PATCH", path, orjson.dumps(change), content, params))
+        return object_json.loads(await self.request("PATCH", path, orjson.dumps(change), content, params))
 
     async def apply(self, path: str, obj: Mapping[str, Any], manager: str, force: bool = True, **params: str) -> Any:
         """Server-side apply: own exactly the fields that `obj` names (JSON is YAML)."""
         more = params | {"fieldManager": manager, "force": "true" if force else "false"}
-        return orjson.loads(await self.request("PATCH", path, orjson.dumps(obj), APPLY, more))
+        return object_json.loads(await self.request("PATCH", path, orjson.dumps(obj), APPLY, more))
 
     async def delete(
         self,
@@ -287,4 +327,4 @@ class Client:
             options["gracePeriodSeconds"] = grace_s
         if propagation:
             options["propagationPolicy"] = propagation
-        return orjson.loads(await self.request("DELETE", path, orjson.dumps(options), params=params))
+        return object_json.loads(await self.request("DELETE", path, orjson.dumps(options), params=params))

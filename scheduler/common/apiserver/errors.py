@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Awaitable, Mapping
 from typing import Any, TypeVar
 
@@ -68,6 +69,21 @@ class ApiError(Exception):
         """Whether the error is transient, so that the same request may succeed later."""
         return self.status in (408, 429, 500, 502, 503, 504)
 
+    @property
+    def is_problem(self) -> bool:
+        """Whether the error is a problem document of Muster's own, rather than from the API server or a proxy."""
+        return isinstance(self.details, dict) and "type" in self.details
+
+    @property
+    def throttled_s(self) -> float | None:
+        """The pause after which the API server wants the same request again, or None.
+
+        As in client-go, that is a 429 or a 5xx with Retry-After. A proxy may send a 429 without the header.
+        """
+        if self.status == 429:
+            return self.retry_after_s or 1.0
+        return self.retry_after_s if self.status >= 500 and not self.is_problem else None
+
 
 class NotFound(ApiError):
     """The object does not exist, or its kind is not served."""
@@ -116,8 +132,8 @@ def from_status(status_body: Mapping[str, Any], retry_after_s: float | None = No
 
 
 def _seconds(value: Any) -> float | None:
-    """Parse a Retry-After value as seconds. Return None if it is missing, zero or not a number."""
+    """Parse a Retry-After value as seconds. Return None if it is missing or not a positive number."""
     try:
-        return float(value) or None if value is not None else None
+        return float(value) if value is not None and 0 < float(value) < math.inf else None
     except (TypeError, ValueError):
         return None

@@ -18,8 +18,8 @@ from typing import Any
 
 import aiohttp
 import msgspec
-import orjson
 
+from scheduler.common import object_json
 from scheduler.common.apiserver import client, errors
 from scheduler.common.apiserver.backoffs import Backoff
 
@@ -63,7 +63,9 @@ class Changed:
 
         Raises `ValueError` if a field skipped earlier is invalid JSON.
         """
-        whole: dict[str, Any] = orjson.loads(self.line)["object"] if self.line else self.item
+        if not self.line:
+            return self.item
+        whole: dict[str, Any] = object_json.checked(object_json.parsed(self.line)["object"])
         return whole
 
 
@@ -191,7 +193,7 @@ async def follow(
     read = _read if skimmed is None else _skimming(skimmed)
     restores, expected = api.restores, True  # the last watch ended as expected, by its time limit
     while True:
-        asked_s, began, forbidden = None, time.monotonic(), False
+        asked_s, began, forbidden, is_throttled = None, time.monotonic(), False, False
         try:
             if version and not expected and api.restores == restores:
                 await _note_restore(api, path, version, params)
@@ -229,12 +231,13 @@ async def follow(
             if error.missing and not version:
                 raise
             cause, asked_s, forbidden = str(error), error.retry_after_s, error.status == 403
+            is_throttled = error.status == 429
             if error.expired or error.missing:
                 version = ""
         except errors.UNANSWERED as error:
             cause = f"{type(error).__name__}: {error}"
         failures += 1
-        if failures % TRIES == 0:
+        if failures % TRIES == 0 and not is_throttled:  # a list would only add to the server's load
             version = ""
         wait_s = (
             0.0 if failures == 1 and not version and asked_s is None else max(asked_s or 0.0, PAUSES.pause_s(failures))
@@ -291,7 +294,7 @@ def _skimming(fields: type) -> Reader:
         try:
             event: Any = decode(line)
             version = str(event.object["metadata"]["resourceVersion"])
-        except (ValueError, KeyError, msgspec.DecodeError):
+        except (ValueError, KeyError, RecursionError, msgspec.DecodeError):
             return _read(line)
         if event.type not in ("ADDED", "MODIFIED"):
             return _read(line)
@@ -303,8 +306,8 @@ def _skimming(fields: type) -> Reader:
 def _read(line: bytes) -> tuple[str, Event | None]:
     """Decode a watch line into (resource version, event). A malformed line is treated as a broken connection."""
     try:
-        event = orjson.loads(line)
-        kind, item = event["type"], event["object"]
+        event = object_json.parsed(line)
+        kind, item = event["type"], object_json.checked(event["object"])
         if kind == "ERROR":
             raise errors.from_status(item)
         version = str(item["metadata"]["resourceVersion"])

@@ -18,18 +18,23 @@ HEAD_S = 10.0
 ANSWER_S = 60.0
 """The timeout from the end of the headers until the response is written. `kubectl muster` waits for 30 s."""
 
+MAX_HEAD = 128 << 10
+"""The maximum bytes of a request's line and headers. Envoy forwards at most 96 KiB, and httptools has no limit."""
+
 MOST = 1000
 """The maximum number of connections per server. kube-scheduler and the API servers together use a few dozen."""
 
 LATE = b"HTTP/1.1 408 Request Timeout\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
+TOO_LARGE = b"HTTP/1.1 431 Request Header Fields Too Large\r\ncontent-length: 0\r\nconnection: close\r\n\r\n"
 
 
 class BoundedProtocol(httptools_impl.HttpToolsProtocol):
-    """uvicorn's HTTP protocol with header, response and idle timeouts, and a connection limit."""
+    """uvicorn's HTTP protocol with header, response and idle timeouts, and limits on headers and connections."""
 
     def __init__(self, *arguments: Any, **named: Any) -> None:
         super().__init__(*arguments, **named)
         self._deadline: asyncio.TimerHandle | None = None
+        self._head_bytes = 0  # received since the last end of a head, or part of a body
         self.quiet_since = self.loop.time()
 
     @property
@@ -51,14 +56,27 @@ class BoundedProtocol(httptools_impl.HttpToolsProtocol):
 
     def data_received(self, data: bytes) -> None:
         """Parse incoming data, and start the header timeout if a new request has begun."""
-        super().data_received(data)
+        while data and not self.transport.is_closing():
+            room = MAX_HEAD - self._head_bytes
+            if not room:
+                self._refuse(TOO_LARGE)
+                return
+            part, data = data[:room], data[room:]
+            self._head_bytes += len(part)
+            super().data_received(part)
         if not self.busy and self._deadline is None and not self.transport.is_closing():
             self._deadline = self.loop.call_later(HEAD_S, self._refuse)
 
     def on_headers_complete(self) -> None:
         """Dispatch the request, and replace the header timeout with the response timeout."""
+        self._head_bytes = 0
         super().on_headers_complete()
         self._limit_answer()
+
+    def on_body(self, body: bytes) -> None:
+        """Take a part of the body, which its handler limits. Trailers count like a head."""
+        self._head_bytes = 0
+        super().on_body(body)
 
     def on_response_complete(self) -> None:
         """Cancel the response timeout, or restart it for a pipelined request. A closing connection keeps it."""
@@ -95,8 +113,9 @@ class BoundedProtocol(httptools_impl.HttpToolsProtocol):
             self._deadline.cancel()
             self._deadline = None
 
-    def _refuse(self) -> None:
-        self.transport.write(LATE)
+    def _refuse(self, response: bytes = LATE) -> None:
+        if not self.busy:
+            self.transport.write(response)
         self.end()
 
 

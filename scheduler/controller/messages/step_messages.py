@@ -28,6 +28,10 @@ def left_out(problem: str) -> str:
     return f"Muster has set this object aside until it changes, and running pods keep their devices; {problem}"
 
 
+def partly_read(problem: str) -> str:
+    return f"Muster ignores a part of this object, and uses the rest as usual; {problem}"
+
+
 def unknown_scheduler(scheduler: str) -> str:
     """Format the warning that a scheduler may not exist, because it has never bound or refused a pod."""
     return (

@@ -31,8 +31,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-import orjson
-
+from scheduler.common import object_json
 from scheduler.common.apiserver import backoffs, client, errors
 from scheduler.common.apiserver.wire import metadata_fields
 from scheduler.core.model import names
@@ -232,7 +231,8 @@ class FencedClient:
             body = metadata_fields.changed(body, *fields)
         except ValueError as problem:
             raise Refused(f"{path.rpartition('namespaces/')[2]} cannot be written as JSON, and {problem}") from problem
-        return orjson.loads(await self._write(lambda: self.api.request("PUT", path, body, metadata_fields.CONTENT)))
+        answer = await self._write(lambda: self.api.request("PUT", path, body, metadata_fields.CONTENT))
+        return object_json.loads(answer)
 
     async def apply(self, path: str, item: Mapping[str, Any], manager: str) -> Any:
         return await self._write(lambda: self.api.apply(path, item, manager))

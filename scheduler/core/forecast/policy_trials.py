@@ -112,7 +112,8 @@ class Side:
     """One of the two simulations that compare scoring policies: a copy of the scheduler, and the gangs that it started.
 
     `submitted` lists each gang with its submission time, and may repeat a name. `starts` and `gpu_s`, the GPU time of
-    a gang's last run, are keyed by index into it. `stated` returns the costs by which a gang really runs.
+    a gang's last run, are keyed by index into it. `stated` returns the costs by which a gang really runs. `before_event`
+    may raise an exception to abandon the simulation.
     """
 
     machine: decision_machine.Machine
@@ -121,6 +122,7 @@ class Side:
     starts: dict[int, Start] = field(default_factory=dict)
     gpu_s: dict[int, float] = field(default_factory=dict)
     stated: Callable[[gangs.Gang], scoring_policies.RunTime] = lambda _: scoring_policies.RunTime()
+    before_event: Callable[[], None] = field(default=lambda: None, kw_only=True)
     _run_times: placed_run_times.PlacedRunTimes = field(default_factory=placed_run_times.PlacedRunTimes)
     _latest: dict[str, tuple[int, Run | None]] = field(default_factory=dict)
     _ends: list[tuple[float, int, int, str]] = field(default_factory=list)
@@ -173,6 +175,7 @@ class Side:
             self._decide(run.ending, time)
 
     def _decide(self, event: events.Event, now: float) -> None:
+        self.before_event()
         now = max(now, self.machine.now)
         for effect in self.machine.handle(event, now):
             if isinstance(effect, effects.Start):
@@ -315,11 +318,13 @@ def pods_of(asking: Iterable[gangs.Gang]) -> Counter[requests.PodRequest]:
     return pods
 
 
-def of_present(machine: decision_machine.Machine, change: Change) -> Comparison:
+def of_present(
+    machine: decision_machine.Machine, change: Change, before_event: Callable[[], None] = lambda: None
+) -> Comparison:
     """Compare policies on the current workload by placing the running gangs again in start order, then the waiting ones.
 
     `machine` is modified, so pass a copy. Gangs finish when expected, so waits are forecasts from now. Stranded GPUs
-    are measured before the first gang finishes.
+    are measured before the first gang finishes. `before_event` may raise an exception to abandon the comparison.
     """
     now, held = machine.now, sorted(machine.held, key=lambda holding: (-holding.ran_s(machine.now), holding.decision))
     waiting = [entry.gang for entry in machine.queue.in_order()]
@@ -330,8 +335,10 @@ def of_present(machine: decision_machine.Machine, change: Change) -> Comparison:
     for holding in held:
         machine.held.confirm(holding.gang.name)
     for gang, _ in asking:
+        before_event()
         machine.handle(events.GangCancelled(gang.name), now)
     trial = Trial.of(machine, change, pods_of(gang for gang, _ in asking))
+    trial.before.before_event = trial.after.before_event = before_event
     for gang, ran_s in asking:
         left_s = deadlines.left_s(machine.runs.expected_s(gang, ran_s), ran_s)
         run = Run(now, now + left_s, events.GangCancelled(gang.name)) if left_s < math.inf else None

@@ -9,7 +9,7 @@ from scheduler.controller.lifecycle.views.capacity import node_demand
 from scheduler.core.forecast import capacities
 from scheduler.core.gang import decision_machine
 from scheduler.core.model import gangs
-from scheduler.endpoints.explain import answer_types, explain_gangs, explain_whatif, manifest
+from scheduler.endpoints.explain import answer_types, explain_gangs, explain_whatif, manifest, time_budgets
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -26,7 +26,10 @@ class Count:
 
     def answer(self) -> answer_types.Capacity:
         """Count how many copies of each gang fit independently, and report whether all start now, later or never."""
-        counted = [self._counted(wanted) for wanted in self.trial.wanted]
+        budget, counted = time_budgets.for_searching(), []
+        for each in self.trial.wanted:
+            budget.check()
+            counted.append(self._counted(each))
         wanted = [_plain(explain_whatif.gang_of(each)) for each in self.trial.wanted]
         return answer_types.Capacity(
             by=self.trial.explainer.by(),

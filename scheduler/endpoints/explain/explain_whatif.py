@@ -5,8 +5,8 @@ It runs on a copy of the decision machine with separate caches, and never change
 
 import sys
 import time
-from collections import Counter
-from collections.abc import Collection, Sequence
+from collections import Counter, deque
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.http import problems
@@ -32,7 +32,7 @@ from scheduler.core.model import gangs, node_constraints, reasons
 from scheduler.core.placement import explanations, placements, scorings
 from scheduler.core.placement.evictions import preemption, victim_search
 from scheduler.core.snapshot import snapshots
-from scheduler.endpoints.explain import answer_types, explain_gangs, explain_policies, manifest
+from scheduler.endpoints.explain import answer_types, explain_gangs, explain_policies, manifest, time_budgets
 from scheduler.inputs.claims import device_assignment, needs
 from scheduler.inputs.cluster import fleet, taken_accelerators
 from scheduler.inputs.node_rules import assigned_domains
@@ -97,6 +97,7 @@ class Trial:
     compiled: fleet.Compiled = field(init=False)
     context: eviction_contexts.EvictionContext = field(init=False)
     _allowed: list[gangs.Gang] = field(init=False)
+    _members: list[list[answer_types.Member]] | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
         core, self.compiled = self.explainer.loop.machine, self.explainer.loop.compiled
@@ -124,7 +125,9 @@ class Trial:
         assert machine is not None
         again = any(machine.knows(gang_of(asked).name) for asked in self.wanted)
         self.refusals, running = [], {*(each.gang.name for each in self.running), *machine.records.hidden}
+        budget = time_budgets.for_searching()
         for asked in self.wanted:
+            budget.check()
             gang, without_leader = self._beside_leader(asked)
             gang = machine.charged(gang)
             if again:
@@ -165,16 +168,33 @@ class Trial:
                         return bound.gang or gang_of(asked), None
         return gang_of(asked), None
 
-    def answer(self) -> answer_types.WhatIf:
-        """Build the what-if response from the search results, resolving device names. Raises `FleetChanged`."""
-        both = zip(self.wanted, self.refusals, self.searches, strict=True)
+    def name_devices(self) -> Iterator[None]:
+        """Resolve the placements to device names, and yield after each pod. Raises `FleetChanged`."""
         names = _Names(self.explainer, tuple(node.name for node in self.snapshot.topology.nodes))
-        wishes = [self._wish(asked, refused, search, names) for asked, refused, search in both]
+        members: list[list[answer_types.Member]] = []
+        for asked, refused, search in zip(self.wanted, self.refusals, self.searches, strict=True):
+            members.append([])
+            if refused is None and isinstance(search.story.decision, placements.Placement):
+                for member in names.members(asked, search.story.decision):
+                    members[-1].append(member)
+                    yield
+        self._members = members
+
+    def answer(self) -> answer_types.WhatIf:
+        """Build the response from the search results, after `name_devices` unless that has run."""
+        if self._members is None:
+            deque(self.name_devices(), maxlen=0)
+        every = zip(self.wanted, self.refusals, self.searches, self._members or (), strict=True)
+        wishes = [self._wish(*each) for each in every]
         fits = all(wish.fits for wish in wishes)
         return answer_types.WhatIf(by=self.explainer.by(), fits=fits, gangs=wishes, ignored=self.ignored)
 
     def _wish(
-        self, asked: manifest.ManifestGang, refused: reasons.Rejection | None, search: Search, names: "_Names"
+        self,
+        asked: manifest.ManifestGang,
+        refused: reasons.Rejection | None,
+        search: Search,
+        members: list[answer_types.Member],
     ) -> answer_types.Wish:
         gang, story = gang_of(asked), search.story
         place = story.decision if refused is None and isinstance(story.decision, placements.Placement) else None
@@ -197,7 +217,7 @@ class Trial:
             links_assumed=bool(place and place.links_assumed),
             text=_outcome_text(place, why, search.better) + self._unschedulable(gang, why),
             roles=explain_gangs.roles(gang),
-            members=names.members(asked, place) if place else [],
+            members=members,
             compared=[explain_gangs.candidate(each) for each in story.compared] if place else [],
             passed_over=[explain_gangs.candidate(each) for each in story.passed_over],
             refusal=explain_gangs.refused(why) if why else None,
@@ -343,7 +363,7 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
         )
     machine = core.copy(loop.clock())
     if asked.policies:
-        proposed_policies = explain_policies.proposal(list(asked.policies), machine)
+        proposed_policies = explain_policies.proposal(asked.policies, machine)
         machine.assign(proposed_policies.over(machine.scoring.assignment))
     return Trial(
         explainer,
@@ -367,8 +387,8 @@ class _Names:
     _held: dict[str, set[str]] = field(default_factory=dict)
     _leaving: dict[str, list[str]] = field(default_factory=dict)
 
-    def members(self, asked: manifest.ManifestGang, place: placements.Placement) -> list[answer_types.Member]:
-        """Return the pods by rank with node and devices."""
+    def members(self, asked: manifest.ManifestGang, place: placements.Placement) -> Iterator[answer_types.Member]:
+        """Yield the pods by rank with node and devices."""
         loop = self.explainer.loop
         in_force = [each.plan for each in loop.tracked.values() if each.plan is not None]
         freed = set[str]()
@@ -380,20 +400,12 @@ class _Names:
         for node, names in taken.items():
             self._held.setdefault(node, set()).update(names)
         pods = {member.rank: member.pod.name for member in asked.workload.members}
-        members = []
         for (rank, role, index), grant in zip(gang_of(asked).ranks(), place.grants, strict=False):
             name = pods.get(rank, f"{asked.workload.identity.owner}-{role.name}-{index}")
             claims = self._claims(asked, role, grant)
-            members.append(
-                answer_types.Member(
-                    rank=rank,
-                    role=role.name,
-                    pod=name,
-                    node=self.nodes[grant.node],
-                    devices=explain_gangs.devices(claims),
-                )
+            yield answer_types.Member(
+                rank=rank, role=role.name, pod=name, node=self.nodes[grant.node], devices=explain_gangs.devices(claims)
             )
-        return members
 
     def _claims(
         self, asked: manifest.ManifestGang, role: gangs.Role, grant: snapshots.Grant

@@ -10,28 +10,26 @@ from typing import Any, TypeVar
 
 import yaml
 
-from scheduler.common import bad_input, document, saved_files
+from scheduler.common import bad_input, document, saved_files, yaml_limits
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.controller.lifecycle.views import gang_views
 from scheduler.core.model import causes, node_constraints, requests
-from scheduler.endpoints.explain import manifest_fields
+from scheduler.endpoints.explain import explain_policies, manifest_fields, time_budgets
 from scheduler.inputs.claims import pod_requests
 from scheduler.inputs.cluster import caches, fleet, mirror, mirrored_objects, unpinned_pods
 from scheduler.inputs.node_rules import inter_pod_affinity, registry
 from scheduler.inputs.objects import claims, pod_defaults, pods
+from scheduler.inputs.policies import scoring_documents
 from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines, recognition, roles, services
 from scheduler.inputs.workloads.groups import batch_pod_groups
 
 _Value = TypeVar("_Value")
 
 MAX_OBJECTS = 256
-MAX_VALUES = 200_000
-"""The maximum number of values in a document after alias expansion."""
-
-MAX_DEPTH = 64
-
 MAX_GANGS = 64
+MAX_PODS = 10_000
+"""The maximum number of pods in all gangs of a manifest. The node rules look at each pod, on the event loop."""
 
 WORKLOADS = {
     **{(watch.group, watch.api_kind): kind for kind, watch in operators.registry().kinds.items()},
@@ -74,7 +72,7 @@ class Manifest:
         The namespace and labels of every pod and pod template, including those in ignored objects.
     looks_elsewhere : bool
         Whether an affinity term may select pods in other namespaces.
-    policies : tuple of Document
+    policies : tuple of Scoped
         ScoringPolicies to apply in the what-if.
     """
 
@@ -87,7 +85,7 @@ class Manifest:
     volumes: Mapping[mirror.Key, str] = field(default_factory=dict)
     labelled: tuple[pods.Pod, ...] = ()
     looks_elsewhere: bool = False
-    policies: tuple[document.Document, ...] = ()
+    policies: tuple[scoring_documents.Scoped, ...] = ()
 
     def namespaces(self) -> set[str]:
         """Return the namespaces of the manifest's workloads, pods, claims and claim templates."""
@@ -107,9 +105,11 @@ def parse(body: bytes, namespace: str) -> Manifest:
     if not items or len(items) > MAX_OBJECTS:
         raise _bad(f"has {len(items)} objects", remedy=f"send from 1 to {MAX_OBJECTS}")
     scoring = [item for item in items if (item.get("apiVersion"), item.get("kind")) == SCORING_POLICY]
-    others = [made for item in items if item not in scoring for made in _made(item, items)]
-    proposed = tuple(document.of("ScoringPolicy of the manifest", item, bad_input.BadInput) for item in scoring)
-    return replace(_sorted(others, namespace), policies=proposed)
+    every = (made for item in items if item not in scoring for made in _made(item, items))
+    if len(others := list(itertools.islice(every, MAX_OBJECTS + MAX_GANGS + 1))) > MAX_OBJECTS + MAX_GANGS:
+        raise _too_many_gangs()
+    proposed = [document.of("ScoringPolicy of the manifest", item, bad_input.BadInput) for item in scoring]
+    return replace(_sorted(others, namespace), policies=explain_policies.checked(proposed) if proposed else ())
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,12 +140,13 @@ def gangs(
     Templates, claims and owners missing from the manifest are looked up in the cluster. Pod selectors match only in
     `readable` namespaces, or everywhere if that is None.
 
-    Raises `BadInput` if there are no gangs, too many, or an object is invalid.
+    Raises `BadInput` if there are no gangs, too many, or an object is invalid, or if deriving them takes too long.
     """
     supposed = cache.for_question(readable)
     reader = _Reader(manifest, supposed, replace(view, cache=supposed), compiled, readable)
     asked: list[ManifestGang] = []
     for where, job in reader.jobs():
+        reader.budget.check()
         try:
             with supposed.unchanged():
                 asked += [_guarded(where, partial(reader.finished, where, seen)) for seen in _guarded(where, job)]
@@ -153,7 +154,7 @@ def gangs(
             if supposed.pending.fleet_changed:
                 cache.pending.mark_fleet()
         if len(asked) > MAX_GANGS:
-            raise _bad(f"contains more than {MAX_GANGS} gangs", remedy="send fewer workloads at a time")
+            raise _too_many_gangs()
     if not asked:
         named = f"; ignored: {', '.join(manifest.ignored[:8])}" if manifest.ignored else ""
         raise _bad(
@@ -176,6 +177,8 @@ class _Reader:
     compiled: fleet.Compiled
     readable: Container[str] | None
     templates: dict[observed_gangs.Identity, dict[str, pods.Pod]] = field(default_factory=dict)
+    budget: time_budgets.TimeBudget = field(default_factory=time_budgets.for_reading)
+    pod_count: int = 0
 
     def jobs(self) -> Iterator[tuple[str, Job]]:
         """For each workload or group of pods, yield a name for errors and a callable that derives its gangs."""
@@ -231,6 +234,7 @@ class _Reader:
 
     def asked(self, pod: pods.Pod) -> requests.PodRequest:
         """Compute a pod's resource request and node constraints. A pod waiting for a volume or Queue matches no node."""
+        self.budget.check()
         # without a UID, the pod's affinity need not match an existing pod
         uid = "" if self._may_get_company(pod) else pod.uid or "what-if"
         try:
@@ -275,6 +279,9 @@ class _Reader:
     def finished(self, where: str, workload: observed_gangs.ObservedGang) -> ManifestGang:
         """Prepare a manifest's gang for a dry run: resolve topology level names, apply inter-pod rules, collect claim specs."""
         gang, templates = _whole(where, workload).gang, self.templates.get(workload.identity)
+        self.pod_count += gang.size if gang else 0
+        if self.pod_count > MAX_PODS:
+            raise _bad(f"has more than {MAX_PODS} pods", remedy="send fewer or smaller workloads at a time")
         seen = replace(workload, gang=gang and gang_views.spelled(gang, self.compiled.spellings))
         context = self.view.context(self.compiled)
         seen = (
@@ -316,31 +323,8 @@ def _whole(where: str, workload: observed_gangs.ObservedGang) -> observed_gangs.
 
 def _documents(body: bytes) -> Iterator[Any]:
     loader, text = getattr(yaml, "CSafeLoader", yaml.SafeLoader), saved_files.decode(body, "the manifest")
-    if document.too_deep(text, loader, MAX_DEPTH):
-        raise _bad(f"is nested more than {MAX_DEPTH} levels deep", remedy="reduce the nesting")
-    for top in yaml.load_all(text, loader):
-        if top is not None:
-            _measure(top)
-            yield top
-
-
-def _measure(document: object) -> None:
-    """Raise `BadInput` if a document is too large or too deep after alias expansion."""
-    count, level = 0, [document]
-    for _ in range(MAX_DEPTH):
-        below: list[Any] = []
-        for value in level:
-            if not isinstance(value, (dict, list)):
-                continue
-            children = value.values() if isinstance(value, dict) else value
-            count += len(children)
-            if count > MAX_VALUES:
-                raise _bad(f"has more than {MAX_VALUES} values", remedy="send fewer objects at a time")
-            below += children
-        if not below:
-            return
-        level = below
-    raise _bad(f"is nested more than {MAX_DEPTH} levels deep", remedy="reduce the nesting")
+    yaml_limits.check(text, "the manifest")
+    return (top for top in yaml.load_all(text, loader) if top is not None)
 
 
 def _objects(document: object) -> Iterator[JsonObject]:
@@ -518,6 +502,10 @@ def _where(item: JsonObject) -> str:
 
 def _bad(problem: str, where: str = "", remedy: str = "", field: str = "") -> bad_input.BadInput:
     return bad_input.BadInput(problem, file=where or "the manifest", field=field, remedy=remedy)
+
+
+def _too_many_gangs() -> bad_input.BadInput:
+    return _bad(f"contains more than {MAX_GANGS} gangs", remedy="send fewer workloads at a time")
 
 
 def _malformed(where: str, problem: Exception) -> bad_input.BadInput:

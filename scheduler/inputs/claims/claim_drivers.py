@@ -17,7 +17,7 @@ from scheduler.core.model import causes, node_constraints, quantities, requests
 from scheduler.core.model.resource_slices import fields, vendors
 from scheduler.inputs.claims import device_catalog, needs, passthrough_requests
 from scheduler.inputs.claims.other_drivers import device_shares
-from scheduler.inputs.claims.selectors import cel, cel_device
+from scheduler.inputs.claims.selectors import budgets, cel_device
 from scheduler.inputs.objects import claims, device_classes, node_selection
 
 Specs = Mapping[str, claims.Spec]
@@ -249,7 +249,10 @@ def supply(kind: DeviceKind, classes: Classes, catalog: device_catalog.Catalog) 
     """Return the devices of other drivers that suit a class, a request's own selectors and its tolerations."""
     selectors = device_classes.selectors_of(kind, classes)
     if (selectors, kind) not in catalog.supplies:
-        catalog.supplies[selectors, kind] = _supply(kind, selectors, classes, catalog)
+        try:
+            catalog.supplies[selectors, kind] = _supply(kind, selectors, classes, catalog)
+        except budgets.OverBudget:  # as for any selector that Muster cannot evaluate
+            catalog.supplies[selectors, kind] = Supply({}, {})
     return cast(Supply, catalog.supplies[selectors, kind])
 
 
@@ -263,8 +266,9 @@ def _supply(kind: DeviceKind, selectors: tuple[str, ...], classes: Classes, cata
         return Supply({}, {})
     divided: list[device_shares.SharedDevice] = []
     whole = narrowed = False
+    budget = catalog.budget()
     for group in catalog.foreign:
-        answers = [_suits(selectors, device) for device in group.devices]
+        answers = [_suits(selectors, device, budget) for device in group.devices]
         unclear |= None in answers
         selected = [device for device, suits in zip(group.devices, answers, strict=True) if suits]
         suiting = [each for each in selected if each.name in group.divided or device_catalog.has_capacity(each, asked)]
@@ -322,9 +326,9 @@ def _divided(
         )
 
 
-def _suits(selectors: tuple[str, ...], device: cel_device.Device) -> bool | None:
+def _suits(selectors: tuple[str, ...], device: cel_device.Device, budget: budgets.Budget) -> bool | None:
     """Return whether a device matches all CEL selectors, or None if Muster cannot evaluate them."""
     try:
-        return all(cel.compile_expression(text).holds(device) for text in selectors)
+        return all(budget.holds(text, device) for text in selectors)
     except cel_device.CelError:
         return None

@@ -11,7 +11,7 @@ from fractions import Fraction
 from scheduler.core.model import claims, devices, requests
 from scheduler.inputs.claims import request_policies
 from scheduler.inputs.claims.other_drivers import shared_counters
-from scheduler.inputs.claims.selectors import cel, cel_device
+from scheduler.inputs.claims.selectors import budgets, cel, cel_device
 from scheduler.inputs.objects import node_devices, node_selection, resource_slices
 
 Key = tuple[object, ...]
@@ -213,6 +213,8 @@ class Catalog:
         The cache of `pod_requests`, keyed by the content of the claims.
     plugin_slices : frozenset of str
         The extended resources that count partitions or time slices on some node.
+    too_costly : dict
+        The cache of `selector_costs.are_too_costly`.
     """
 
     shapes: tuple[Shape, ...]
@@ -231,6 +233,16 @@ class Catalog:
     layouts: Mapping[tuple[str, str, str], shared_counters.Layout] = field(default_factory=dict)
     plugin_slices: frozenset[str] = field(default=frozenset(), kw_only=True)
     pod_requests: dict[bytes, tuple[requests.PodRequest, ...]] = field(default_factory=dict, init=False)
+    too_costly: dict[bytes, bool] = field(default_factory=dict, kw_only=True)
+
+    @property
+    def size(self) -> int:
+        """Return the number of devices that a selector may have to be evaluated on."""
+        own = (len(shape.devices) * len(alike) for shape, alike in zip(self.shapes, self.machines, strict=True))
+        return sum(own) + sum(len(group.devices) for group in self.foreign)
+
+    def budget(self) -> budgets.Budget:
+        return budgets.Budget(self.size)
 
     def shape(self, machine: node_devices.NodeDevices) -> Shape | None:
         """Return the device description that a node shares with identical nodes, or None if it publishes no devices."""
@@ -243,22 +255,34 @@ class Catalog:
         Raises
         ------
         SelectorError
-            A selector cannot be compiled, or fails on a device.
+            A selector cannot be compiled, fails on a device, or takes too many steps.
         """
         match = self._matches.get(wanted)
         if match is None:
+            try:
+                match = self.evaluate(wanted, self.budget())
+            except budgets.OverBudget as error:
+                problem = SelectorError(max(wanted.selectors, key=len), str(error))
+                match = self._matches[wanted] = Match((), frozenset(), problem=problem)
+        if match.problem and not match.most:
+            raise match.problem.with_traceback(None)
+        return match
+
+    def evaluate(self, wanted: DeviceFilter, budget: budgets.Budget) -> Match:
+        """Evaluate a filter on all devices, and cache the result or the error for `match`. Raises `OverBudget`."""
+        try:
             for text in wanted.selectors:
                 _understood(text)
             try:
-                match = self._by_shape(wanted)
+                match = self._by_shape(wanted, budget)
             except SelectorError as error:
                 if not isinstance(error.__cause__, cel_device.IdentityRead):
                     raise
-                match = self._by_node(wanted)
-            match = self._matches[wanted] = self._summarised(match)
-        if match.problem and not match.most:
-            raise match.problem
-        return match
+                match = self._by_node(wanted, budget)
+            match = self._summarised(match)
+        except SelectorError as error:
+            match = Match((), frozenset(), problem=error)
+        return self._matches.setdefault(wanted, match)
 
     def unattached(self, match: Match) -> list[frozenset[str]]:
         """Return the matching devices of each group of identical nodes, without the NICs of network drivers."""
@@ -273,8 +297,8 @@ class Catalog:
         are_cards = bool(suit) and all(device.is_card for device in suit)
         return replace(match, profiles=profiles, kinds=frozenset(device.kind for device in suit), are_cards=are_cards)
 
-    def _by_shape(self, wanted: DeviceFilter) -> Match:
-        seen = _Evaluation({name for name, _ in wanted.capacity})
+    def _by_shape(self, wanted: DeviceFilter, budget: budgets.Budget) -> Match:
+        seen = _Evaluation({name for name, _ in wanted.capacity}, budget)
         devices = tuple(
             frozenset(
                 name
@@ -285,14 +309,14 @@ class Catalog:
         )
         return Match(devices, frozenset(seen.read), problem=seen.problem)
 
-    def _by_node(self, wanted: DeviceFilter) -> Match:
+    def _by_node(self, wanted: DeviceFilter, budget: budgets.Budget) -> Match:
         """Evaluate the filter on every node separately, for selectors that read identity attributes such as UUIDs."""
-        seen = _Evaluation({name for name, _ in wanted.capacity})
+        seen = _Evaluation({name for name, _ in wanted.capacity}, budget)
         own = {
             machine.topology.name: frozenset(
                 name
                 for name, device in shape.devices.items()
-                if _suits(wanted, cel_device.identified(device.seen, machine.identities), shape, seen)
+                if _suits(wanted, _identified(device, machine, budget), shape, seen)
                 if device.serves(wanted)
             )
             for shape, machines in zip(self.shapes, self.machines, strict=True)
@@ -336,7 +360,7 @@ def of(
     known = {id(alike[0]): shape for shape, alike in zip(before.shapes, before.machines, strict=True)} if before else {}
     shapes = tuple(known.get(id(alike[0])) or _shape(alike[0]) for alike in grouped.values())
     rows = {key: row for row, key in enumerate(grouped)}
-    return Catalog(
+    catalog = Catalog(
         shapes=shapes,
         machines=tuple(map(tuple, grouped.values())),
         plugged=tuple(sorted(plugged)),
@@ -348,6 +372,9 @@ def of(
         doubles=_doubles(slices),
         layouts=shared_counters.layouts(slices),
     )
+    if before and before.too_costly and catalog.size >= before.size:  # Each refusal would cost a whole budget again.
+        catalog.too_costly.update(each for each in before.too_costly.items() if each[1])
+    return catalog
 
 
 def _doubles(slices: Iterable[resource_slices.ResourceSlice]) -> dict[tuple[str, str, str], list[str]]:
@@ -430,7 +457,15 @@ class _Evaluation:
     """Collects the fields that selectors have read so far, and the first error about a missing field."""
 
     read: set[str]
+    budget: budgets.Budget
     problem: SelectorError | None = None
+
+
+def _identified(
+    device: PublishedDevice, machine: node_devices.NodeDevices, budget: budgets.Budget
+) -> cel_device.Device:
+    budget.charge(2)
+    return cel_device.identified(device.seen, machine.identities)
 
 
 def _suits(wanted: DeviceFilter, device: cel_device.Device, shape: Shape, seen: _Evaluation) -> bool:
@@ -441,7 +476,7 @@ def _suits(wanted: DeviceFilter, device: cel_device.Device, shape: Shape, seen: 
     device.read.clear()
     for text in wanted.selectors:
         try:
-            if not cel.compile_expression(text).holds(device):
+            if not seen.budget.holds(text, device):
                 return False
         except cel_device.CelError as error:
             problem = f"{error} (device {device.name} of node {shape.example})"

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping
 from scheduler.core.model import devices
 from scheduler.core.model.resource_slices import muster_reader, nvidia_reader
 from scheduler.inputs.claims import device_catalog, needs
-from scheduler.inputs.claims.selectors import cel, cel_device
+from scheduler.inputs.claims.selectors import budgets, cel_device
 from scheduler.inputs.objects import claims, device_classes
 
 Specs = Mapping[str, claims.Spec]
@@ -92,17 +92,24 @@ def _addresses(selectors: tuple[str, ...], catalog: device_catalog.Catalog) -> s
 
 
 def _answer(selectors: tuple[str, ...], kind: str, bus: str = "") -> Answer:
+    try:
+        return on_sample(selectors, kind, budgets.Budget(), bus)
+    except budgets.OverBudget:
+        return Answer.MAYBE
+
+
+def on_sample(selectors: tuple[str, ...], kind: str, budget: budgets.Budget, bus: str = "") -> Answer:
     """Evaluate selectors on a sample NVIDIA device of type `kind`, optionally with the PCI address `bus`."""
     named, capacities = (dict.fromkeys(names.split(), UNKNOWN) for names in FIELDS[kind])
     known = {"type": {"string": kind}, muster_reader.STANDARD_BUS: {"string": bus} if bus else UNKNOWN}
     attributes = {**named, muster_reader.STANDARD_ROOT: UNKNOWN, **known}
     sample = cel_device.device(nvidia_reader.DRIVER, {"name": kind, "attributes": attributes, "capacity": capacities})
-    return min((_evaluate(text, sample) for text in selectors), default=Answer.MAYBE)
+    return min((_evaluate(text, sample, budget) for text in selectors), default=Answer.MAYBE)
 
 
-def _evaluate(text: str, sample: cel_device.Device) -> Answer:
+def _evaluate(text: str, sample: cel_device.Device, budget: budgets.Budget) -> Answer:
     try:
-        return Answer.MAYBE if cel.compile_expression(text).holds(sample) else Answer.NO
+        return Answer.MAYBE if budget.holds(text, sample) else Answer.NO
     except cel_device.MissingField:
         return Answer.LACKING
     except cel_device.CelError:  # The result depends on a value that the sample lacks.

@@ -23,6 +23,7 @@ from scheduler.inputs.claims import (
     passthrough_requests,
     plugin_requests,
     request_configs,
+    selector_costs,
 )
 from scheduler.inputs.claims.needs import RequestError
 from scheduler.inputs.objects import device_classes, extended_claims, node_selection, pods, sharing_configs
@@ -169,6 +170,7 @@ def _device_requests(
 
     The result is the same for all pods of a template.
     """
+    selector_costs.check(specs, classes, catalog)
     planned, left = claim_drivers.split(specs, classes, catalog)
     passthrough_requests.check_apart(planned, left, classes, catalog)
     cpus = aligned_cpus.of(specs, planned, classes, catalog)

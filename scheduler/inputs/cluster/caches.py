@@ -10,7 +10,7 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from typing import Any, TypeVar, cast
 
 from scheduler.common.apiserver import client, paths
-from scheduler.common.apiserver.json_objects import JsonObject
+from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.core.model import names, node_constraints, plugin_resources
 from scheduler.core.placement import scoring_policies
 from scheduler.core.placement.pricing import targets
@@ -42,6 +42,7 @@ from scheduler.inputs.cluster.indexes import (
 from scheduler.inputs.objects import (
     claims,
     device_classes,
+    job_suspensions,
     kueue,
     namespaces,
     node_selection,
@@ -56,7 +57,7 @@ from scheduler.inputs.objects import (
     tenants,
     volumes,
 )
-from scheduler.inputs.workloads import observed_gangs, operators
+from scheduler.inputs.workloads import observed_gangs, operators, watched_kinds
 from scheduler.inputs.workloads.groups import batch_pod_groups
 
 RESOURCE = paths.RESOURCE
@@ -82,6 +83,13 @@ def _each(group: str, plural: str, *versions: str) -> tuple[str, ...]:
     return tuple(paths.of(f"{group}/{version}", plural) for version in versions)
 
 
+def _read_pool(item: JsonDict) -> JsonDict:
+    """Check the selector of an InferencePool, which is tried on every gang of its namespace."""
+    if not isinstance(((item.get("spec") or {}).get("selector") or {}).get("matchLabels") or {}, dict):
+        raise ValueError("spec.selector.matchLabels is not a map")
+    return mirror.raw(item)
+
+
 KUEUE_KINDS = (
     mirror.Kind(kueue.CHECKS, _each(kueue.GROUP, kueue.CHECKS, *kueue.VERSIONS), kueue.read_check),
     mirror.Kind(kueue.FLAVORS, _each(kueue.GROUP, kueue.FLAVORS, *kueue.VERSIONS), kueue.read_flavor),
@@ -103,9 +111,18 @@ _OWN_KINDS = (
         twin=pod_twins.read,
         keeps_last=True,
     ),
-    mirror.Kind("claims", (paths.of(RESOURCE, "resourceclaims"),), claims.read, required=True, keeps_last=True),
+    mirror.Kind(
+        "claims",
+        (paths.of(RESOURCE, "resourceclaims"),),
+        claims.read,
+        required=True,
+        keeps_last=True,
+        is_copied=lambda claim: claim.rows is None,
+    ),
     mirror.Kind("templates", (paths.of(RESOURCE, "resourceclaimtemplates"),), read_template, required=True),
-    mirror.Kind("classes", (paths.of(RESOURCE, "deviceclasses"),), device_classes.read, required=True),
+    mirror.Kind(
+        "classes", (paths.of(RESOURCE, "deviceclasses"),), device_classes.read, required=True, is_copied=lambda _: True
+    ),
     mirror.Kind("slices", (paths.of(RESOURCE, "resourceslices"),), resource_slices.read, required=True),
     mirror.Kind("volumeclaims", _core("persistentvolumeclaims"), volumes.read_claim),
     mirror.Kind("volumes", _core("persistentvolumes"), volumes.read_volume),
@@ -131,11 +148,28 @@ _OWN_KINDS = (
     ),
     mirror.Kind("priorityclasses", _each("scheduling.k8s.io", "priorityclasses", "v1"), read_priority),
     mirror.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), mirror.raw),
-    mirror.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), mirror.raw),
+    mirror.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), _read_pool),
     mirror.Kind("workloads.raw", _each("kueue.x-k8s.io", "workloads", *kueue.VERSIONS), mirror.raw),
     mirror.Kind(kueue.QUEUES, _each(kueue.GROUP, kueue.QUEUES, *kueue.VERSIONS), kueue.read_queue),
     *KUEUE_KINDS,
 )
+
+
+def _read_custom(kind: watched_kinds.WatchedKind[Any], item: JsonDict) -> Any:
+    """Decode an operator's custom resource, whose schema may allow any type in any field.
+
+    The parts that are read later, outside any gang, are tried here. An exception there would end the term.
+    """
+    value = kind.read(item)
+    if operator := operators.registry().workloads.get(kind.kind):
+        for template in operator.later_templates(value):
+            with contextlib.suppress(ValueError):
+                node_selection.read(template.get("spec") or {})
+        if operator.serves:
+            operator.service_spec(value)
+    if kind.suspends and job_suspensions.is_annotated(value):
+        job_suspensions.has_taken_effect(value)
+    return value
 
 
 def watched() -> tuple[mirror.Kind, ...]:
@@ -144,7 +178,7 @@ def watched() -> tuple[mirror.Kind, ...]:
         mirror.Kind(
             store,
             _each(each.group, each.plural, *each.versions),
-            each.read,
+            each.read if each.required else functools.partial(_read_custom, each),
             each.required,
             label=each.label,
         )

@@ -23,8 +23,8 @@ class ClaimIndex:
         Allocated claims that no pod owns, or that are reserved for a consumer other than a pod.
     foreign_claims : dict of key to Claim
         Claims that have node-local devices of third-party drivers.
-    device_kinds : Counter of DeviceKind
-        The kinds of devices that claims and claim templates request.
+    device_kinds : Counter of tuple of DeviceKind
+        The kinds of devices that each claim or claim template requests. Its selectors share one budget.
     """
 
     live: fleet.Fleet
@@ -32,7 +32,7 @@ class ClaimIndex:
     on_pool: dict[str, dict[mirror.Key, claims.Claim]] = field(default_factory=dict)
     standalone: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
     foreign_claims: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
-    device_kinds: Counter[claim_drivers.DeviceKind] = field(default_factory=Counter)
+    device_kinds: Counter[tuple[claim_drivers.DeviceKind, ...]] = field(default_factory=Counter)
 
     def change(self, change: mirror.Change) -> None:
         """Update the indexes of allocated claims, and track the node labels that the allocation's node selector uses."""
@@ -68,12 +68,12 @@ class ClaimIndex:
     def count_requests(self, before: claims.Spec | None, after: claims.Spec | None) -> None:
         """Update the counts in `device_kinds` after the spec of a claim or claim template changed."""
         for spec, step in ((after, 1), (before, -1)) if before != after else ():
-            for kind in map(claim_drivers.kind_of, spec.requests if spec else ()):
-                if kind not in self.device_kinds:
+            if kinds := tuple(map(claim_drivers.kind_of, spec.requests if spec else ())):
+                if kinds not in self.device_kinds:
                     self.pending.mark_foreign()
-                self.device_kinds[kind] += step
-                if self.device_kinds[kind] <= 0:
-                    del self.device_kinds[kind]
+                self.device_kinds[kinds] += step
+                if self.device_kinds[kinds] <= 0:
+                    del self.device_kinds[kinds]
 
     def unsettle(self, namespace: str, named: Iterable[str]) -> None:
         """Queue shared claims for a check of which pod their devices are charged to, because their pods or plan changed."""

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from scheduler.core.model import gangs, requests
-from scheduler.inputs.claims import claim_drivers
+from scheduler.inputs.claims import claim_drivers, selector_costs
 from scheduler.inputs.claims.other_drivers import shared_counters
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.objects import claims, pods
@@ -129,7 +129,9 @@ def _supplies(cache: caches.ClusterCache) -> Iterator[claim_drivers.Supply]:
     """Yield the matching third-party DRA devices for each kind of request that Muster counts as a node resource."""
     catalog = cache.live.catalog()
     classes = {name: each for (_, name), each in cache.store["classes"].items()}
-    for kind in list(cache.claim_index.device_kinds) if catalog.foreign else ():
+    of_claims = list(cache.claim_index.device_kinds) if catalog.foreign else ()
+    affordable = (kinds for kinds in of_claims if not selector_costs.are_too_costly(kinds, classes, catalog))
+    for kind in dict.fromkeys(kind for kinds in affordable for kind in kinds):
         request = claims.Request("", kind.device_class, selectors=kind.selectors)
         supply = claim_drivers.supply(kind, classes, catalog)
         if (supply.shares or supply.resource) and claim_drivers.planned(request, classes, catalog) is False:

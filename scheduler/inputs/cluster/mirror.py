@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 import structlog
 
+from scheduler.common import object_json
 from scheduler.common.apiserver import bursts, client, errors, served_versions, watch
 from scheduler.inputs.cluster import quarantines
 
@@ -50,6 +51,9 @@ class Kind:
         any other kind.
     keeps_last : bool
         An object that becomes unreadable keeps its last readable version, because its absence would free devices.
+    is_copied : callable
+        Returns whether Muster may copy free-form fields of a decoded object into what it writes. Such an object is left
+        out if it is only partly readable. Any other stays cached, so that the devices that it holds stay counted.
     withholds : bool
         Whether the mirror leaves out quarantined objects. Otherwise their readers do.
     missing : callable
@@ -80,6 +84,7 @@ class Kind:
     is_idle: Callable[[dict[str, Any]], bool] = lambda _: False
     twin: Callable[[bytes, dict[str, Any], Callable[[dict[str, Any]], Any]], Any] = lambda *_: None
     keeps_last: bool = False
+    is_copied: Callable[[Any], bool] = lambda _: False
     withholds: bool = True
 
 
@@ -95,8 +100,11 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class _Unreadable:
+    """An object with a problem. `rest` is its cached form if only some free-form values are unreadable."""
+
     problem: str
     item: dict[str, Any]
+    rest: Any = None
 
 
 class _Forbidden(Exception):
@@ -125,14 +133,16 @@ class Mirror:
     serving : callable
         Called with the kind's name when the server starts or stops serving it.
     gaps_changed : callable
-        Called when `unavailable` or `left_out` has changed, with whether one of them has shrunk.
+        Called when `unavailable` or `unreadable` has changed, with whether one of them has shrunk.
 
     Attributes
     ----------
     unreadable : dict
-        The decoding error of each skipped object, by kind and key.
+        The decoding error of each skipped or partly read object, by kind and key.
     left_out : dict
-        Those objects as the server sent them. Quarantined objects are among them.
+        The skipped objects as the server sent them. Quarantined objects are among them.
+    partly_read : dict
+        The same for the objects that are cached without their unreadable values. Nothing waits for these.
     unavailable : set of str
         The optional kinds that may be served, but could not be listed.
     trouble : dict
@@ -165,6 +175,7 @@ class Mirror:
     quarantine: quarantines.Quarantine = field(default_factory=quarantines.Quarantine, kw_only=True)
     gaps_changed: Callable[[bool], None] = field(default=lambda _: None, kw_only=True)
     left_out: dict[tuple[str, Key], dict[str, Any]] = field(default_factory=dict, init=False)
+    partly_read: dict[tuple[str, Key], dict[str, Any]] = field(default_factory=dict, init=False)
     unavailable: set[str] = field(default_factory=set, init=False)
     _required: asyncio.Event = field(default_factory=asyncio.Event, init=False)
     _failure: Exception | None = field(default=None, init=False)
@@ -447,7 +458,10 @@ class Mirror:
             problem = f"internal error: {site}"
         else:
             try:
-                return (change.line and kind.twin(change.line, change.item, kind.read)) or kind.read(change.whole())
+                if twin := change.line and kind.twin(change.line, change.item, kind.read):
+                    return twin
+                value = kind.read(item := change.whole())
+                return _Unreadable(item.problem, raw(item), value) if isinstance(item, object_json.Partial) else value
             except Exception as error:  # Decoding changes no state, so the term can go on.
                 problem = f"{type(error).__name__}: {error}"
         try:
@@ -478,15 +492,24 @@ class Mirror:
         self._put_read(kind, key, self._read(kind, key, change))
 
     def _put_read(self, kind: Kind, key: Key, after: Any) -> None:
-        if isinstance(after, _Unreadable):
-            if self.unreadable.get((kind.name, key)) != after.problem:
-                log.error("object left out", kind=kind.name, object="/".join(key).lstrip("/"), problem=after.problem)
-            self.unreadable[kind.name, key], self.left_out[kind.name, key] = after.problem, after.item
-            if not kind.keeps_last:
-                self._drop(kind, key, keep_problem=True)
-            self.gaps_changed(False)
+        if not isinstance(after, _Unreadable):
+            self._forget_problem(kind, key)
+            self._restore(kind, key, after)
             return
-        self._forget_problem(kind, key)
+        about, is_kept = (kind.name, key), after.rest is not None and not kind.is_copied(after.rest)
+        if self.unreadable.get(about) != after.problem:
+            event = "object partly read" if is_kept else "object left out"
+            log.error(event, kind=kind.name, object="/".join(key).lstrip("/"), problem=after.problem)
+        own, other = (self.partly_read, self.left_out) if is_kept else (self.left_out, self.partly_read)
+        self.unreadable[about], own[about] = after.problem, after.item
+        has_moved = other.pop(about, None) is not None
+        if is_kept:
+            self._restore(kind, key, after.rest)
+        elif after.rest is not None or not kind.keeps_last:
+            self._drop(kind, key, keep_problem=True)
+        self.gaps_changed(is_kept and has_moved)
+
+    def _restore(self, kind: Kind, key: Key, after: Any) -> None:
         if timer := self._missing.pop((kind.name, key), None):
             timer.cancel()
         self._keep(kind, key, after)
@@ -508,9 +531,9 @@ class Mirror:
             raise
 
     def _forget_problem(self, kind: Kind, key: Key) -> None:
-        if self.left_out.pop((kind.name, key), None):
-            del self.unreadable[kind.name, key]
-            self.gaps_changed(True)
+        if self.unreadable.pop((kind.name, key), None):
+            self.partly_read.pop((kind.name, key), None)
+            self.gaps_changed(self.left_out.pop((kind.name, key), None) is not None)
 
     def _miss(self, kind: Kind, key: Key) -> None:
         """Handle a deletion. An object that may be recreated is replaced by a placeholder and dropped after `missing_s`."""

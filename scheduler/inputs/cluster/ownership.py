@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from scheduler.core.model import names
 from scheduler.core.model.claims import DRIVER
-from scheduler.inputs.claims import claim_drivers, needs, passthrough_requests, plugin_requests
+from scheduler.inputs.claims import claim_drivers, needs, passthrough_requests, plugin_requests, selector_costs
 from scheduler.inputs.cluster import caches, claimed_resources, ownership_rules
 from scheduler.inputs.objects import claims, device_classes, extended_claims, namespaces, node_selection, pods
 from scheduler.inputs.workloads import operators
@@ -18,15 +18,17 @@ WITHOUT_GPUS = ("nic.muster.dev", "accelerator.muster.dev")
 
 def concerns(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
     """Return whether a claim requests devices that Muster allocates, or None if that depends on a missing DeviceClass."""
-    answers = [
-        _ours(exact, cache)
-        for request in spec.requests
-        for exact in (request.alternatives or (request,))
-        if not exact.admin
-    ]
+    answers = [_ours(exact, cache) for exact in _affordable(spec, cache) if not exact.admin]
     if any(answers):
         return True
     return None if None in answers else False
+
+
+def _affordable(spec: claims.Spec, cache: caches.ClusterCache) -> list[claims.Request]:
+    """Return a claim's requests and alternatives. If its selectors are too costly, their classes decide who owns it."""
+    ways = list(selector_costs.ways([spec]))
+    has_selectors = any(way.selectors for way in ways)
+    return selector_costs.affordable(spec, cache.device_classes(), cache.live.catalog()) if has_selectors else ways
 
 
 def _ours(request: claims.Request, cache: caches.ClusterCache) -> bool | None:
@@ -251,15 +253,19 @@ def _requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, 
 
 
 def _ways(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
-    return ((claim, way) for claim, request in all_requests(pod, cache) for way in request.alternatives or (request,))
+    return ((claim, way) for claim, spec in _specs(pod, cache) for way in _affordable(spec, cache))
 
 
 def all_requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
     """Yield (claim or template name, request) for every device request of a pod."""
+    return ((claim, request) for claim, spec in _specs(pod, cache) for request in spec.requests)
+
+
+def _specs(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Spec]]:
     for ref in pod.claims:
         made = cache.claim(pod.namespace, ref.claim) if ref.claim else None
-        spec = made.spec if made else cache.store["templates"].get((pod.namespace, ref.template))
-        yield from ((ref.template or ref.claim, request) for request in (spec.requests if spec else ()))
+        if spec := made.spec if made else cache.store["templates"].get((pod.namespace, ref.template)):
+            yield ref.template or ref.claim, spec
 
 
 def barred(pod: pods.Pod, cache: caches.ClusterCache) -> str:
@@ -290,6 +296,8 @@ def barred(pod: pods.Pod, cache: caches.ClusterCache) -> str:
             f"claim {claim}, request {request.name}: adminAccess has no effect without a toleration of the taint "
             f"{TAINT}; {TOLERATE}"
         )
+    if any(_affordable(spec, cache) != list(selector_costs.ways([spec])) for _, spec in _specs(pod, cache)):
+        return ""
     for claim, request in all_requests(pod, cache):
         if all(_lacks_toleration(way, cache) for way in request.alternatives or (request,)):
             return (

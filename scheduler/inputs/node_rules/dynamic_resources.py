@@ -12,7 +12,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from scheduler.core.model import causes, gangs, node_constraints, requests
-from scheduler.inputs.claims import claim_drivers, device_catalog, pod_requests
+from scheduler.inputs.claims import claim_drivers, device_catalog, pod_requests, selector_costs
 from scheduler.inputs.cluster import caches, fleet, ownership, shared_claims, subscriptions
 from scheduler.inputs.node_rules import framework
 from scheduler.inputs.objects import claims, pods, volumes
@@ -306,7 +306,7 @@ def _reach(claim: claims.Claim, cache: caches.ClusterCache) -> dict[str, Hashabl
 def _groups(claim: claims.Claim, cache: caches.ClusterCache) -> Iterator[device_catalog.ForeignDevices]:
     """Yield the groups of other drivers' devices that match any request of the claim."""
     classes = cache.device_classes()
-    for way in (way for request in claim.spec.requests for way in request.alternatives or (request,)):
+    for way in selector_costs.affordable(claim.spec, classes, cache.live.catalog()):
         yield from claim_drivers.supply(claim_drivers.kind_of(way), classes, cache.live.catalog()).groups
 
 

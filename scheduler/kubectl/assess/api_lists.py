@@ -3,8 +3,6 @@
 import asyncio
 from dataclasses import dataclass
 
-import orjson
-
 from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import client, errors, timestamps
 from scheduler.kubectl.assess import inputs, permissions
@@ -93,7 +91,9 @@ def _skipped(failed: list[_Probe], into: inputs.Input) -> set[str]:
 
 
 async def _list(api: client.Client, probe: _Probe, into: inputs.Input) -> None:
-    async for body in api.pages(probe.resource.path(probe.version)):
-        page = orjson.loads(body)
-        head = {"apiVersion": probe.version, "kind": page["kind"].removesuffix("List")}  # list items omit both
-        into.add(probe.resource, probe.version, [head | item for item in page.get("items") or ()])
+    async for page in api.pages(probe.resource.path(probe.version)):
+        head = {"apiVersion": probe.version, "kind": page.kind.removesuffix("List")}  # list items omit both
+        items = list(page.items)
+        for item in items:
+            item.update(head)
+        into.add(probe.resource, probe.version, items)

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from scheduler.common import bad_input, saved_files
+from scheduler.common import bad_input, object_json, saved_files
 from scheduler.core.model import reasons
 from scheduler.kubectl.assess import dump_parsers, inputs, permissions
 
@@ -29,7 +29,7 @@ def read(paths: Sequence[Path], into: inputs.Input) -> None:
         file = _called(path)
         with _opened(path) as text:
             for item in dump_parsers.objects(text, file):
-                if unread := _add(item, file, into):
+                if unread := _add(object_json.checked(item), file, into):
                     other_versions[unread] += 1
     for (what, unknown), count in other_versions.items():
         into.notes.append(f"Muster does not read the version of {count:,} {what}: {unknown}.")

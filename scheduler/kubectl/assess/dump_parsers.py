@@ -9,7 +9,7 @@ from typing import Any, Protocol, TextIO
 import orjson
 import yaml
 
-from scheduler.common import bad_input
+from scheduler.common import bad_input, object_json
 
 CHUNK = 1 << 20
 """Characters that are read at a time."""
@@ -88,7 +88,7 @@ class _Json:
     def __init__(self, start: str, rest: TextIO, file: str) -> None:
         self._text, self._at, self._rest, self._file = start, 0, rest, file
         self._lines_before = 0
-        self._decode = json.JSONDecoder().raw_decode
+        self._decode = object_json.DECODER.raw_decode
 
     def documents(self) -> Iterator[None]:
         while self._next():
@@ -132,6 +132,13 @@ class _Json:
             except json.JSONDecodeError as error:
                 if not self._read_on():
                     raise self._fault(error.msg, error.pos) from error
+                continue
+            except RecursionError:
+                shallow = self._text[: self._at] + object_json.pruned(self._text[self._at :])
+                if shallow != self._text:
+                    self._text = shallow
+                elif not self._read_on():
+                    raise self._fault("Expecting a closing bracket", len(self._text)) from None
                 continue
             if end < len(self._text) or not self._read_on():  # a number may go on in the next chunk
                 self._at = end
@@ -193,6 +200,7 @@ class _Yaml(yaml.composer.Composer, yaml.constructor.SafeConstructor, yaml.resol
         yaml.resolver.Resolver.__init__(self)
         events: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)(text)  # type: ignore[arg-type]
         self.check_event, self.peek_event, self.get_event = events.check_event, events.peek_event, events.get_event
+        self._depth = 0
 
     def documents(self) -> Iterator[None]:
         self.get_event()
@@ -215,6 +223,20 @@ class _Yaml(yaml.composer.Composer, yaml.constructor.SafeConstructor, yaml.resol
 
     def value(self) -> Any:
         return self.construct_document(self.compose_node(None, 0))
+
+    def compose_node(self, parent: Any, index: Any) -> Any:
+        """Compose the next value, with null in place of what `object_json.pruned` would drop."""
+        if self._depth < object_json.PARSED_DEPTH:
+            self._depth += 1
+            node = super().compose_node(parent, index)
+            self._depth -= 1
+            return node
+        unclosed = 0
+        for event in iter(self.get_event, None):
+            unclosed += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
+            if not unclosed:
+                break
+        return yaml.ScalarNode("tag:yaml.org,2002:null", "")
 
 
 # Times stay text. So do = and <<, which kubectl does not quote, and which PyYAML otherwise refuses as values.

@@ -29,7 +29,14 @@ def notes(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
     yield from _of_scale_ups(cluster)
     yield from _of_podless_groups(cluster)
     yield from _of_unknown_kinds(cluster, read)
-    if unreadable := cluster.cache.store.unreadable:
+    every, partly = cluster.cache.store.unreadable, cluster.cache.store.partly_read
+    if partly:
+        store, key = min(partly)
+        yield (
+            f"{reasons.counted(len(partly), 'object is', 'objects are')} only partly readable; GPUs in use are still "
+            f"counted. The first is {'/'.join(key).lstrip('/')} of the {store}: {every[store, key]}."
+        )
+    if unreadable := {key: problem for key, problem in every.items() if key not in partly}:
         (store, key), problem = min(unreadable.items())
         yield (
             f"{reasons.counted(len(unreadable), 'object is', 'objects are')} left out, and any GPUs that they use "

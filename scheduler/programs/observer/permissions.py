@@ -25,7 +25,7 @@ async def _refused(api: client.Client, path: str) -> str:
     try:
         version = (await api.get(path, limit="1"))["metadata"].get("resourceVersion", "")
         verb = "watch"
-        (await api.open("GET", path, params={"watch": "1", "resourceVersion": version, "timeoutSeconds": "1"})).close()
+        (await api.stream(path, watch="1", resourceVersion=version, timeoutSeconds="1")).close()
     except errors.FAILED as error:
         if isinstance(error, errors.ApiError) and error.status == 403:
             _, root, *group, _, plural = path.split("/")

@@ -29,6 +29,7 @@ from scheduler.endpoints.explain import (
     history,
     manifest,
     recorded_gangs,
+    time_budgets,
 )
 from scheduler.endpoints.explain.queue import listings, podless_gangs
 from scheduler.endpoints.extender import extenders
@@ -103,6 +104,8 @@ class Explainer:
     _slow: explain_routes.OneAtATime = field(default_factory=explain_routes.OneAtATime)
     # Apart from `_slow`, because a read of the decision log never ends while its volume stalls.
     _log_reads: explain_routes.OneAtATime = field(default_factory=explain_routes.OneAtATime, init=False)
+    # Each further thread that parses would take a share of the interpreter from the event loop.
+    _parses: explain_routes.OneAtATime = field(default_factory=explain_routes.OneAtATime, init=False)
     _predictions: podless_gangs.Predictions = field(default_factory=podless_gangs.Predictions, init=False)
 
     def routes(self) -> tuple[Route, ...]:
@@ -367,6 +370,7 @@ class Explainer:
     async def _whatif(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         trial = await self._trial(asked)
         await self._slow.run(trial.search)
+        await time_budgets.in_slices(trial.name_devices())
         return trial.answer()
 
     async def _capacity(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
@@ -376,7 +380,7 @@ class Explainer:
 
     async def _policy(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         _require_all(asked.readable)
-        sources = await asyncio.to_thread(explain_policies.read, asked.body)
+        sources = await self._parses.run(lambda: explain_policies.read(asked.body))
         return await self._slow.run(explain_policies.job(self._explainer(asked), sources))
 
     async def _manifest(self, asked: explain_routes.ExplainRequest) -> manifest.Manifest:
@@ -385,7 +389,7 @@ class Explainer:
         The response would reveal what other workloads hold there.
         """
         cache = self._explainer(asked).loop.cache
-        read = await asyncio.to_thread(manifest.parse, asked.body, asked.words["namespace"])
+        read = await self._parses.run(lambda: manifest.parse(asked.body, asked.words["namespace"]))
         namespaces = read.namespaces()
         await asked.readable.learn(namespaces)
         _require(asked.readable, namespaces)

@@ -4,6 +4,10 @@ import asyncio
 import json
 import threading
 
+import grpc
+import pytest
+
+from dra_driver.claims import allocated_claims
 from dra_driver.kubelet import plugin
 from tests import patience
 from tests.driver import objects
@@ -215,3 +219,20 @@ async def test_gpus_have_no_order_while_the_claims_of_the_pod_are_not_known(make
         of_group = node.claims.add(group)
         assert (await kubelet.prepare(of_group))[of_group.uid].error == ""
         assert shown(node, of_group) == []
+
+
+@pytest.mark.parametrize("method", ["prepare", "unprepare"])
+@pytest.mark.parametrize(
+    ("count", "length", "code"),
+    [(plugin.MAX_CLAIMS + 1, 5, grpc.StatusCode.INVALID_ARGUMENT), (1, 4 << 20, grpc.StatusCode.RESOURCE_EXHAUSTED)],
+)
+async def test_a_call_beyond_a_limit_is_refused_before_any_work(make_node, monkeypatch, method, count, length, code):
+    node = make_node()
+    named = [allocated_claims.Reference("default", "c" * length, objects.uid(number)) for number in range(count)]
+    async with node.driver(), node.kubelet() as kubelet:
+        with monkeypatch.context() as patched, pytest.raises(grpc.aio.AioRpcError) as refused:
+            patched.delattr(plugin, "_checked")
+            await getattr(kubelet, method)(*named)
+        assert refused.value.code() == code
+        wanted = node.claims.add(objects.claim(1, "gpu-0"))
+        assert (await kubelet.prepare(wanted))[wanted.uid].error == ""

@@ -448,7 +448,7 @@ async def test_sandboxes_are_tried_as_many_as_their_warm_pools_want(home: live.C
         (b"", "has 0 objects"),
         (b"a: [", "neither YAML nor JSON"),
         (b"- 1\n- 2", "not an object"),
-        (b"\xff\xfe\xff", "neither YAML nor JSON"),
+        (b"\xff\xfe\xff", "not UTF-8 or UTF-16"),
         (b"kind: Pod\nmetadata: {name: x}\nspec: text", "kubectl apply --dry-run"),
         (b"kind: Service\nmetadata: {name: x}", "has no workload; ignored: Service x"),
         (yaml.safe_dump({"kind": "Deployment", "metadata": {"name": "web"}}).encode(), "Deployment web: is not valid"),

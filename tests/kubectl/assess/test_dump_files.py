@@ -10,6 +10,7 @@ import yaml
 from scheduler.common import bad_input
 from scheduler.kubectl.assess import dump_parsers, runs
 from tests.kubectl.assess import dumps
+from tests.support import raw_values
 
 DUMP = dumps.Dump().racks(a=2)
 DUMP.job("train", 3, 8, ["a1", "a2"])
@@ -132,3 +133,20 @@ def test_a_written_dump_has_nothing_private(tmp_path):
     found = runs.assess([dump.save(tmp_path)], dump=tmp_path / "out.json.gz")
     assert private not in gzip.decompress((tmp_path / "out.json.gz").read_bytes()).decode()
     assert dumps.figures(runs.assess([tmp_path / "out.json.gz"])) == dumps.figures(found)
+
+
+@pytest.mark.parametrize("chunk", [97, dump_parsers.CHUNK])
+@pytest.mark.parametrize(
+    ("form", "value"),
+    [*(("json", name) for name in raw_values.UNREADABLE if "UTF" not in name), ("yaml", "too deep to decode")],
+)
+def test_an_unreadable_field_is_named_and_its_pod_still_counts(form, value, chunk, tmp_path, monkeypatch):
+    monkeypatch.setattr(dump_parsers, "CHUNK", chunk)
+    listed = json.loads(JSON)
+    pod = next(item for item in listed["items"] if item["kind"] == "Pod" and item["spec"].get("nodeName"))
+    pod["spec"]["extra"] = "placeholder"
+    text = json.dumps(listed, indent=4) if form == "json" else yaml.safe_dump(listed)
+    (tmp_path / "dump").write_text(re.sub('"?placeholder"?', lambda _: raw_values.UNREADABLE[value].decode(), text))
+    found = runs.assess([tmp_path / "dump"])
+    assert dumps.account(found) == {"partly_started": 16}
+    assert any(pod["metadata"]["name"] in note and "the field spec.extra" in note for note in found.notes)

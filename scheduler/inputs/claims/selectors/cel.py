@@ -58,10 +58,12 @@ class Program:
 
     text: str
     run: Run
+    tokens: int = 0
 
     def holds(self, device: Device) -> bool:
         """Return whether the device matches. Raise `CelError` if evaluation fails or the result is not a Boolean."""
-        device.steps[0] = 0
+        device.steps[:] = 0, 0
+        device.patterns.clear()
         try:
             value = self.run(device)
         except (ArithmeticError, RecursionError) as error:
@@ -95,7 +97,7 @@ def compile_expression(text: str) -> Program:
     run = parser.choice()
     if parser.kind:
         raise CelError(f"{parser.word!r} is not expected")
-    return Program(text, run)
+    return Program(text, run, len(parser.tokens))
 
 
 def _tokens(text: str) -> list[tuple[str, str]]:

@@ -93,7 +93,9 @@ class Device:
     variables : dict of name to value
         The variables bound by macros.
     steps : list of int
-        A one-element list with the evaluation steps used so far.
+        The evaluation steps used so far, and by how many they overstate the time.
+    patterns : list of str
+        The regular expression of each search so far.
     """
 
     driver: str
@@ -103,7 +105,8 @@ class Device:
     multiple: bool = False
     read: set[str] = field(default_factory=set, compare=False)
     variables: Mapping[str, Any] = field(default_factory=dict, compare=False)
-    steps: list[int] = field(default_factory=lambda: [0], compare=False)
+    steps: list[int] = field(default_factory=lambda: [0, 0], compare=False)
+    patterns: list[str] = field(default_factory=list, compare=False)
 
 
 class Domains(dict[str, Any]):

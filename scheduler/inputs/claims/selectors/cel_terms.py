@@ -173,7 +173,10 @@ def _in(a: Run, b: Run) -> Run:
     def run(device: Device) -> bool:
         item, of = a(device), b(device)
         if isinstance(of, list):
+            before = device.steps[0]
             cel_device.weigh(device, [of])
+            if isinstance(item, str) and all(type(each) is str for each in of):  # Strings are compared in C.
+                device.steps[1] += max(0, device.steps[0] - before - len(of) // cel_device.ITEMS_PER_STEP)
         elif type(of) is dict and isinstance(item, str):
             device.read.add(item)
         return cel_device.holds(item, of)
@@ -302,7 +305,12 @@ def call(of: Run, name: str, arguments: list[Run]) -> Run:
 
     def run(device: Device) -> Any:
         receiver, *others = _arguments(device, name, [of, *arguments])
-        return cel_device.made(device, cel_methods.call(receiver, name, others, _counter(device)))
+        value = cel_methods.call(receiver, name, others, _counter(device))
+        if name in ("matches", "find", "findAll"):
+            device.patterns.append(others[0])
+            # `_arguments` has charged this product, and the search its real work as well.
+            device.steps[1] += len(receiver) * len(others[0]) // cel_device.ITEMS_PER_STEP
+        return cel_device.made(device, value)
 
     return run
 

@@ -82,6 +82,11 @@ def find_all(pattern: str, text: str, most: int = -1, count: Count | None = None
             count(size + work)
 
 
+def compilation_work(pattern: str) -> int:
+    """Return the part of a search's steps that is charged for compiling a valid pattern."""
+    return len(pattern) * _STEPS_PER_CHARACTER + int(_compiled(pattern).programsize)
+
+
 @lru_cache(maxsize=32)
 def _compiled(pattern: str) -> Any:
     options = re2.Options()

@@ -28,7 +28,7 @@ async def is_enabled(api: client.Client, plugin: str) -> bool:
     ApiError, TimeoutError, OSError, ClientError
     """
     label, reached = f'name="{plugin}"'.encode(), False
-    async with asyncio.timeout(READ_S), await api.open("GET", "/metrics") as response:
+    async with asyncio.timeout(READ_S), await api.stream("/metrics") as response:
         async for line in response.content:
             if line.startswith(METRIC):
                 reached = True

@@ -110,17 +110,19 @@ class Defects:
 
 
 async def report(cache: caches.ClusterCache, record: missed_pods.Record) -> None:
-    """Record an Event on each object that the mirror leaves out, and again before it expires, until cancelled."""
+    """Record an Event on each object that the mirror cannot read, and again before it expires, until cancelled."""
     while True:
-        problems = dict(cache.store.unreadable)
-        for (kind, key), item in list(cache.store.left_out.items()):
-            text = step_messages.left_out(problems[kind, key])
-            about = item.get("apiVersion", ""), item.get("kind") or await cache.store.api_kind(kind), *key
-            subject = kubernetes_events.Subject(*about, item["metadata"].get("uid", ""))
+        problems, left_out = dict(cache.store.unreadable), dict(cache.store.left_out)
+        for (kind, key), item in (left_out | cache.store.partly_read).items():
+            text = (step_messages.left_out if (kind, key) in left_out else step_messages.partly_read)(
+                problems[kind, key]
+            )
+            about = item.get("apiVersion", ""), item.get("kind") or await cache.store.api_kind(kind)
+            subject = kubernetes_events.Subject(*about, key[0], key[1], item["metadata"].get("uid", ""))
             record(subject, kubernetes_events.Reason.SET_ASIDE, text)
         await asyncio.sleep(REVIEW_S)
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(missed_pods.REPEAT_S if cache.store.left_out else None):
+            async with asyncio.timeout(missed_pods.REPEAT_S if cache.store.unreadable else None):
                 await cache.await_gaps()
 
 

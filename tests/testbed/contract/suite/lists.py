@@ -22,11 +22,10 @@ async def test_pages_together_are_the_list_of_one_version(here: world.World) -> 
     for index in range(7):
         await objects.put(here, f"c{index}")
     seen, versions, pages = [], set(), 0
-    async for body in here.api.pages(here.path("configmaps"), limit="3"):
-        page = orjson.loads(body)
+    async for page in here.api.pages(here.path("configmaps"), limit="3"):
         pages += 1
-        versions.add(page["metadata"]["resourceVersion"])
-        seen += names(page["items"])
+        versions.add(page.metadata["resourceVersion"])
+        seen += names(list(page.items))
         if pages == 1:
             await objects.put(here, "later")
     assert seen == [f"c{index}" for index in range(7)] and len(versions) == 1 and pages == 3

@@ -1,0 +1,114 @@
+"""Selectors within every limit of one evaluation share one budget, and ordinary ones fit in it on a large cluster."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from scheduler.inputs.claims.selectors import budgets, cel, cel_device
+from tests.support import live, mock_clusters, scenarios
+
+pytestmark = pytest.mark.regression
+
+OWN = 'device.attributes["gpu.muster.dev"]'
+FORTY = list(range(40))
+SMALL = 15_000
+
+
+def loops(value: str, salt: int = 0) -> str:
+    return f"{FORTY}.all(a, {FORTY}.all(b, {value} != string(a + b + {salt})))"
+
+
+def request(name: str, *selectors: str, device_class: str = live.GPU_CLASS) -> dict[str, Any]:
+    exactly = {"deviceClassName": device_class, "selectors": [{"cel": {"expression": text}} for text in selectors]}
+    return {"name": name, "exactly": exactly}
+
+
+@pytest.fixture
+def steps(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """Count the steps of all evaluations, whoever runs them, under a tenth of the budget."""
+    counted, holds = [0], cel.Program.holds
+
+    def counting(self: cel.Program, device: cel_device.Device) -> bool:
+        try:
+            return holds(self, device)
+        finally:
+            counted[0] += device.steps[0]
+
+    monkeypatch.setattr(cel.Program, "holds", counting)
+    monkeypatch.setattr(budgets, "MAX_STEPS", SMALL)
+    return counted
+
+
+async def submit(cluster: mock_clusters.MockCluster, name: str, requests: list[dict[str, Any]]) -> None:
+    spec = {"spec": {"devices": {"requests": requests}}}
+    cluster.create(mock_clusters.TEMPLATES, {"metadata": {"name": name}, "spec": spec})
+    pod = live.pod(name, claim=name)
+    pod["metadata"]["labels"] = {"gang": name}
+    cluster.create("pods", pod)
+    await asyncio.sleep(20)
+
+
+def publish_other_devices(cluster: mock_clusters.MockCluster) -> None:
+    cluster.create("deviceclasses.resource.k8s.io", {"metadata": {"name": "any"}, "spec": {}})
+    pool = {"name": "other", "generation": 1, "resourceSliceCount": 1}
+    spec = {"driver": "x.example.com", "nodeName": scenarios.nodes(cluster)[0], "pool": pool}
+    spec["devices"] = [{"name": f"x-{number}"} for number in range(4)]
+    cluster.create("resourceslices.resource.k8s.io", {"metadata": {"name": "other"}, "spec": spec})
+
+
+@pytest.mark.parametrize(
+    "requests",
+    [
+        [request("r", loops(f"{OWN}.uuid"))],
+        [request("r", *(loops("device.driver", salt) for salt in range(32)))],
+        [request(f"r{n}", f"{FORTY}.all(a, [1, 2, 3].all(b, a + b != -{n + 1}))") for n in range(32)],
+        [request(f"r{n}", loops("device.driver", n) + " && 1 / 0 == 1") for n in range(32)],
+    ],
+    ids=["every UUID", "many selectors", "many requests", "many that fail"],
+)
+def test_a_pod_is_refused_after_one_budget_and_not_evaluated_again(tmp_path, monkeypatch, steps, requests):
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await submit(cluster, "picky", requests)
+        refusal = scenarios.last_event(cluster, "picky", "GangInvalid")
+        assert "claim picky-devices" in refusal and f"more than {SMALL:,} steps; use fewer or simpler" in refusal
+        cluster.taint_device(scenarios.nodes(cluster)[0], True)
+        await submit(cluster, "plain", [request("r")])
+        assert scenarios.running_pods(cluster) == {"plain"}
+        assert steps[0] < 2 * SMALL
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
+
+
+def test_a_claim_for_any_class_has_one_budget_too(tmp_path, monkeypatch, steps):
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        publish_other_devices(cluster)
+        await submit(
+            cluster, "picky", [request(f"r{n}", loops("device.driver", n), device_class="any") for n in range(32)]
+        )
+        await submit(cluster, "plain", [request("r")])
+        assert "plain" in scenarios.running_pods(cluster)
+        assert steps[0] < 3 * SMALL
+
+    scenarios.run(tmp_path, monkeypatch, play)
+
+
+def test_simple_selectors_cost_next_to_nothing_however_many_devices_there_are(tmp_path, monkeypatch):
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        await submit(cluster, "simple", [request("r", f'{OWN}.uuid != "GPU-1"', f'{OWN}.uuid != "GPU-2"')])
+        assert scenarios.running_pods(cluster) == {"simple"}, scenarios.last_event(cluster, "simple", "GangInvalid")
+
+    monkeypatch.setattr(budgets, "MAX_STEPS", 100)
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=32")
+
+
+@pytest.mark.parametrize(
+    "test",
+    [f" in {[f'GPU-{n:036x}' for n in range(100)]}", ".matches('^GPU-(0a|1b)[0-9a-f-]+$')"],
+    ids=["list", "pattern"],
+)
+def test_a_hundred_uuids_or_a_pattern_fit_in_the_budget_for_four_thousand_gpus(test):
+    budget, device = budgets.Budget(4000), cel_device.Device("d", "gpu", {"d": {"uuid": "GPU-" + "f" * 36}}, {})
+    for _ in range(100):
+        assert budget.holds(f"!(device.attributes['d'].uuid{test})", device)
+    assert budget.spent * 40 <= budgets.MAX_STEPS
