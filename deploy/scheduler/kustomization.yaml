@@ -1,5 +1,6 @@
 # What the scheduler needs to run. The rest is by choice, see docs/reference/installation.md: certificates.yaml (cert-manager),
-# webhook.yaml and job-policy.yaml, or webhook-policy.yaml; kueue.yaml, ownership.yaml, queue-policy.yaml, binding.yaml.
+# webhook.yaml and job-policy.yaml, or webhook-policy.yaml; kueue.yaml, ownership.yaml, queue-policy.yaml, binding.yaml,
+# driver-upgrades.yaml.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

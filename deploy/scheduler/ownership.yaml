@@ -9,6 +9,48 @@ spec:
   deviceSelector: {driver: gpu.muster.dev}
   taint: {key: muster.dev/owned, effect: NoSchedule}
 ---
+# Admin access takes no device away, but kube-scheduler still respects the taint. The GPU Operator writes the claim templates
+# of its validator and its DCGM exporter itself, so their claims get the toleration here. Other claims stay as their authors
+# apply them, because a claim's spec is immutable.
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicy
+metadata:
+  name: muster-admin-access
+spec:
+  failurePolicy: Ignore
+  reinvocationPolicy: Never
+  # With what the server would add: Argo CD compares.
+  matchConstraints:
+    matchPolicy: Equivalent
+    # Kubernetes allows admin access only in these namespaces.
+    namespaceSelector:
+      matchLabels: {resource.kubernetes.io/admin-access: "true"}
+    objectSelector: {}
+    resourceRules:
+      - {apiGroups: [resource.k8s.io], apiVersions: [v1], operations: [CREATE], resources: [resourceclaims], scope: "*"}
+  matchConditions:
+    - name: is-generated
+      expression: object.metadata.?ownerReferences.orValue([]).exists(owner, owner.kind == 'Pod')
+  mutations:
+    - patchType: JSONPatch
+      jsonPatch:
+        expression: >-
+          object.spec.devices.requests.transformList(index, r,
+          r.?exactly.?adminAccess.orValue(false)
+          && !r.exactly.?tolerations.orValue([]).exists(t, t.?key.orValue('') == 'muster.dev/owned'),
+          has(r.exactly.tolerations)
+          ? JSONPatch{op: 'add', path: '/spec/devices/requests/' + string(index) + '/exactly/tolerations/-',
+          value: {'key': 'muster.dev/owned', 'operator': 'Exists'}}
+          : JSONPatch{op: 'add', path: '/spec/devices/requests/' + string(index) + '/exactly/tolerations',
+          value: [{'key': 'muster.dev/owned', 'operator': 'Exists'}]})
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicyBinding
+metadata:
+  name: muster-admin-access
+spec:
+  policyName: muster-admin-access
+---
 # Volcano and KAI ignore device taints. The API server enforces this one for them: it refuses a new allocation of these
 # devices unless Muster writes it, or the request tolerates the taint.
 apiVersion: admissionregistration.k8s.io/v1

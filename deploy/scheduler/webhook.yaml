@@ -52,7 +52,8 @@ webhooks:
       container.?resources.?limits.orValue({}).exists(name, name in ["muster.dev/gpu"]
       || name.startsWith('deviceclass.resource.kubernetes.io/'))))
 # Outside managed namespaces kube-scheduler places the pods that ask for our devices. They get a request for 0 of
-# muster.dev/scored, so that it asks the extender about them and about no others (kube-scheduler.yaml).
+# muster.dev/scored, so that it asks the extender about them and about no others (kube-scheduler.yaml). Pods on the GPUs of
+# Muster's driver also get a request for 0 of nvidia.com/gpu.muster, so that the GPU Operator evicts them before an upgrade.
 - name: scoring.muster.dev
   clientConfig:
     service: {namespace: muster-system, name: muster-scheduler, path: /mark-pods, port: 443}
@@ -70,8 +71,6 @@ webhooks:
   matchConditions:
   - name: has-claims
     expression: has(object.spec.resourceClaims) && size(object.spec.resourceClaims) > 0
-  - name: has-no-node
-    expression: "!has(object.spec.nodeName) || object.spec.nodeName == ''"
   - name: is-not-bound-by-muster
     expression: object.spec.?schedulerName.orValue('') != 'muster'
 # Whoever applies a Job reads what is wrong with its muster.dev/ annotations; of its pods only a controller would.

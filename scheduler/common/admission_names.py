@@ -3,6 +3,12 @@
 PLACEMENT = "muster-placement"
 """The scheduler's admission policy."""
 
+DRIVER_UPGRADES = "muster-driver-upgrades"
+"""The policy that lets the GPU Operator find the pods on Muster's GPUs."""
+
+ADMIN_ACCESS = "muster-admin-access"
+"""The policy that lets requests for admin access tolerate the taint of Muster's devices."""
+
 QUEUE = "muster-queue"
 """The policy that refuses pods which bypass the queue."""
 

@@ -13,7 +13,7 @@ from scheduler.controller.messages import scale_up_messages
 from scheduler.inputs.workloads import well_known
 from scheduler.kubectl import health_checks, installation_preview, preemption_checks, support_bundles, tables
 from scheduler.kubectl.assess import runs
-from scheduler.programs.installation import gate_bypass, kueue_findings, observer_findings
+from scheduler.programs.installation import gate_bypass, kueue_findings, observer_findings, upgrade_findings
 from scheduler.programs.installation.findings import Finding
 from scheduler.programs.service.replica import node_autoscalers
 
@@ -50,6 +50,7 @@ async def examined(
             findings += await kueue_findings.examine(api, whole.namespace)
         if all(finding.verdict != "fail" for finding in findings):  # in an outage, a quick answer matters more
             findings += await _of_autoscaler(api)
+            findings += [] if absent or observers else await upgrade_findings.examine(api)
             # Where no scheduler is installed yet, the recommended values are assumed.
             preempts = absent or bool(observers) or await preemption_checks.is_on(api, whole.namespace)
             findings += await asyncio.to_thread(_of_jobs, where, preempts)

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping
 
+from scheduler.common import admission_names
 from scheduler.controller.documents import registry
 from scheduler.core.model import names
 
@@ -25,7 +26,7 @@ WEBHOOKS = {
     "placement.muster.dev": "gates new pods of managed namespaces that request GPUs",
     "scoring.muster.dev": (
         "sees new pods with claims in other namespaces, and changes only those that request devices which only "
-        "Muster may allocate"
+        "Muster may allocate, or GPUs of Muster's driver"
     ),
     "owners.muster.dev": "checks the muster.dev annotations of workloads in managed namespaces",
     "documents.muster.dev": "checks Muster's own custom resources, such as a ScoringPolicy",
@@ -61,12 +62,14 @@ def cluster_objects(version: str, driver: bool, taint_rules: bool, kueue: bool) 
     owned = [names.OWNED_POLICY] if driver and taint_rules else []
     validations = sorted([*of_driver, *owned, "muster-suspension"])
     gate = ["muster-placement"] if tuple(map(int, re.findall(r"\d+", version))) >= (1, 36) else []
+    mutations = [admission_names.ADMIN_ACCESS] if owned else []
+    mutations += [admission_names.DRIVER_UPGRADES, *gate] if driver and gate else gate
     objects = {
         "CustomResourceDefinition": DEFINITIONS,
         "DeviceClass": list(DEVICE_CLASSES) if driver else [],
         "DeviceTaintRule": owned,
-        "MutatingAdmissionPolicy": gate,
-        "MutatingAdmissionPolicyBinding": gate,
+        "MutatingAdmissionPolicy": mutations,
+        "MutatingAdmissionPolicyBinding": mutations,
         "MutatingWebhookConfiguration": ["muster-scheduler"],
         "ValidatingAdmissionPolicy": validations,
         "ValidatingAdmissionPolicyBinding": validations,

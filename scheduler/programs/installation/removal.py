@@ -30,6 +30,7 @@ ADMISSION = (
     ("validatingwebhookconfigurations", admission_names.REQUIREMENTS),
     ("validatingwebhookconfigurations", admission_names.APPROVALS),
     ("mutatingadmissionpolicies", admission_names.PLACEMENT),
+    ("mutatingadmissionpolicies", admission_names.DRIVER_UPGRADES),
     ("mutatingadmissionpolicies", admission_names.POOLS),
     ("validatingadmissionpolicies", admission_names.REQUIREMENTS),
     ("validatingadmissionpolicies", admission_names.QUEUE),
@@ -158,7 +159,7 @@ async def _free_queues(api: client.Client, report: Report) -> None:
 
 
 async def _disown(api: client.Client, report: Report) -> None:
-    """Delete the DeviceTaintRules and the admission policy that reserve devices for Muster.
+    """Delete the DeviceTaintRules and the admission policies that reserve devices for Muster.
 
     They stay if Muster's driver publishes GPUs that a device plugin or another driver also manages.
     """
@@ -174,6 +175,8 @@ async def _disown(api: client.Client, report: Report) -> None:
         return
     for plural in ("validatingadmissionpolicybindings", "validatingadmissionpolicies"):
         await _delete(api, paths.of(paths.ADMISSION, plural, name=names.OWNED_POLICY), report)
+    for plural in ("mutatingadmissionpolicybindings", "mutatingadmissionpolicies"):
+        await _delete(api, paths.of(paths.ADMISSION, plural, name=admission_names.ADMIN_ACCESS), report)
     for rule in rules:
         await _delete(api, paths.of(paths.RESOURCE, "devicetaintrules", name=rule["metadata"]["name"]), report)
 

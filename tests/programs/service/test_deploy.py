@@ -238,7 +238,7 @@ def served(home: clusters.Cluster, items: list[JsonDict]) -> Iterator[JsonDict]:
 
 
 async def test_a_real_server_takes_every_field(cluster: clusters.Cluster) -> None:
-    optional = ["webhook.yaml", "webhook-policy.yaml", "ownership.yaml", "queue-policy.yaml"]
+    optional = ["webhook.yaml", "webhook-policy.yaml", "ownership.yaml", "queue-policy.yaml", "driver-upgrades.yaml"]
     roles = [item for item in manifest("kueue.yaml") if item["kind"] != "AdmissionCheck"]
     items = list(served(cluster, [*manifest(*INSTALLED, *optional), *roles]))
     text = json.dumps({"apiVersion": "v1", "kind": "List", "items": items})

@@ -51,16 +51,22 @@ webhooks:
   # plan, or to get the gang of a multi-node KServe server.
   {{- $claimed := append (keys (.Values.extendedResources | default dict)) .Values.driver.extendedResource }}
   {{- if .Values.driver.simulate }}{{ $claimed = append $claimed "nvidia.com/gpu" }}{{ end }}
+  {{- /* Without driver-upgrades.yaml, it also comes for the request by which the GPU Operator finds it. */}}
+  {{- $marksAll := and .Values.driver.enabled (not (.Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy")) }}
   - name: needs-the-webhook
     expression: >-
       request.resource.resource != 'pods' || object.spec.?schedulerName.orValue('') != 'muster'
       || object.metadata.?annotations.orValue({}).exists(key, key.matches('^muster[.]dev/planned-'))
+      {{- if $marksAll }}
+      || has(object.spec.resourceClaims)
+      {{- end }}
       || 'serving.kserve.io/inferenceservice' in object.metadata.?labels.orValue({})
       || [object.spec.containers, object.spec.?initContainers.orValue([])].exists(several, several.exists(container,
       container.?resources.?limits.orValue({}).exists(name, name in {{ $claimed | compact | sortAlpha | toJson }}
       || name.startsWith('deviceclass.resource.kubernetes.io/'))))
 # Outside managed namespaces kube-scheduler places the pods that ask for our devices. They get a request for 0 of
-# muster.dev/scored, so that it asks the extender about them and about no others (kube-scheduler.yaml).
+# muster.dev/scored, so that it asks the extender about them and about no others (kube-scheduler.yaml). Pods on the GPUs of
+# Muster's driver also get a request for 0 of nvidia.com/gpu.muster, so that the GPU Operator evicts them before an upgrade.
 - name: scoring.muster.dev
   clientConfig:
     service: {namespace: {{ .Release.Namespace }}, name: muster-scheduler, path: /mark-pods, port: 443}
@@ -81,10 +87,10 @@ webhooks:
   matchConditions:
   - name: has-claims
     expression: has(object.spec.resourceClaims) && size(object.spec.resourceClaims) > 0
-  - name: has-no-node
-    expression: "!has(object.spec.nodeName) || object.spec.nodeName == ''"
+  {{- if not $marksAll }}
   - name: is-not-bound-by-muster
     expression: object.spec.?schedulerName.orValue('') != 'muster'
+  {{- end }}
 # Whoever applies a Job reads what is wrong with its muster.dev/ annotations; of its pods only a controller would.
 - name: owners.muster.dev
   clientConfig:
