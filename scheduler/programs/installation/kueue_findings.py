@@ -14,16 +14,32 @@ from scheduler.programs.installation.findings import Finding
 
 GROUP = "kueue.x-k8s.io"
 GATE = "TopologyAwareScheduling"
+NEED_GATE = (
+    "TASFailedNodeReplacement",
+    "TASFailedNodeReplacementFailFast",
+    "TASHandleOverlappingFlavors",
+    "TASMultiLayerTopology",
+    "TASProfileMixed",
+    "TASRecomputeAssignmentWithinSchedulingCycle",
+    "TASReplaceNodeOnNodeTaints",
+    "TASReplaceNodeOnPodTermination",
+)
+"""The feature gates that are on by default, and with which Kueue 0.19.2 does not start unless `GATE` is on too."""
+
 FILE = "controller_manager_config.yaml"
 REMEDY = "merge deploy/kueue/configuration.yaml into Kueue's configuration: docs/reference/kueue.md"
 
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """The relevant Kueue settings: whether topology-aware scheduling is on, and each DeviceClass's quota resource."""
+    """The relevant Kueue settings: whether topology-aware scheduling is on, and each DeviceClass's quota resource.
+
+    `left_on` has those of `NEED_GATE` that are on although `GATE` is off.
+    """
 
     by_topology: bool
     counted_as: Mapping[str, str]
+    left_on: tuple[str, ...] = ()
 
 
 async def examine(api: client.Client, namespace: str) -> list[Finding]:
@@ -84,6 +100,9 @@ async def _of_check(api: client.Client, namespace: str, queues: Sequence[JsonObj
 def _findings(
     queues: Sequence[JsonObject], flavors: Sequence[JsonObject], claimed: Mapping[str, str], kueue: Configuration | None
 ) -> Iterator[Finding]:
+    if kueue and kueue.left_on:
+        gates = ", ".join(kueue.left_on)
+        yield Finding("kueue", "warn", f"Kueue 0.19.1 and later do not start with {GATE} off and {gates} on", REMEDY)
     with_topology = {item["metadata"]["name"] for item in flavors if (item.get("spec") or {}).get("topologyName")}
     by_resource: dict[str, set[str]] = {}
     for group in (group for queue in queues for group in queue["spec"].get("resourceGroups") or ()):
@@ -124,9 +143,13 @@ async def _configuration(api: client.Client) -> Configuration | None:
 
 
 def _read(document: JsonObject, gates: Sequence[str]) -> Configuration:
-    is_off = f"{GATE}=false" in gates or (document.get("featureGates") or {}).get(GATE) is False
+    off = {gate.removesuffix("=false") for gate in gates if gate.endswith("=false")}
+    off |= {gate for gate, is_on in (document.get("featureGates") or {}).items() if is_on is False}
     mappings = (document.get("resources") or {}).get("deviceClassMappings") or ()
-    return Configuration(not is_off, {name: each["name"] for each in mappings for name in each["deviceClassNames"]})
+    counted_as = {name: each["name"] for each in mappings for name in each["deviceClassNames"]}
+    return Configuration(
+        GATE not in off, counted_as, tuple(gate for gate in NEED_GATE if GATE in off and gate not in off)
+    )
 
 
 async def _pods(api: client.Client, name: str, namespace: str = "") -> list[JsonObject]:

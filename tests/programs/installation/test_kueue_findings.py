@@ -48,6 +48,17 @@ async def test_queues_for_gpus_are_compared_with_the_configuration(
     assert ("deploy/kueue/configuration.yaml" in finding.remedy) is (configuration != RECIPE)
 
 
+@pytest.mark.parametrize(
+    "gate", [line.split(":")[0].strip() for line in RECIPE.splitlines() if line.startswith("  TAS")]
+)
+async def test_a_feature_gate_that_would_stop_kueue_is_named(home: live.Cluster, gate: str) -> None:
+    data = {"metadata": {"name": "kueue"}, "data": {kueue_findings.FILE: RECIPE.replace(f"  {gate}: false\n", "")}}
+    await home.api.create(paths.of("v1", "configmaps", "default"), data)
+    await run(home, "kueue", [], volumes=[{"name": "config", "configMap": {"name": "kueue"}}])
+    [finding] = await kueue_findings.examine(home.api, "default")
+    assert finding.verdict == "warn" and finding.observation.endswith(f"off and {gate} on")
+
+
 async def test_a_blocked_queue_is_named_and_a_bypass_can_be_undone(home: live.Cluster) -> None:
     required = [{"name": fake_kueue.CHECK, "onFlavors": ["plain"]}, {"name": "budget"}]
     spec = {"admissionChecksStrategy": {"admissionChecks": required}}
