@@ -332,6 +332,13 @@ class Reason(enum.Enum):
     Remedy: Repair the node, or override a false signal with the node annotation `muster.dev/ignore-health-signals`.
     """
 
+    NODE_LABELS_ABSENT = ("NodeLabelsAbsent", "Warning", "Verifying")
+    """The node has lacked a label for its GPU model or topology for ten minutes or more. Muster uses the last value.
+
+    Object: Node
+    Remedy: Check the program that sets the label. To make Muster forget the label, set it to an empty value.
+    """
+
     TOPOLOGY_MANAGER_REJECTED = ("TopologyManagerRejected", "Warning", "Verifying")
     """The kubelet rejected a pod because its GPUs could not be aligned, so Muster avoids such placements from now on.
 

@@ -23,6 +23,7 @@ from scheduler.inputs.cluster import (
     gaps,
     mirror,
     mirrored_objects,
+    node_labels,
     node_volumes,
     pending_changes,
     plan_indexes,
@@ -241,6 +242,7 @@ class ClusterCache:
     admission: admission_facts.AdmissionFacts = field(default_factory=admission_facts.AdmissionFacts, init=False)
     store: mirror.Mirror = field(init=False)
     live: fleet.Fleet = field(init=False)
+    labels: node_labels.NodeLabels = field(init=False)
     kubelets: topology_managers.TopologyManagers = field(init=False)
     gangs: gang_index.GangIndex = field(default_factory=gang_index.GangIndex)
     claim_index: claim_indexes.ClaimIndex = field(init=False)
@@ -266,12 +268,13 @@ class ClusterCache:
         self.live = fleet.Fleet(
             self.options, self.gangs.mark_waiting, allocated=lambda node: self.claim_index.devices_in_use(node)
         )
+        self.labels = node_labels.NodeLabels(self.live.node, self.live.is_topology_label)
         self.kubelets = topology_managers.TopologyManagers(self.live)
         self.claim_index = claim_indexes.ClaimIndex(self.live, self.pending)
         listener = functools.partial(self._listed, self.is_background) if self.is_background else self.changed
         self.store = mirror.Mirror(
             self.api,
-            watched(),
+            tuple(replace(kind, read=self.labels.read) if kind.name == "nodes" else kind for kind in watched()),
             listener,
             serving=self._serving,
             quarantine=self.quarantine,
@@ -384,6 +387,8 @@ class ClusterCache:
         if change.kind == "nodes":
             self._zoned(change)
             self._index_images(change)
+            if self.labels.change(change.key[1], change.before, change.after):  # No gang has subscribed yet.
+                self.gangs.mark_all()
         if change.kind in FLEET:
             self._fleet(change)
         elif change.kind == "pods":

@@ -7,6 +7,7 @@ from dataclasses import replace
 from scheduler.core.model import names, node_constraints, requests
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.node_rules import (
+    absent_labels,
     assigned_domains,
     device_ownership,
     dynamic_resources,
@@ -56,6 +57,7 @@ RULES: tuple[framework.NodeRule, ...] = (
     imex.Imex(),
     topology_manager.TopologyManager(),
     served_pools.ServedPools(),
+    absent_labels.AbsentLabels(),  # It reads the labels that the rules above require.
     node_name.NodeName(),  # Must be last, because it discards the other rules' node constraints.
 )
 
