@@ -118,3 +118,18 @@ async def test_each_request_of_a_connection_may_have_a_head_at_the_limit(port: i
         writer.write((ASK[:-2] + b"X: ").ljust(connection_limits.MAX_HEAD - 4, b"x") + b"\r\n\r\n")
         assert (await asyncio.wait_for(reader.readuntil(b"ok\n"), patient(10))).startswith(ANSWER)
     writer.close()
+
+
+async def test_pipelined_requests_are_answered_up_to_the_limit_and_end_the_connection_beyond_it(port: int) -> None:
+    most = connection_limits.MAX_PIPELINED + 1  # the first one does not wait
+    reader, writer = await connected(port)
+    writer.write(ASK * most)
+    for _ in range(most):
+        assert (await asyncio.wait_for(reader.readuntil(b"ok\n"), patient(10))).startswith(ANSWER)
+    writer.write(ASK * (most + 1))
+    with contextlib.suppress(ConnectionResetError):
+        assert await asyncio.wait_for(reader.read(1), patient(10)) == b""
+    writer.close()
+    other = await connected(port)
+    assert await answered(other)
+    other[1].close()

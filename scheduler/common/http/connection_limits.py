@@ -21,6 +21,9 @@ ANSWER_S = 60.0
 MAX_HEAD = 128 << 10
 """The maximum bytes of a request's line and headers. Envoy forwards at most 96 KiB, and httptools has no limit."""
 
+MAX_PIPELINED = 100
+"""The maximum number of requests that wait on one connection. uvicorn reads on after each response, without a limit."""
+
 MOST = 1000
 """The maximum number of connections per server. kube-scheduler and the API servers together use a few dozen."""
 
@@ -72,6 +75,8 @@ class BoundedProtocol(httptools_impl.HttpToolsProtocol):
         self._head_bytes = 0
         super().on_headers_complete()
         self._limit_answer()
+        if len(self.pipeline) > MAX_PIPELINED:
+            self.transport.abort()
 
     def on_body(self, body: bytes) -> None:
         """Take a part of the body, which its handler limits. Trailers count like a head."""
