@@ -49,6 +49,7 @@ from scheduler.programs.service.replica import (
     forecasts,
     ignored_pods,
     job_permissions,
+    label_records,
     lost_records,
     missed_pods,
     namespace_records,
@@ -161,6 +162,7 @@ class Term:
         )
         if await counts_largest_sum(self.api):
             self.cache.count_largest_sums()
+        await label_records.restore(self.api, self.config.namespace, self.cache)
         if self.number:
             await self._recover(writer)
         async with _running(self.cache.store.run(), "mirror"):
@@ -290,6 +292,8 @@ class Term:
                 "lost records": lambda: _after_intake(loop, lost_records.keep),
                 "faults": lambda: fault_records.keep(hasty, space, loop),
                 "managed namespaces": lambda: namespace_records.keep(hasty, space, cache, managed),
+                "node labels": lambda: label_records.keep(hasty, space, cache),
+                "absent node labels": lambda: label_records.report(cache, recorder.record),
                 "prices of the pod mix": lambda: pod_mixes.price(loop),
                 "GPU-hours": accountant.run,
                 "forecasts": lambda: _after_intake(loop, _forecast),
