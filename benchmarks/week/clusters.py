@@ -15,7 +15,7 @@ GUIDE = ROOT / "deploy/scheduler/small-cluster/teams.yaml"
 GUIDE_GPUS = 128
 RECOMMENDED = "deploy/chart/values-recommended.yaml"
 DEAD_NODE_AFTER = "30s"
-"""Nodes die during a week, and by default Muster leaves their pods to Kubernetes."""
+"""The default today. An earlier commit would leave the pods of the nodes that die during a week to Kubernetes."""
 
 TEAMS, SERVING, NOTEBOOKS = ("vision", "speech"), "serving", "notebooks"
 

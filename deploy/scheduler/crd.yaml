@@ -73,6 +73,12 @@ spec:
                   description: >-
                     True once Muster has evicted the gang. After that, Muster no longer preempts longer resumable jobs
                     for this gang.
+                lostNodes:
+                  type: array
+                  items: {type: string, maxLength: 253}
+                  description: >-
+                    The nodes that failed while the gang was running on them. Until the gang runs again, it goes before
+                    the other gangs of its priority.
                 expectedSeconds:
                   type: number
                   minimum: 0

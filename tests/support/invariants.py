@@ -230,7 +230,7 @@ def quota_left(cluster: mock_clusters.MockCluster, tenant: str) -> int:
 
 def _lost_pods(cluster: mock_clusters.MockCluster) -> Iterator[str]:
     """Yield the pods that Muster has placed and should have removed, because Kubernetes has evicted them from a dead node."""
-    if cluster.settings.get("dead_node_after", "0") == "0":
+    if cluster.settings.get("dead_node_after", "") == "0" or cluster.settings.get("force_delete") != "all":
         return
     for pod in cluster.pods():
         node = cluster.node(pod["spec"].get("nodeName", "")) or {"spec": {}}

@@ -24,6 +24,7 @@ def settings(seed: int) -> dict[str, Any]:
         "quotas": dice.random() < 0.4,
     }
     usual["dead_node_after"] = "30s" if seed % 2 else "0"
+    usual["force_delete"] = "all" if seed % 4 == 1 else "safe"
     wider = {"groups": True, "owned": dice.random() < 0.6, "preempt": dice.choice(["execute", usual["preempt"]])}
     return usual | wider if seed >= WIDER else usual
 

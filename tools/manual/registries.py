@@ -15,7 +15,8 @@ from muster_gateway.workers import admission_objects, audit_logs, meters, operat
 from muster_gateway.workers.spans import exports
 from scheduler.core.gang import events
 from scheduler.core.model import activities
-from scheduler.programs.service.metrics import reservations
+from scheduler.inputs.objects import pods
+from scheduler.programs.service.metrics import lost_pods, reservations
 from scheduler.programs.service.tracing import exporter
 from tests.programs.service.metrics import quota_file
 from tests.support import driver_readings, live, small_core
@@ -57,7 +58,8 @@ async def scheduler(folder: Path) -> list[metrics_core.Metric]:
         await home.until(is_accounted)
         home.scheduler.loop.cache.admission.set_webhook_up(True)
         await exporter.Tracing("manual", registry, in_memory_span_exporter.InMemorySpanExporter()).close()
-        return list({each.name: each for each in (*registry.collect(), *behind_a_service())}.values())
+        stranded = lost_pods.awaiting_consent([pods.Pod("ml", "train-0", "", "", {}, {}, node="gpu-0")])
+        return list({each.name: each for each in (*registry.collect(), *behind_a_service(), stranded)}.values())
 
 
 def behind_a_service() -> list[metrics_core.Metric]:

@@ -34,6 +34,7 @@ def containers(gpus: int, gpu_memory_gib: int) -> Item:
 def job_manifest(job: demand.Job, notices: bool = True, gpu_memory_gib: int = 0) -> tuple[Item, Item]:
     """Return metadata and spec. Under a scheduler without `notices`, the time to save is the grace period."""
     notes = {"expected-seconds": str(job.expected_s)} if job.expected_s else {}
+    notes |= {"safe-to-force-delete": "true"}
     if job.resumable:
         notes |= {"resumable": "true", "notice-period": f"{demand.NOTICE_S}s"}
     template = operator_manifests.template(

@@ -313,6 +313,21 @@ groups:
             expected to finish. Muster therefore reserves nothing for the gang. Stop or move those workloads, give them
             a time limit, let the gang preempt them, or add capacity.
 
+      - alert: MusterPodAwaitsConsent
+        expr: max by (cluster, lost_node, lost_pod_namespace, lost_pod) (muster_pod_awaiting_consent) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The job of pod {{ $labels.lost_pod_namespace }}/{{ $labels.lost_pod }} is waiting for the unreachable node
+            {{ $labels.lost_node }}
+          description: >-
+            The pod may still be running, so Muster does not replace it. Once you are sure that the machine is off, run
+            `kubectl taint node {{ $labels.lost_node }} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute`. If a
+            second copy of the pod is safe, run `kubectl annotate --overwrite -n {{ $labels.lost_pod_namespace }} pod
+            {{ $labels.lost_pod }} muster.dev/safe-to-force-delete=true` instead.
+
       - alert: MusterFragmented
         expr: max by (cluster) (muster_fragmentation_ratio) > 0.25
         for: 1h

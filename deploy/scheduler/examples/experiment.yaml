@@ -5,6 +5,7 @@ metadata:
   name: experiment
   annotations:
     muster.dev/expected-seconds: "3600"
+    muster.dev/safe-to-force-delete: "true"
 spec:
   parallelism: 2
   completions: 2

@@ -3,6 +3,8 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: pretrain
+  annotations:
+    muster.dev/safe-to-force-delete: "true"
 spec:
   parallelism: 4
   completions: 4

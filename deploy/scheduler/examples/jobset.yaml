@@ -6,6 +6,7 @@ metadata:
   name: finetune
   annotations:
     muster.dev/required-level: block
+    muster.dev/safe-to-force-delete: "true"
 spec:
   replicatedJobs:
     - name: trainer

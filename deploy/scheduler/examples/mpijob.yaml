@@ -3,6 +3,8 @@ apiVersion: kubeflow.org/v2beta1
 kind: MPIJob
 metadata:
   name: allreduce
+  annotations:
+    muster.dev/safe-to-force-delete: "true"
 spec:
   slotsPerWorker: 8
   mpiReplicaSpecs:

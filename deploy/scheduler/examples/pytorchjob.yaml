@@ -5,6 +5,7 @@ metadata:
   name: bert
   annotations:
     muster.dev/required-level: rack
+    muster.dev/safe-to-force-delete: "true"
 spec:
   pytorchReplicaSpecs:
     Master:

@@ -4,6 +4,8 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: moe
+  annotations:
+    muster.dev/safe-to-force-delete: "true"
 spec:
   parallelism: 4
   completions: 4

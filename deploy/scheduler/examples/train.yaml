@@ -5,6 +5,7 @@ metadata:
   name: train
   annotations:
     muster.dev/required-level: rack
+    muster.dev/safe-to-force-delete: "true"
 spec:
   parallelism: 2
   completions: 2

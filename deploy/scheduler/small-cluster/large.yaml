@@ -6,6 +6,7 @@ metadata:
   namespace: vision
   annotations:
     muster.dev/expected-seconds: "36000"
+    muster.dev/safe-to-force-delete: "true"
 spec:
   parallelism: 12
   completions: 12

@@ -6,6 +6,7 @@ metadata:
   namespace: speech
   annotations:
     muster.dev/expected-seconds: "7200"
+    muster.dev/safe-to-force-delete: "true"
 spec:
   parallelism: 6
   completions: 6

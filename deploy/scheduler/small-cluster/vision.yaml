@@ -6,6 +6,7 @@ metadata:
   namespace: vision
   annotations:
     muster.dev/expected-seconds: "28800"
+    muster.dev/safe-to-force-delete: "true"
 spec:
   parallelism: 6
   completions: 6
@@ -34,6 +35,7 @@ metadata:
   namespace: vision
   annotations:
     muster.dev/expected-seconds: "14400"
+    muster.dev/safe-to-force-delete: "true"
 spec:
   parallelism: 6
   completions: 6

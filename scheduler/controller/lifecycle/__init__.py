@@ -40,5 +40,9 @@ The owners of state in this package:
   `detectors/unhealthy_pods.py`. Lifetime: the grace period and a minute.
 - `LostPods`: when the pods on unreachable nodes are removed. Changed by its own step and by watch events. Lifetime:
   until the pod is gone or the node returns.
+- `Recoveries`: gangs that have lost nodes, and go first. Changed by `recovering_gangs.py`. Lifetime: until the gang
+  works again, or 11 minutes after its end.
+- `SpareCapacity`: free devices that the replacements of lost pods count on. Changed through `LostPods`. Lifetime: two
+  minutes.
 - `StoppedJobs`: jobs that may not start again. Changed by the life cycle and recovery. Lifetime: the latest 10,000.
 """

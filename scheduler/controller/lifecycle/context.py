@@ -12,6 +12,7 @@ from scheduler.controller.lifecycle import (
     lost_pods,
     overdue_pods,
     queue_places,
+    recoveries,
     service_records,
 )
 from scheduler.controller.lifecycle.patience import BEHIND_S, Patience
@@ -59,6 +60,8 @@ class Context:
         Returns Unix time. Only for comparisons with API timestamps.
     epoch_s : float
         The Unix time at which the loop's clock was 0.
+    force_deletes_all : bool
+        See `lost_pods.LostPods`.
     capacity_appeared : bool
         Whether capacity was freed since the last iteration of the loop.
     evicted : list of Pod
@@ -86,6 +89,7 @@ class Context:
     signs: scheduler_signs.SchedulerSigns
     patience: Patience
     epoch_s: float
+    force_deletes_all: bool = False
     leads: bool = True
     foreign: foreign_usage.ForeignUsage = field(default_factory=foreign_usage.ForeignUsage)
     declines: gang_histories.DeclinedGangs = field(default_factory=gang_histories.DeclinedGangs)
@@ -101,7 +105,8 @@ class Context:
 
     def __post_init__(self) -> None:
         self.overdue = overdue_pods.OverduePods(self.cache, wall_clock=self.wall_clock)
-        self.lost = lost_pods.LostPods(self.cache, self.patience.dead_node_s, self.wall_clock)
+        self.lost = lost_pods.LostPods(self.cache, self.patience.dead_node_s, self.force_deletes_all, self.wall_clock)
+        self.recoveries = recoveries.Recoveries()
         self.places = queue_places.QueuePlaces(timestamps.timestamp(self.wall_clock()), wall_clock=self.wall_clock)
         self.refused = refused_nodes.RefusedNodes(self.cache, wall_clock=self.wall_clock)
         self.reported_gates: set[str] = set()  # UIDs of pods on which a `holds.PodHold` was already reported

@@ -1,8 +1,9 @@
 """Decides when the pods of gangs on an unreachable node are given up, so that their controllers can replace them.
 
 No kubelet confirms the end of such a pod, and most controllers create no replacement before that. The evidence is the
-NoExecute taint of Kubernetes' node lifecycle controller, or an administrator's taint ``out-of-service``. Every deadline
-follows from timestamps on the nodes, so a new leader keeps to it.
+NoExecute taint of Kubernetes' node lifecycle controller. The node may only be cut off, so the pod needs consent and
+another place, unless the machine is known to be off. Every deadline follows from timestamps on the nodes, so a new
+leader keeps to it.
 """
 
 import enum
@@ -17,8 +18,9 @@ from scheduler.controller.lifecycle.actions import Decide, Step, WakeAt
 from scheduler.controller.lifecycle.views.planning import plan_members
 from scheduler.core.gang import effects, events
 from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster.health import returning_nodes
 from scheduler.inputs.objects import node_selection, nodes, pods, volumes
-from scheduler.inputs.workloads import identities, observed_gangs, operators
+from scheduler.inputs.workloads import identities, observed_gangs, operators, second_copies
 
 REASON = effects.Eviction.NODE_UNREACHABLE
 
@@ -34,14 +36,17 @@ UNCOUNTED = "node.kubernetes.io/exclude-disruption"
 RETURN_S = 60.0
 """How long a node that has returned still counts towards an outage. The others need a moment to reconnect too."""
 
+HasPlace = Callable[[str, float, bool], bool]
+"""See `spare_capacity.SpareCapacity`."""
+
 
 class Delay(enum.Enum):
     """Why Muster has not removed a pod on an unreachable node."""
 
     DISABLED = enum.auto()
-    """`--dead-node-after` is not set."""
-    STATEFUL = enum.auto()
-    """Its StatefulSet promises that it never runs twice."""
+    """`--dead-node-after` is 0."""
+    NO_CONSENT = enum.auto()
+    """Kubernetes would start no second copy of it, and nobody has agreed to one."""
     UNDECLARED = enum.auto()
     """Kubernetes has not tainted the node for eviction."""
     TOLERATED = enum.auto()
@@ -50,6 +55,8 @@ class Delay(enum.Enum):
     """So many nodes are not ready that Kubernetes has to evict it first."""
     IRREPLACEABLE = enum.auto()
     """Its work would be lost, so Kubernetes has to evict it first."""
+    NO_PLACE = enum.auto()
+    """Its replacement would not fit on free capacity, so it gets all the time that Kubernetes allows."""
     TIMEOUT = enum.auto()
     """The node has not been unreachable for long enough."""
 
@@ -70,14 +77,24 @@ class LostPods:
     ----------
     after_s : float
         How long a node must have been unreachable, or 0 if no pod is ever removed.
+    deletes_all : bool
+        Whether the administrator has agreed to second copies.
+    silent : set of str
+        The nodes that have stopped reporting, or whose Node object is missing.
+    _deleted : set of str
+        Nodes that were deleted while they were silent, until their pods are gone. A ready node may register again, so
+        its pods are left to Kubernetes' garbage collector, as are those that a new leader finds.
     next_due : float
         The loop time at which `step` must run next, or infinity.
     """
 
     cache: caches.ClusterCache
     after_s: float
+    deletes_all: bool
     wall_clock: Callable[[], float]
     next_due: float = field(default=-math.inf, init=False)
+    silent: set[str] = field(default_factory=set, init=False)
+    _deleted: set[str] = field(default_factory=set, init=False)
     _unreachable: set[str] = field(default_factory=set, init=False)
     _verdicts: dict[str, Verdict] = field(default_factory=dict, init=False)
     _requested: set[str] = field(default_factory=set, init=False)
@@ -85,6 +102,7 @@ class LostPods:
 
     def __post_init__(self) -> None:
         store = self.cache.store
+        self.silent = {node.name for node in store["nodes"].values() if node.silent or node.absent}
         self._unreachable = {node.name for node in store["nodes"].values() if _is_declared_lost(node)}
         self._interrupted = [pod.uid for pod in store["pods"].values() if pod.disrupted == REASON.value]
         self.cache.listen(self.take)
@@ -92,7 +110,14 @@ class LostPods:
     def take(self, change: mirror.Change) -> None:
         """Note a watch event about an unreachable node, or about one of its pods."""
         if change.kind == "nodes":
-            name = change.key[1]
+            name, node = change.key[1], change.after
+            is_deleted = node is None and ("nodes", change.key) not in self.cache.store.left_out
+            if is_deleted and self.after_s and change.before is not None and change.before.silent:
+                self._deleted.add(name)
+                self.next_due = -math.inf
+            elif node is not None:
+                self._deleted.discard(name)
+            (self.silent.add if node is not None and (node.silent or node.absent) else self.silent.discard)(name)
             if change.after is not None and _is_declared_lost(change.after):
                 self._unreachable.add(name)
                 self.next_due = -math.inf
@@ -109,18 +134,35 @@ class LostPods:
 
     def may_remove(self, pod: pods.Pod) -> bool:
         """Return whether Muster removes a pod, whatever it tolerates, once its silent node is out of service."""
-        return bool(self.after_s) and pod.owner.kind != "StatefulSet" and self._is_in_gang(pod)
+        return bool(self.after_s) and self._is_in_gang(pod)
 
-    def step(self, now: float) -> Step[None]:
+    def without_consent(self) -> list[pods.Pod]:
+        """Return the pods that stay on unreachable nodes until somebody agrees to their removal."""
+        waiting = (uid for uid, each in self._verdicts.items() if each.delay is Delay.NO_CONSENT)
+        return list(filter(None, map(self.cache.pod_of, waiting)))
+
+    def step(self, now: float, has_place: HasPlace, returning: returning_nodes.ReturningNodes) -> Step[None]:
         """Request the removal of the pods whose time has come, and have the other gangs report what they wait for."""
         if now < self.next_due:
             return
         today, before, lost = self.wall_clock(), self._verdicts, list(self._on_unreachable_nodes())
         outages = self._zones_in_outage(today) if lost else set()
-        self._verdicts = {pod.uid: self._evaluate(pod, node, _zone(node) in outages, today) for pod, node in lost}
-        self._requested &= self._verdicts.keys()
+        self._verdicts, places = {}, dict[tuple[str, bool], bool]()
+        for pod, node in lost:
+            verdict = self._evaluate(pod, node, _zone(node) in outages, today)
+            has_begun = pod.deleting or pod.disrupted == REASON.value or pod.uid in self._requested
+            if verdict.delay is Delay.TIMEOUT and not (node.is_off or has_begun):
+                question = self._key_of(pod), verdict.at <= today
+                if question not in places:
+                    places[question] = has_place(question[0], now, question[1])
+                verdict = verdict if places[question] else self._without_place(node)
+            if verdict.at <= today and not node.is_off:
+                returning.note_removal(pod, node)
+            self._verdicts[pod.uid] = verdict
+        orphans = self._on_deleted_nodes()
+        self._requested &= {*self._verdicts, *(pod.uid for pod in orphans)}
         due: dict[str, list[str]] = {}
-        for pod in [*self._take_interrupted(), *(pod for pod, _ in lost)]:
+        for pod in [*self._take_interrupted(), *orphans, *(pod for pod, _ in lost)]:
             gang, verdict = self.cache.gang_of(pod), self._verdicts.get(pod.uid)
             if gang is None or pod.uid in self._requested:
                 continue
@@ -129,7 +171,7 @@ class LostPods:
                 due.setdefault(gang.key, []).append(pod.uid)
             elif verdict != before.get(pod.uid):
                 yield WakeAt(gang, now)
-        # The end of an outage changes nothing on these nodes, so it has to be polled for.
+        # Consent, free capacity and the end of an outage change nothing on these nodes, so they have to be polled for.
         waits = [min(each.at - today, patience.RENEW_S) for each in self._verdicts.values() if each.at > today]
         self.next_due = now + min(waits, default=math.inf)
         for key, uids in due.items():
@@ -139,6 +181,17 @@ class LostPods:
         for node in (self.cache.store["nodes"]["", name] for name in sorted(self._unreachable)):
             left = (pod for pod in self.cache.indexed.on_node(node.name) if pod.deleting or not pod.finished)
             yield from ((pod, node) for pod in left if self._is_in_gang(pod))
+
+    def _on_deleted_nodes(self) -> list[pods.Pod]:
+        there = (pod for name in sorted(self._deleted) for pod in self.cache.indexed.on_node(name))
+        left = [pod for pod in there if (pod.deleting or not pod.finished) and self._is_in_gang(pod)]
+        self._deleted = {pod.node for pod in left}
+        return left
+
+    def _key_of(self, pod: pods.Pod) -> str:
+        """Return the key of the gang that holds a pod's devices, which may be one stage of its workload."""
+        gang = self.cache.gang_of(pod)
+        return self.cache.plans.holders.get(pod.uid) or (gang.key if gang else "")
 
     def _take_interrupted(self) -> list[pods.Pod]:
         """Return, once, the pods that an earlier leader began to remove before their node returned.
@@ -168,22 +221,33 @@ class LostPods:
         return any(part.claims for stage in stages for part in stage.parts)
 
     def _exemption(self, pod: pods.Pod) -> Verdict | None:
-        if pod.owner.kind == "StatefulSet":
-            return Verdict(Delay.STATEFUL)
         if pod.tolerates_unreachable_s == math.inf:
             return Verdict(Delay.TOLERATED)
-        return None if self.after_s else Verdict(Delay.DISABLED)
+        if not self.after_s:
+            return Verdict(Delay.DISABLED)
+        has_begun = pod.disrupted == REASON.value
+        if has_begun or second_copies.are_allowed(
+            pod, self.cache.gang_of(pod), self.cache.gangs.objects, self.deletes_all
+        ):
+            return None
+        return Verdict(Delay.NO_CONSENT)
+
+    def _without_place(self, node: nodes.Node) -> Verdict:
+        wait_s = max(self.after_s, node_selection.DEFAULT_TOLERATION_S - LEAD_S)
+        return Verdict(Delay.NO_PLACE, timestamps.seconds(node.unreachable_since) + wait_s)
 
     def _evaluate(self, pod: pods.Pod, node: nodes.Node, is_outage: bool, today: float) -> Verdict:
-        if node.out_of_service and self.may_remove(pod):  # Kubernetes never evicts a pod that tolerates this taint too.
-            return Verdict(Delay.TIMEOUT, today)
+        is_irreplaceable = plan_members.is_lost_for_good(pod) and not pod.deleting
+        if node.is_off and self.may_remove(pod):  # A machine that was only shut down may restart an irreplaceable pod.
+            waits = is_irreplaceable and not node.out_of_service
+            return Verdict(Delay.IRREPLACEABLE) if waits else Verdict(Delay.TIMEOUT, today)
         if exemption := self._exemption(pod):
             return exemption
         since, tolerated_s = timestamps.seconds(node.unreachable_since), pod.tolerates_unreachable_s
         if is_outage:
             wait_s = max(self.after_s, node_selection.DEFAULT_TOLERATION_S if tolerated_s is None else tolerated_s)
             return Verdict(Delay.OUTAGE, since + wait_s if pod.deleting else math.inf)
-        if plan_members.is_lost_for_good(pod) and not pod.deleting:
+        if is_irreplaceable:
             return Verdict(Delay.IRREPLACEABLE)
         if tolerated_s is not None:
             return Verdict(Delay.TOLERATED, since + max(0.0, tolerated_s - LEAD_S))
@@ -205,7 +269,7 @@ class LostPods:
 
 
 def _is_declared_lost(node: nodes.Node) -> bool:
-    return bool(node.unreachable_since) or (node.silent and node.out_of_service)
+    return bool(node.unreachable_since) or node.is_off
 
 
 def _zone(node: nodes.Node) -> tuple[str, ...]:

@@ -73,6 +73,7 @@ class Topic(Enum):
     SOME_STALLED = auto()
     ALL_STALLED = auto()
     NO_SANDBOX = auto()
+    VOLUME_ON_LOST_NODE = auto()
     COMPANIONS_REFUSED = auto()
     NO_VOLUME = auto()
     FOLLOWERS_RESERVED = auto()

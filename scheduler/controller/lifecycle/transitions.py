@@ -4,7 +4,7 @@ import math
 from dataclasses import replace
 
 from scheduler.common.apiserver import backoffs, timestamps
-from scheduler.controller.lifecycle import withheld_gangs
+from scheduler.controller.lifecycle import recovering_gangs, withheld_gangs
 from scheduler.controller.lifecycle.actions import (
     Decide,
     Do,
@@ -49,6 +49,7 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
     """
     assert workload.gang is not None
     key = workload.identity.key
+    is_recovering = yield from recovering_gangs.prepare_submission(ctx, workload, now)
     resumes = ctx.places.since_s(key) < math.inf
     was_withheld = ctx.places.was_withheld(key)
     lasts_s = expected_s(ctx, workload, now)
@@ -64,7 +65,7 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
     yield Decide(
         events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of, absent, was_evicted, percent)
     )
-    if waited_s and _lacks_its_nodes(ctx, key):
+    if is_recovering or (waited_s and _lacks_its_nodes(ctx, key)):  # Only a scheduling pass reserves nodes.
         yield Decide(events.QueueAged())
 
 

@@ -6,16 +6,19 @@ from collections.abc import Sequence
 from scheduler.common.apiserver import timestamps
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.lost_pods import Delay
+from scheduler.controller.lifecycle.reports import Report
 from scheduler.controller.messages import overdue_messages
+from scheduler.core.model import names
 from scheduler.inputs.objects import pods
 
 DELAYS = {
-    Delay.DISABLED: "; Muster does not remove the pod, because --dead-node-after is not set",
-    Delay.STATEFUL: "; Muster does not remove the pod, because it belongs to a StatefulSet",
+    Delay.DISABLED: "; Muster does not remove the pod, because --dead-node-after is 0",
+    Delay.NO_CONSENT: "; the pod may still be running, so Muster does not replace it without consent",
     Delay.UNDECLARED: "; Muster removes the pod only after Kubernetes has tainted the node for eviction",
     Delay.TOLERATED: "; the pod has its own toleration for an unreachable node",
     Delay.OUTAGE: "; many nodes are not ready, so Muster removes the pod only after Kubernetes has evicted it",
     Delay.IRREPLACEABLE: "; the pod's work would be lost, so Muster removes it only after Kubernetes has evicted it",
+    Delay.NO_PLACE: "; the cluster has no free capacity for a replacement",
     Delay.TIMEOUT: "",
 }
 
@@ -40,7 +43,9 @@ def outlook(ctx: Context, pod: pods.Pod) -> str:
     if verdict.at < math.inf:
         return f"{why}; unless the node returns, Muster will remove the pod at {timestamps.timestamp(verdict.at)}"
     removal = _removal(ctx, pod, "; once you are sure that the machine is off, run: ")
-    return f"; the gang is waiting for the node to return, or for the pod to be removed{why}{removal}"
+    return (
+        f"; the gang is waiting for the node to return, or for the pod to be removed{why}{_consent(ctx, pod)}{removal}"
+    )
 
 
 def stuck(ctx: Context, members: Sequence[pods.Pod]) -> str:
@@ -51,9 +56,28 @@ def stuck(ctx: Context, members: Sequence[pods.Pod]) -> str:
         return overdue
     is_unreachable = _is_unreachable(ctx, lost)
     if ctx.overdue.any_of([lost]):  # That text names the node and the remedy.
-        return overdue + DELAYS[ctx.lost.verdict(lost).delay] * is_unreachable
+        return overdue + (DELAYS[ctx.lost.verdict(lost).delay] + _consent(ctx, lost)) * is_unreachable
     node = f"the unreachable node {lost.node}" if is_unreachable else f"node {lost.node}, which is not ready"
     return f"{overdue}; pod {lost.name} is on {node}{outlook(ctx, lost)}"
+
+
+def _consent(ctx: Context, pod: pods.Pod) -> str:
+    """Return the command that lets Muster replace a pod, or "" if consent is not what it lacks."""
+    if ctx.lost.verdict(pod).delay is not Delay.NO_CONSENT:
+        return ""
+    command = f"kubectl annotate --overwrite -n {pod.namespace} pod {pod.name} {names.SAFE_TO_FORCE_DELETE}=true"
+    return f"; if a second copy of the pod is safe, run: {command}"
+
+
+def attached_volume(ctx: Context, report: Report) -> str:
+    """Explain that a pod cannot start until its volume is detached from an unreachable node."""
+    (volume, node), pod = report.names, report.pods[0]
+    return (
+        f"pod {pod.name} is waiting for the volume of PersistentVolumeClaim {volume}, which is still attached to the "
+        f"unreachable node {node}; by default, Kubernetes detaches the volume six minutes after the old pod is gone; "
+        "to detach it now, make sure that the machine is off, and run: "
+        f"kubectl taint node {node} {overdue_messages.OUT_OF_SERVICE}"
+    )
 
 
 def _is_unreachable(ctx: Context, pod: pods.Pod) -> bool:

@@ -34,6 +34,7 @@ REMEDIES = {
     Exclusion.TAINTED: "add a toleration, or remove the taint",
     Exclusion.NO_DEVICES: "check the GPU driver there",
     Exclusion.UNHEALTHY: "repair it, or run {overrule}",
+    Exclusion.RETURNING: "wait until the grace period of those pods is over",
 }
 
 

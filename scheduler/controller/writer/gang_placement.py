@@ -285,6 +285,18 @@ def read_holds(items: Iterable[Mapping[str, Any]]) -> dict[str, float]:
     return held
 
 
+def read_lost_nodes(items: Iterable[Mapping[str, Any]]) -> dict[str, tuple[str, list[str], list[str]]]:
+    """Return for each gang with a plan or lost nodes its owner's UID, those lost nodes, and the nodes of the plan."""
+    found = {}
+    for item in items:
+        metadata, spec = item["metadata"], item["spec"]
+        lost, planned = spec.get("lostNodes") or [], [pod["node"] for pod in (spec.get("plan") or {}).get("pods") or ()]
+        owner = next((each["uid"] for each in metadata.get("ownerReferences") or () if each["kind"] != "Pod"), "")
+        if lost or planned:
+            found[f"{metadata['namespace']}/{metadata['name']}"] = owner, lost, planned
+    return found
+
+
 def read_owned(items: Iterable[Mapping[str, Any]]) -> Iterable[gang_histories.Recorded]:
     """Yield the gangs whose GangPlacements belong to their workloads."""
     for item in items:

@@ -47,6 +47,8 @@ class PlacementWriter:
         Returns whether Muster has evicted a gang.
     deadline_percent : callable
         Returns how sweeps have changed a gang's deadline.
+    lost_nodes : callable
+        Returns the nodes from whose loss a gang is recovering.
     counts : callable
         Returns a gang's pod counts, or None to count the pods of its plan.
     shown : dict of gang key to Shown
@@ -76,6 +78,8 @@ class PlacementWriter:
     _evicted: list[str] = field(default_factory=list, init=False)
     deadline_percent: Callable[[str], int] = field(default=lambda _: sweeps.USUAL_PERCENT, init=False)
     _percents: dict[str, int] = field(default_factory=dict, init=False)
+    lost_nodes: Callable[[str], tuple[str, ...]] = field(default=lambda _: (), init=False)
+    _losses: dict[str, tuple[str, list[str], list[str]]] = field(default_factory=dict, init=False)
     shown: dict[str, Shown] = field(default_factory=dict, init=False)
     inherited: dict[str, gang_placement.Queued] = field(default_factory=dict, init=False)
     _owned: list[gang_histories.Recorded] = field(default_factory=list, init=False)
@@ -96,6 +100,7 @@ class PlacementWriter:
         self._holds = gang_placement.read_holds(listed)
         self._evicted = [_identity(item).key for item in listed if item["spec"].get("wasEvicted")]
         self._percents = gang_placement.read_deadline_percents(listed)
+        self._losses = gang_placement.read_lost_nodes(listed)
         self._owned = list(gang_placement.read_owned(listed))
         self.stopped.restore(gang_placement.read_stops(listed))
         self.forecast = {_identity(item).key for item in listed if (item.get("status") or {}).get("starts")}
@@ -120,6 +125,13 @@ class PlacementWriter:
         """Store `deadline_percent` of each gang from now on, and return what was stored when this leader began."""
         percents, self._percents, self.deadline_percent = self._percents, {}, deadline_percent
         return percents
+
+    def follow_lost_nodes(
+        self, lost_nodes: Callable[[str], tuple[str, ...]]
+    ) -> dict[str, tuple[str, list[str], list[str]]]:
+        """Store `lost_nodes` of each gang from now on, and return `read_lost_nodes` as of when this leader began."""
+        losses, self._losses, self.lost_nodes = self._losses, {}, lost_nodes
+        return losses
 
     def mark_behind(self, key: str) -> None:
         """Remember that a gang's pods were ungated, but that its status could not be set to Running."""
@@ -354,6 +366,8 @@ class PlacementWriter:
             body["spec"]["deadlinePercent"] = percent
         if (held_at := self.held_at(key)) < math.inf:
             body["spec"]["heldAt"] = timestamps.timestamp(held_at)
+        if lost := self.lost_nodes(key):
+            body["spec"]["lostNodes"] = list(lost)
         if self.was_evicted(key):
             body["spec"]["wasEvicted"] = True
         if stop := self.stopped.get(key, gang.owner.uid):

@@ -7,6 +7,7 @@ so races, lost acknowledgements and restarts are just sequences of events.
 
 import copy
 import math
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Protocol, assert_never
 
@@ -42,6 +43,9 @@ class MachineView(state_views.StateView, Protocol):
 
     @property
     def handover(self) -> handovers.Handover | None: ...
+
+    @property
+    def recoveries(self) -> Mapping[str, events.RecoveryChanged]: ...
 
     @property
     def backlog(self) -> list[str] | None: ...
@@ -273,6 +277,8 @@ class Machine(machine_state.MachineState):
             case events.NoticeRestored():
                 notice_periods.restore(self, event, now)
                 return False
+            case events.RecoveryChanged():
+                return gang_events.set_recovery(self, event)
             case events.EvictionRestored():
                 notice_periods.restore_eviction(self)
                 return False

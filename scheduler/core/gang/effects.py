@@ -106,11 +106,21 @@ class Eviction(Enum):
             by_force=True,
         ),
     )
-    """The pod's node was unreachable for `--dead-node-after`, so Muster deleted the pod by force. A Job does not count
-    it as a failure.
+    """The pod's node was off, or unreachable for at least `--dead-node-after`, so Muster deleted the pod by force. A Job
+    does not count it as a failure.
 
     Remedy: Repair the node. If it is only cut off from the network, shut it down: the pod's containers may still be
         running there.
+    """
+
+    NOT_RECOVERED = (
+        "NodeNotReplaced",
+        EvictionRule("it has lost a node, and its other pods have been holding their GPUs in vain for several minutes"),
+    )
+    """The gang lost a node and could not be made whole within ten minutes, so its remaining pods released their GPUs.
+    The gang is queued ahead of the others of its priority, and gets the node back if it returns.
+
+    Remedy: Repair the node, or add another. If the lost pod is still `Terminating`, follow the gang's status.
     """
 
     DEVICE_FAILED = (

@@ -417,6 +417,26 @@ class GangLacksRetries:
 
 
 @dataclass(frozen=True, slots=True)
+class RecoveryChanged:
+    """A gang has stopped working because it has lost nodes or, with None, is working again or has ended.
+
+    Whenever such a gang is queued, it goes before all others of its priority. This outlasts its cancellation, because
+    its controller may need a while to recreate its pods.
+
+    Attributes
+    ----------
+    awaited_nodes : tuple of str or None
+        The lost nodes that are reserved for the gang while it has no devices.
+    expected : Gang or None
+        What stands for the gang in that reservation while it is not queued.
+    """
+
+    name: str
+    awaited_nodes: tuple[str, ...] | None = None
+    expected: gangs.Gang | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class RestartChecked:
     """Reports whether the job of a waiting or running resumable gang would outlive an eviction.
 
@@ -679,6 +699,7 @@ Event = (
     | GangEnding
     | GangHangs
     | GangLacksRetries
+    | RecoveryChanged
     | RestartChecked
     | ServiceChecked
     | EvictionRestored
@@ -759,6 +780,8 @@ def describe(event: Event) -> str:
             return f"pods of {name} don't end" if hangs else f"{name} may be preempted again"
         case GangLacksRetries(name):
             return f"retries of {name} changed"
+        case RecoveryChanged(name, nodes):
+            return f"{name} has recovered" if nodes is None else f"{name} has lost nodes"
         case RestartChecked(name, nodes):
             return f"{name} cannot be restarted" if nodes is None else f"{name} can be restarted"
         case EvictionRestored(name):

@@ -10,7 +10,7 @@ from typing import Self
 
 import numpy as np
 
-from scheduler.core.gang import effects, queue_config
+from scheduler.core.gang import effects, events, queue_config
 from scheduler.core.gang.capacity import cluster_capacity, foreign_pods
 from scheduler.core.gang.constraints import followed_gangs, pool_replicas, replacements, separate_roles
 from scheduler.core.gang.parts import (
@@ -80,6 +80,8 @@ class MachineState:
         The advance reservations, which only `calendars` replaces. Those that have nodes are also in `reservations`.
     runs : RunTimes
         The run times of finished gangs.
+    recoveries : dict of gang name to RecoveryChanged
+        The gangs that are recovering from lost nodes, until another such event ends that.
     backlog : list of str or None
         The gangs that were queued since `events.BacklogBegan`, and that have not been served yet.
     decisions : int
@@ -109,6 +111,7 @@ class MachineState:
     notices: eviction_notices.Notices = field(default_factory=eviction_notices.Notices)
     runs: run_times.RunTimes = field(default_factory=run_times.RunTimes)
     past_replicas: pool_replicas.PastReplicas = field(default_factory=pool_replicas.PastReplicas)
+    recoveries: dict[str, events.RecoveryChanged] = field(default_factory=dict)
     handover: handovers.Handover | None = None
     backlog: list[str] | None = None
     outbox: outboxes.Outbox = field(default_factory=outboxes.Outbox)
@@ -301,6 +304,12 @@ class MachineState:
 
     # Adding gangs to the queue and removing them.
 
+    def set_recovery(self, event: events.RecoveryChanged) -> None:
+        """Begin, update or end a gang's recovery from lost nodes. It takes effect when the gang is next queued."""
+        self.recoveries.pop(event.name, None)
+        if event.awaited_nodes is not None:
+            self.recoveries[event.name] = event
+
     def admit(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang, or emit `Reject` at once if it can never fit in the cluster or in its quota."""
         gang = self.charged(gang)  # The nodes may have changed during a back-off.
@@ -322,10 +331,13 @@ class MachineState:
         percent = self.deadline_percent(gang)
         if self.config.rules.by_deadline:
             self.records.set_deadline_percent(gang.name, percent)
-        entry = self.queue.add(gang, number, now, *self.deadline(gang, now), self.is_large(gang))
+        (due, lasts_s), is_recovering = self.deadline(gang, now), gang.name in self.recoveries
+        due = queues.RECOVERING if is_recovering else due
+        entry = self.queue.add(gang, number, now, due, lasts_s, self.is_large(gang))
         entry.declined_at = now if now < self.now else math.inf
         submitted, own_s = self.records.submitted(gang.name, now), self._estimate_s(gang)
-        entry.deadline = deadlines.starves_at(submitted, gang, own_s, self.config, percent)
+        starves_at = deadlines.starves_at(submitted, gang, own_s, self.config, percent)
+        entry.deadline = submitted if is_recovering else starves_at
         if self.config.rules.by_deadline or resumable_gangs.is_resumable(self, gang):
             self.records.set_submitted(gang.name, submitted)
         if self.config.rules.by_deadline:

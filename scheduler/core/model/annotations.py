@@ -54,6 +54,7 @@ READ = (
     names.CHECKPOINT,
     names.HOLD,
     names.REPLACE_UNHEALTHY,
+    names.SAFE_TO_FORCE_DELETE,
     names.NOTICE_PERIOD,
     names.ALIKE,
     names.SEPARATE_GPUS,

@@ -367,6 +367,17 @@ Set by: user
 Values: `"true"`
 """
 
+SAFE_TO_FORCE_DELETE = "muster.dev/safe-to-force-delete"
+"""Lets Muster replace a pod on an unreachable node, although the old pod may still be running there. Kueue's annotation
+`kueue.x-k8s.io/safe-to-forcefully-delete: "true"` has the same effect. With any other value than `"true"`, Muster
+force-deletes the pod only if its node is known to be off, whatever the scheduler's `--force-delete` is.
+
+Kind: annotation
+Object: workload or Pod
+Set by: user
+Values: `"true"`, `"false"`
+"""
+
 NOTICE_PERIOD = "muster.dev/notice-period"
 """Requests advance notice of a planned eviction, so that the gang can save its work. Muster sets
 `muster.dev/eviction-time` on the gang's pods this long before it evicts them. The scheduler's option `--max-notice-s`

@@ -29,6 +29,7 @@ OF_RESERVATIONS = {
     Purpose.STARVING: "reserved for {owner}, which is next in line for these nodes",
     Purpose.NOTICE: "reserved for {owner}, while the gangs that it preempts use their notice period",
     Purpose.ABSENT: "reserved for the missing pods of {owner}",
+    Purpose.RECOVERY: "reserved for {owner}, which was running there until the node failed",
     Purpose.MISSING_PODS: "reserved for the missing pods of {owner}",
     Purpose.FOLLOWERS: "reserved for the remaining pods of {owner}",
     Purpose.NOMINAL: "not lent to other tenants, because {owner} is waiting and is within its tenant's quota",

@@ -70,6 +70,9 @@ UNALLOCATABLE = "not allocatable by the device plugin"
 FLAWED = "its devices are not published completely"
 """Prefix of the reason why a node with unreadable ResourceSlices is unschedulable. It keeps its previous devices."""
 
+STOPPING = "may still be running pods that were force-deleted while it was unreachable"
+"""The reason why a node that has returned is unschedulable for a while; see `returning_nodes`."""
+
 WITHDRAWN = "its devices are not published any more"
 """The reason why a node that lost all ResourceSlices is unschedulable. The kubelet deletes them when a driver is down."""
 
@@ -154,6 +157,7 @@ class Exclusion(enum.StrEnum):
     TAINTED = "Tainted"
     NO_DEVICES = "NoDevices"
     UNHEALTHY = "Unhealthy"
+    RETURNING = "Returning"
 
 
 Value = (
@@ -407,7 +411,9 @@ class Fleet:
         if node.unschedulable:
             return Exclusion.CORDONED
         is_tainted = nodes.closed(node, nodes.opened(node, self._facts.tolerations))
-        return Exclusion.TAINTED if is_tainted else Exclusion.UNHEALTHY
+        if is_tainted:
+            return Exclusion.TAINTED
+        return Exclusion.RETURNING if self._faulty.get(name) == STOPPING else Exclusion.UNHEALTHY
 
     def lacks_driver(self, name: str) -> bool:
         """Return whether a node of the fleet publishes no devices, as of the last `compile`."""

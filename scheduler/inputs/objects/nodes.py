@@ -10,6 +10,9 @@ from scheduler.inputs.objects import images, node_selection, pod_resources
 MAX_AMOUNT = pod_resources.MAX_AMOUNT >> 2
 """A node counts with at most this much of any resource, so that no oversized request fits, and sums fit in 64 bits."""
 
+SHUTDOWN = "node.cloudprovider.kubernetes.io/shutdown"
+"""The key of the taint with which the cloud controller manager marks an unready node whose machine is shut down."""
+
 
 @dataclass(frozen=True, slots=True, order=True)
 class Taint:
@@ -68,6 +71,10 @@ class Node:
         When Kubernetes gave a silent node the taint `node_selection.UNREACHABLE`, or "".
     ready_since : str
         When a ready node last became ready, or "".
+    silent_since : str
+        When Kubernetes noticed that the node is `silent`, or "".
+    boot_id : str
+        Changes whenever the machine is restarted.
     absent_labels : frozenset of str
         The keys in `labels` that the Node has lost, and that Muster remembers.
     """
@@ -97,6 +104,8 @@ class Node:
     silent: bool = False
     unreachable_since: str = ""
     ready_since: str = field(default="", compare=False)
+    silent_since: str = field(default="", compare=False)
+    boot_id: str = ""
     absent_labels: frozenset[str] = frozenset()
 
     @property
@@ -113,6 +122,11 @@ class Node:
     def out_of_service(self) -> bool:
         """Return whether an administrator has confirmed with a taint that the machine is off."""
         return any(taint.key == node_selection.OUT_OF_SERVICE[0] for taint in self.taints)
+
+    @property
+    def is_off(self) -> bool:
+        """Return whether the node is silent, and an administrator or the cloud provider has confirmed that it is off."""
+        return self.silent and (self.out_of_service or any(taint.key == SHUTDOWN for taint in self.taints))
 
 
 def read(item: JsonObject) -> Node:
@@ -157,6 +171,8 @@ def read(item: JsonObject) -> Node:
             silent=silent,
             unreachable_since=_tainted_at(spec, node_selection.UNREACHABLE) if silent else "",
             ready_since=_transition(status, "Ready") if ready else "",
+            silent_since=_transition(status, "Ready") if silent else "",
+            boot_id=(status.get("nodeInfo") or {}).get("bootID") or "",
         )
     except (TypeError, ValueError) as error:
         raise ValueError(f"node {name}: status.allocatable: {error}") from error

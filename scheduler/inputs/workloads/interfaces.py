@@ -424,6 +424,10 @@ class WorkloadOperator(GangOperator):
         """Return whether evicting these directly owned pods could fail the owner, or leave it fewer than `spare` retries."""
         return False
 
+    def replaces_terminating(self, item: JsonObject, pod: pods.Pod) -> bool:
+        """Return whether the controller `item` would replace its evicted pod while that is still terminating."""
+        return False
+
     def restarts_failed_job(
         self,
         identity: observed_gangs.Identity,

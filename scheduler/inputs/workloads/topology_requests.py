@@ -27,6 +27,7 @@ OWN = frozenset(
         names.CHECKPOINT,
         names.HOLD,
         names.REPLACE_UNHEALTHY,
+        names.SAFE_TO_FORCE_DELETE,
     )
 )
 """Annotations that may differ between the pods of a role, or that are checked elsewhere."""

@@ -159,11 +159,18 @@ class Config(pydantic.BaseModel):
         ),
     )
     dead_node_after: Duration = pydantic.Field(
-        "0",
+        default_settings.DEAD_NODE_AFTER,
         description=(
-            "How long Muster waits, such as 30s, before it force-deletes the pods of gangs from a node that "
-            "Kubernetes has tainted as unreachable, so that the pods are replaced. If the node has only lost its "
-            "network connection, the old pods may still be running and writing. 0 disables it."
+            "How long Muster waits before it replaces the pods of gangs on a node that Kubernetes has tainted as "
+            "unreachable. --force-delete determines which pods. 0 turns recovery from dead nodes off."
+        ),
+    )
+    force_delete: Literal["safe", "all"] = pydantic.Field(
+        default_settings.FORCE_DELETE,
+        description=(
+            "Which pods Muster may force-delete from an unreachable node, where they may still be running. safe means "
+            "the pods of which Kubernetes would also start a second copy, and those with the annotation "
+            "muster.dev/safe-to-force-delete. all adds every other pod of a gang, except those of StatefulSets."
         ),
     )
     service_placement: Literal["spread", "pack"] = pydantic.Field(

@@ -20,6 +20,7 @@ from tests.core.gang.watched_cluster import LONGEST_S, Cluster
 NAMED_BY = {
     Purpose.STARVING: "ReservedForGang",
     Purpose.ABSENT: "ReservedForMissingPods",
+    Purpose.RECOVERY: "ReservedForMissingPods",
     Purpose.NOTICE: "ReservedForPreemptor",
     Purpose.MISSING_PODS: "ReservedForMissingPods",
     Purpose.FOLLOWERS: "ReservedForFollowers",

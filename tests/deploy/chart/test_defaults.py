@@ -53,7 +53,8 @@ def test_the_chart_the_scheduler_and_the_simulator_have_the_same_defaults(tmp_pa
     [deployment] = sites.manifest("deployment.yaml")
     plain, installed = config.Config(), config.Config(**parsed(cli.run, deployment))
     assert {name for name, value in installed if value != getattr(plain, name)} <= OF_THE_INSTALLATION
-    assert (plain.preempt, plain.charge, plain.dead_node_after) == ("execute", "blocked", "0")
+    assert (plain.preempt, plain.charge, plain.dead_node_after) == ("execute", "blocked", "30s")
+    assert plain.force_delete == "safe"
 
     live = decisions(queue_settings.of(installed))
     monkeypatch.chdir(tmp_path)

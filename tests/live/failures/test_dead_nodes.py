@@ -17,6 +17,7 @@ import yaml
 
 from scheduler.common.apiserver import client, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.core.model import names
 from tests.live import audit, doomed, queues, sites, teams, witness, work
 from tests.support import operator_manifests
 from tests.testbed import build, clusters, fixtures
@@ -28,7 +29,7 @@ RECOVERY_S = 120.0
 TRAINER = "trainer.kubeflow.org/v1alpha1"
 LEASES = paths.of("coordination.k8s.io/v1", "leases", "kube-node-lease")
 IGNORING = {"rules": [{"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]}]}
-OPTIONS = ("--dead-node-after=30s",)
+CONSENT = {names.SAFE_TO_FORCE_DELETE: "true"}
 
 
 def indexed(pod: JsonDict, **more: object) -> JsonDict:
@@ -120,7 +121,7 @@ def site(kubernetes_version: str) -> Iterator[sites.Site]:
     fixtures.require(real_nodes=False)
     with clusters.Cluster(clusters.Options(version=kubernetes_version)).start() as home:
         made = sites.of(home, FLEETS[0])
-        made.start((), *OPTIONS)
+        made.start(())
         asyncio.run(add_plugin_nodes_and_zones(made))
         jobset.start(home)
         for name in ("training-operator", "trainer"):
@@ -143,10 +144,18 @@ def running(pods: list[JsonDict], case: Case) -> list[JsonDict]:
     return [pod for pod in own if pod["status"]["phase"] == "Running"]
 
 
+def consenting(item: JsonDict) -> JsonDict:
+    """Annotate a workload. A TrainJob's JobSet gets its annotations from the runtime."""
+    annotated = item["spec"]["template"] if item["kind"] == "TrainingRuntime" else item
+    metadata = annotated.setdefault("metadata", {})
+    metadata["annotations"] = metadata.get("annotations", {}) | CONSENT
+    return item
+
+
 async def start_all(team: teams.Team) -> dict[Case, list[JsonDict]]:
     await queues.create(team, 8 * RANKS)
     for case in CASES:
-        await team.apply(*case.make(case.name, case.pod()))
+        await team.apply(*map(consenting, case.make(case.name, case.pod())))
 
     async def all_run() -> dict[Case, list[JsonDict]]:
         pods = await team.pods()
@@ -178,11 +187,11 @@ async def kill_the_leader_during_a_removal(team: teams.Team) -> set[str]:
 
     Return the nodes that still have pods. For a pod that is gone already, the leader may have died before sending the Event.
     """
-    doom = doomed.Doom(team, "pod-untracked", OPTIONS)
+    doom = doomed.Doom(team, "pod-untracked", ())
     doom.start()
     await doom.died(lease_expires=True)
     nodes = {pod["spec"].get("nodeName") for pod in await team.pods()}
-    doomed.run(team.site, OPTIONS, ready=False)
+    doomed.run(team.site, (), ready=False)
     return nodes
 
 

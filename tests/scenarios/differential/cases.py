@@ -67,7 +67,7 @@ def of(seed: int) -> Case:
     return Case(dice.choice(["aabb", "aaabbb", "aaabbb", "aaaabb"]), workloads, faults)
 
 
-RECOVERING = {"dead_node_after": "30s"}
+RECOVERING = {"force_delete": "all"}
 
 
 def with_dead_nodes(seed: int) -> Case:

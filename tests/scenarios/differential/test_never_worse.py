@@ -93,7 +93,7 @@ def test_no_job_fails_or_hangs_because_a_node_dies(seed):
 
 
 @pytest.mark.parametrize("has_policy", [True, False])
-def test_a_dead_node_harms_a_job_without_the_setting(has_policy):
+def test_a_dead_node_harms_a_job_without_consent(has_policy):
     workload = Workload("w0", (2,), retries=0, ignores_disruptions=has_policy)
     case = Case("aaa", (workload,), (Fault("dead node", "w0"),))
     assert harmed(case) and not harmed(replace(case, settings=cases.RECOVERING))

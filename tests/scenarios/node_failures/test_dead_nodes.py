@@ -10,7 +10,7 @@ from tests.support import custom_resources, mock_clusters, owner_objects
 from tests.support.permissions import without_suspension  # noqa: F401  a fixture
 
 LONG_AGO = "2020-01-01T00:00:00Z"
-SETTINGS = {"dead_node_after": "30s"}
+SETTINGS = {"force_delete": "all"}
 UNREACHABLE = mock_clusters.UNREACHABLE | {"operator": "Exists"}
 NOT_READY = UNREACHABLE | {"key": "node.kubernetes.io/not-ready"}
 OUT_OF_SERVICE = {"key": "node.kubernetes.io/out-of-service", "value": "nodeshutdown", "effect": "NoExecute"}
@@ -298,7 +298,7 @@ def test_with_the_setting_off_a_pod_that_outlasts_the_taint_has_to_be_deleted_to
         await site.wait(20)
         assert exists(site, lost) and status(site)["message"].endswith(f"run: {deletion}") is needs_deletion
 
-    sites.run(play, "aaa")
+    run(play, dead_node_after="0")
 
 
 def test_on_a_node_that_reports_a_fault_the_pod_stays_and_the_status_names_the_wait_and_the_remedy():
@@ -363,4 +363,4 @@ def test_with_the_setting_off_the_status_names_the_wait_and_the_remedy():
             assert "node.kubernetes.io/out-of-service" in message
         assert node_pools.pods_on(site.cluster, node)
 
-    sites.run(play, "aaa")
+    run(play, dead_node_after="0")

@@ -19,7 +19,7 @@ SHARED = "controllers"
 
 @dataclass(frozen=True)
 class Module:
-    """`programs` are folders of its ``cmd``, and `manifests` is the folder of its YAML files. 
+    """`programs` are folders of its ``cmd``, and `manifests` is the folder of its YAML files.
 
     `edit` changes the copy, and `files` are those of ours that it adds.
     """

@@ -131,7 +131,7 @@ def hold_in_place_if_restart_is_futile(
         return None
     if yields_soon(ctx, gang, workload) or budgets_against_restart(ctx, gang, workload):
         return Verdict(replace(workload, gang=replace(asked, waits_in_place=True)))
-    anew = _made_anew(workload, asked, ctx.cache)
+    anew = as_recreated(workload, asked, ctx.cache)
     if anew is None or repairs.fits_without(ctx.machine, inter_pod_affinity.without_affinity(anew), (), (gang.key,)):
         return None
     return Verdict(replace(workload, gang=replace(asked, restart_is_futile=True)))
@@ -166,7 +166,7 @@ def yields_soon(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool
     )
 
 
-def _made_anew(workload: ObservedGang, asked: gangs.Gang, cache: caches.ClusterCache) -> gangs.Gang | None:
+def as_recreated(workload: ObservedGang, asked: gangs.Gang, cache: caches.ClusterCache) -> gangs.Gang | None:
     """Return the gang with the volume and inter-pod constraints that would apply if its running pods were recreated.
 
     Return None if there are none. Running pods are read without these constraints, so the decision machine would move

@@ -15,6 +15,8 @@ from scheduler.inputs.objects import pods
 
 INACTIVE = {Activity.IDLE: Topic.IDLE, Activity.HUNG: Topic.HUNG}
 
+SHARED_MODES = ("ReadWriteMany", "ReadOnlyMany")
+
 
 def report_startup(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Report that all pods with devices are bound, or report the obstacle that still keeps the gang from running."""
@@ -26,6 +28,8 @@ def report_startup(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     yield WakeAt(gang, min((at for at in deadlines if at > now), default=math.inf))
     if obstacle := _obstacle(ctx, gang, now):
         yield obstacle
+        if obstacle.topic is Topic.VOLUME_ON_LOST_NODE:  # A detached volume wakes no gang.
+            yield WakeAt(gang, now + patience.REPORT_S)
     elif not (yield from pending_followers.report(ctx, gang, now)):
         holding = ctx.holding(gang)
         yield Report(gang, INACTIVE.get(holding.activity, Topic.BOUND) if holding else Topic.BOUND)
@@ -47,6 +51,8 @@ def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
         return Report(gang, Topic.CLAIM_REFUSED, [pod for pod, _ in refusals], detail=refusals[0][1].message)
     if unhealthy := faulty_pods.report(ctx, gang):
         return unhealthy
+    if attached := _attached_to_lost_node(ctx, gang, bound):
+        return attached
     if stalled := [pod for pod in bound if pod.stalled]:
         return Report(gang, Topic.SOME_STALLED if len(stalled) < len(bound) else Topic.ALL_STALLED, stalled)
     since = gang.startup.preparing_since
@@ -55,6 +61,20 @@ def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
     companions = (pod for pod in ctx.all_stages(gang) if not (pod.has_devices or pod.gone or pod.deleting))
     refused = list(filter(scheduler_signs.is_refused, companions))
     return Report(gang, Topic.COMPANIONS_REFUSED, refused) if refused else None
+
+
+def _attached_to_lost_node(ctx: Context, gang: TrackedGang, bound: list[pods.Pod]) -> Report | None:
+    """Report a pending pod with a volume that only one node can have, and that a silent node still has."""
+    if not ctx.lost.silent:
+        return None
+    attachments = (ctx.cache.mounted.attachments.get(node, {}).values() for node in sorted(ctx.lost.silent))
+    nodes = {each.volume: each.node for own in attachments for each in own if each.volume}
+    for pod in (pod for pod in bound if pod.phase == "Pending" and not pod.deleting):
+        for name in (volume.claim for volume in pod.volumes):
+            claim = ctx.stored("volumeclaims").get((pod.namespace, name))
+            if claim and claim.modes.isdisjoint(SHARED_MODES) and nodes.get(claim.volume, pod.node) != pod.node:
+                return Report(gang, Topic.VOLUME_ON_LOST_NODE, [pod], names=[name, nodes[claim.volume]])
+    return None
 
 
 def without_devices(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:

@@ -18,8 +18,12 @@ QUEUE_LABEL = f"{kueue.GROUP}/queue-name"
 
 
 def of_owner(ctx: Context, identity: Identity) -> ObservedGang | None:
-    """Return the first gang that a workload's pods will form."""
-    labels = outlines.labels(ctx.view.owner(identity))
+    """Return the first gang that a workload's pods will form, unless Kueue has to admit the workload before that."""
+    return None if QUEUE_LABEL in outlines.labels(ctx.view.owner(identity)) else of_templates(ctx, identity)
+
+
+def of_templates(ctx: Context, identity: Identity) -> ObservedGang | None:
+    """Return the first gang that a workload's pods would form."""
 
     def request_of(pod: pods.Pod) -> requests.PodRequest:
         return ctx.view.wanted(pod, ctx.compiled)
@@ -30,7 +34,7 @@ def of_owner(ctx: Context, identity: Identity) -> ObservedGang | None:
     try:
         objects = mirrored_objects.MirroredObjects(ctx.cache, admitted)
         first = next(recognition.with_templates(identity, objects, request_of), None)
-        return _constrained(ctx, *first) if first and QUEUE_LABEL not in labels else None
+        return _constrained(ctx, *first) if first else None
     except ValueError:
         return None
 

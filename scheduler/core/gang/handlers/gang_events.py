@@ -108,13 +108,19 @@ def withhold(state: machine_state.MachineState, names: tuple[str, ...]) -> bool:
 
 
 def evict_on_request(state: machine_state.MachineState, event: events.EvictionRequested, now: float) -> bool:
-    """Evict a gang or some of its pods. A whole gang backs off, or it would get the same placement again at once."""
+    """Evict a gang or some of its pods. A whole gang backs off, or it would get the same placement again at once.
+
+    A gang that has lost a node cannot get that placement, and must be in the queue when its devices are given out.
+    """
     name, reason, detail = event.name, event.reason, event.detail
     if event.pods is not None:
         state.outbox.emit(
             effects.EvictPods(effects.GangName(name), event.pods, reason, state.outbox.because, detail, event.by)
         )
         return False
+    if name in state.held and reason is effects.Eviction.NOT_RECOVERED:
+        state.evict(state.held[name], reason, now)
+        return True
     if name in state.held:
         gang, placement = state.held[name].gang, state.held[name].placement
         state.outbox.emit(
@@ -175,6 +181,17 @@ def set_admission(state: machine_state.MachineState, event: events.AdmissionChan
     elif event.name in state.held:
         state.held.set_admission(event.name, event.admitted_by)
     return entry is not None or event.name in state.held
+
+
+def set_recovery(state: machine_state.MachineState, event: events.RecoveryChanged) -> bool:
+    """Record whether a gang is recovering from lost nodes, and return whether that matters to the queue."""
+    state.set_recovery(event)
+    entry = state.queue.waiting.get(event.name)
+    if entry is not None and entry.is_recovering != (event.awaited_nodes is not None):
+        state.queue.remove(event.name)
+        state.enqueue(entry.gang, entry.number, entry.since)
+        state.queue.waiting[event.name].absent = entry.absent
+    return event.name not in state.held
 
 
 def set_activity(state: machine_state.MachineState, event: events.ActivityChanged, now: float) -> bool:

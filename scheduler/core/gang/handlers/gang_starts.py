@@ -30,8 +30,9 @@ def start(
     placement = replace(placement, policy=state.scoring.for_gang(gang).policy.metadata.name)
     state.records.set_hosts(gang.name, resumable_gangs.hosts_at(state, entry, placement))
     state.queue.remove(gang.name)
-    if state.reservations.remove(Purpose.ABSENT, gang.name):
-        state.queue.unblock(state.snapshot.free_gpus)
+    for purpose in (Purpose.ABSENT, Purpose.RECOVERY):
+        if state.reservations.remove(purpose, gang.name):
+            state.queue.unblock(state.snapshot.free_gpus)
     state.capacity.take(gang, placement.grants)
     state.count_decision()
     state.keep(holdings.Holding(gang, placement, entry.number, state.decisions, now), confirmed=False)

@@ -49,6 +49,9 @@ It decides which reservations exclude a gang.
 FRONT = -1e11
 """Stands for the deadline in the key of a gang whose reservation has begun. It is finite so that offsets apply."""
 
+RECOVERING = 2 * FRONT
+"""Stands for the deadline in the key of a gang that is recovering from lost nodes, in every queue mode."""
+
 Rank = tuple[int, bool, float, int]
 """The order in which gangs are tried: a `Key`, with False after the priority for those that are tried first."""
 
@@ -132,12 +135,17 @@ class Waiting:
     @property
     def at_front(self) -> bool:
         """Whether its reservation has begun, so that it goes before all other gangs of its priority."""
-        return self.key[1] == FRONT
+        return self.key[1] <= FRONT
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether it has lost nodes while it was running. It then stays `at_front` until it starts."""
+        return self.key[1] == RECOVERING
 
     @property
     def rank(self) -> Rank:
         priority, deadline, number = self.key
-        return priority, not (self.is_large or deadline == FRONT), deadline, number
+        return priority, not (self.is_large or deadline <= FRONT), deadline, number
 
     @property
     def equals(self) -> Equals:
@@ -363,7 +371,7 @@ class Queue:
 
     def move(self, entry: Waiting, at_front: bool, is_large: bool) -> None:
         """Change a gang's position within its priority, in a queue that is ordered by deadline."""
-        if (at_front, is_large) == (entry.at_front, entry.is_large):
+        if entry.is_recovering or (at_front, is_large) == (entry.at_front, entry.is_large):
             return
         before = entry.rank, entry.turn
         entry.key, entry.is_large = (entry.key[0], FRONT if at_front else entry.deadline, entry.number), is_large

@@ -37,6 +37,7 @@ class Purpose(enum.StrEnum):
     NOTICE = enum.auto()  # nodes for a gang whose victims have notice of eviction
     MISSING_PODS = enum.auto()  # nodes for the missing pods of a running gang
     ABSENT = enum.auto()  # nodes for a queued gang that will preempt once its pods are recreated
+    RECOVERY = enum.auto()  # nodes that a queued gang has lost, and gets back if they return
     FOLLOWERS = enum.auto()  # nodes for the pods that are created once their leaders run
     CALENDAR = enum.auto()  # nodes of an advance reservation, from `needed_at` on; the owner has its name and tenant
     NOMINAL = enum.auto()  # nodes and quota that are not lent, for gangs that wait within a nominal quota
@@ -83,6 +84,9 @@ POLICIES = {
     ),
     Purpose.ABSENT: Policy(
         _is_owner, lambda found: Cause.of("ReservedForMissingPods", gangs=_owners(found)), stops_growth=False
+    ),
+    Purpose.RECOVERY: Policy(
+        _is_owner, lambda found: Cause.of("ReservedForMissingPods", gangs=_owners(found)), stops_growth=True
     ),
     Purpose.FOLLOWERS: Policy(
         lambda owner, gang: gang.follows(owner.name),
@@ -317,7 +321,8 @@ class Reservations:
     def has_opened(self, before: "Reservations") -> bool:
         """Return whether the reservations have changed since `before` in a way that may let a running gang add pods."""
         short = before.of(Purpose.MISSING_PODS)
-        if any(before.of(each) != self.of(each) for each in (Purpose.CALENDAR, Purpose.NOMINAL, Purpose.NOTICE)):
+        compared = Purpose.CALENDAR, Purpose.NOMINAL, Purpose.NOTICE, Purpose.RECOVERY
+        if any(before.of(each) != self.of(each) for each in compared):
             return True
         if any(
             each.nodes and (name not in short or each.nodes != short[name].nodes)

@@ -6,7 +6,7 @@ from scheduler.core.gang import machine_state
 from scheduler.core.gang.handlers import gang_starts, notice_periods
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose
-from scheduler.core.gang.passes import absent_gangs
+from scheduler.core.gang.passes import absent_gangs, recovering_gangs
 from scheduler.core.gang.queries import exclusions, lending, node_pools
 from scheduler.core.gang.reservations import nominal_quotas, reserved_nodes, reserved_quotas
 from scheduler.core.model import reasons
@@ -36,6 +36,7 @@ class PassReservations:
     def update(self, is_first_round: bool) -> None:
         """Reserve for missing pods, starving gangs and gangs whose pods are being recreated, and reopen the notices."""
         state = self.state
+        recovering_gangs.update(state)
         if is_first_round:
             gang_starts.reserve_for_missing_pods(state, state.now)
             reserved_quotas.give_up_overtaken(state)
@@ -65,7 +66,8 @@ class PassReservations:
 
     def note_start(self, placement: placements.Placement) -> None:
         # Its start ends that reservation, which unblocks gangs that have had their turn.
-        self._lends_more |= placement.gang.name in self.state.reservations.of(Purpose.ABSENT)
+        for purpose in (Purpose.ABSENT, Purpose.RECOVERY):
+            self._lends_more |= placement.gang.name in self.state.reservations.of(purpose)
         if not self.owners_changed and self.state.reservations.of(Purpose.NOMINAL):
             self.owners_changed = nominal_quotas.are_changed_by(self.state, placement)
 

@@ -73,7 +73,14 @@ def _ahead_of(
     found = state.reservations.nodes_against(gang, key, lasts_s, at, place)
     if state.reservations.of(Purpose.ABSENT) and state.ledger.quotas and state.ledger.entitled(gang):
         found = [each for each in found if each.purpose is not Purpose.ABSENT or each.owner.tenant == gang.tenant]
+    if state.reservations.of(Purpose.RECOVERY) and state.ledger.quotas and state.ledger.entitled(gang):
+        found = [each for each in found if each.purpose is not Purpose.RECOVERY or not _borrows_from(state, each, gang)]
     return [each for each in found if each.purpose is not Purpose.STARVING] if completes_leaders(state, gang) else found
+
+
+def _borrows_from(state: state_views.StateView, reserved: Reservation, owner: gangs.Gang) -> bool:
+    """Return whether a reservation's gang would have to borrow, and `owner` belongs to another tenant."""
+    return reserved.owner.tenant != owner.tenant and not state.ledger.entitled(reserved.owner)
 
 
 def completes_leaders(state: state_views.StateView, gang: gangs.Gang) -> bool:

@@ -16,7 +16,7 @@ from scheduler.core.gang.ways import free_capacity, preemptions, victims
 from scheduler.core.gang.ways.proposals import Proposal, Way
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import engine, placements
-from scheduler.core.snapshot import bulk
+from scheduler.core.snapshot import bulk, snapshots
 
 
 def on_free_capacity(state: StateView, demand: Demand, event: events.GangChanged) -> Proposal | reasons.Rejection:
@@ -119,6 +119,33 @@ def nodes_for_replacements(
     if isinstance(answer, reasons.Rejection) or len(answer.grants) < len(grants):
         return []
     return state.capacity.nodes_of([grant for rank, grant in enumerate(answer.grants) if rank not in kept])
+
+
+def grants_after_loss(
+    state: StateView, holding: holdings.Holding, ranks: Collection[int], promised: Iterable[snapshots.Grant]
+) -> list[snapshots.Grant]:
+    """Return the free devices on which a running gang would work again without the pods `ranks`, or none.
+
+    The replacements join the other pods, or else the whole gang moves. Other gangs count on the `promised` devices.
+    """
+    gang, grants = holding.counted(), holding.placement.grants
+    free = state.capacity.open_to(gang).copy()
+    for grant in promised:
+        if bulk.are_free(free, (grant,)):
+            free.hold(grant)
+    kept = {rank: grant for rank, grant in enumerate(grants) if rank not in ranks}
+    closed = exclusions.against(state, gang).nodes
+    asked = gangs.closed_to(placing.restricted_request(state, gang, gone=() if kept else (gang.name,)), closed)
+    answer = refilling.fill_in(state, free.copy(), asked, kept, gone=() if kept else (gang.name,))
+    stays = gang.waits_in_place or not holding.restarts or gang.name in state.records.broken_budgets
+    if isinstance(answer, reasons.Rejection) and kept and not stays:
+        bulk.release_all(free, tuple(kept.values()))
+        closed = closed.union(*(each.nodes for each in state.reservations if each.purpose is not Purpose.CALENDAR))
+        asked, kept = gangs.closed_to(placing.restricted_request(state, gang, gone=(gang.name,)), closed), {}
+        answer = refilling.fill_in(state, free, asked, kept, gone=(gang.name,))
+    if isinstance(answer, reasons.Rejection) or len(answer.grants) < len(grants):
+        return []
+    return [grant for rank, grant in enumerate(answer.grants) if rank not in kept]
 
 
 def fits_elsewhere(state: StateView, demand: Demand) -> bool:

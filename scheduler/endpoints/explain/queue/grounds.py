@@ -99,11 +99,13 @@ def _own_rules(state: state_views.StateView, entry: queues.Waiting, now: float) 
     if entry.priority_deadline < entry.deadline and entry.gang.priority > state.queue.lowest_priority():
         when = f"in {run_times.span(entry.priority_deadline - now)}" if entry.priority_deadline > now else "now"
         yield f"it may start reserving nodes ahead of lower-priority gangs {when}"
-    if entry.at_front:
+    if entry.is_recovering:
+        yield "it has lost a node while it was running, which puts it ahead of the other gangs of its priority"
+    elif entry.at_front:
         yield "Muster has started to reserve capacity for it, which puts it ahead of gangs with earlier deadlines"
     elif entry.is_large:
         yield "it needs at least half of the GPUs that it can use, which puts it ahead of smaller gangs"
-    if entry.deadline < math.inf:
+    if entry.deadline < math.inf and not entry.is_recovering:
         span = run_times.span(abs(entry.deadline - now))
         when = f"is in {span}" if entry.deadline > now else f"passed {span} ago"
         yield (

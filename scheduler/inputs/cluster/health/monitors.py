@@ -10,7 +10,7 @@ from scheduler.core.gang.parts import node_faults
 from scheduler.core.model import health_signals
 from scheduler.core.snapshot import topologies
 from scheduler.inputs.cluster import caches, mirror, subscriptions, topology_managers
-from scheduler.inputs.cluster.health import node_signals, start_failures
+from scheduler.inputs.cluster.health import node_signals, returning_nodes, start_failures
 from scheduler.inputs.objects import nodes, pod_health, pods
 
 BLIP_S = 20.0
@@ -30,7 +30,8 @@ class Record:
     """What the next leader cannot read from a Node. It holds while the Node has this `uid` and `faults_cleared`.
 
     `failed_at` is the last Unix time at which the node was seen faulty, or 0. `evidence` has the fatal reasons that its
-    conditions may no longer show. `rejection` is the last one by its Topology Manager.
+    conditions may no longer show. `rejection` is the last one by its Topology Manager. `removed` is set while pods
+    that Muster has force-deleted may still be running.
     """
 
     uid: str
@@ -39,6 +40,7 @@ class Record:
     starts: start_failures.Failures | None = None
     evidence: tuple[str, ...] = ()
     rejection: topology_managers.Rejection | None = None
+    removed: returning_nodes.RemovedPods | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -74,6 +76,10 @@ class HealthMonitor:
     _dirty: dict[str, nodes.Node | None] = field(default_factory=dict)
     _without_gpus: set[str] = field(default_factory=set)
     _fleet: topologies.Topology | None = None
+    returning: returning_nodes.ReturningNodes = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.returning = returning_nodes.ReturningNodes(self.cache)
 
     def begin(self, records: Mapping[str, Record]) -> Iterator[events.Event]:
         """Start to follow the cluster, and yield the events that restore an earlier leader's records."""
@@ -87,6 +93,8 @@ class HealthMonitor:
                 self._evidence[name] = record.evidence
                 if record.starts:
                     self.starts.restore(name, record.starts)
+                if record.removed:
+                    self.returning.removed[name] = record.removed
                 if record.rejection:
                     self._remember(name, record.rejection)
                 if record.failed_at:
@@ -104,7 +112,7 @@ class HealthMonitor:
             if any(since < math.inf and faults.blames(signal, name) for signal, since in signals.items()):
                 failed_at[name] = today
         rejections = self.cache.kubelets.rejections
-        names = sorted({*failed_at, *self.starts.nodes, *self._evidence, *rejections})
+        names = sorted({*failed_at, *self.starts.nodes, *self._evidence, *rejections, *self.returning.removed})
         return {
             node.name: Record(
                 node.uid,
@@ -113,6 +121,7 @@ class HealthMonitor:
                 self.starts.nodes.get(node.name),
                 self._evidence.get(node.name, ()),
                 rejections.get(node.name),
+                self.returning.removed.get(node.name),
             )
             for node in filter(None, map(self.cache.live.node, names))
         }

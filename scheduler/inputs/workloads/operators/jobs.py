@@ -221,6 +221,11 @@ class Job(interfaces.WorkloadOperator):
         item = self.owner(identity, objects)
         return item is None or bool(failure_reasons(item, evicted, spare, not objects.may_suspend()))
 
+    def replaces_terminating(self, item: JsonObject, pod: pods.Pod) -> bool:
+        spec = item.get("spec") or {}
+        waits = "podFailurePolicy" in spec or spec.get("podReplacementPolicy") == "Failed"
+        return not (waits or "deletionTimestamp" in item["metadata"] or failure_reasons(item, [pod]))
+
     def pod_sets(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
     ) -> tuple[kueue.PodSet, ...]:

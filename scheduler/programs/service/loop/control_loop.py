@@ -20,6 +20,8 @@ from scheduler.controller.lifecycle import (
     node_limits,
     node_shortages,
     patience,
+    recovering_gangs,
+    spare_capacity,
     tracked_gangs,
     unschedulable_nodes,
 )
@@ -34,7 +36,7 @@ from scheduler.core.gang.capacity import foreign_pods
 from scheduler.core.gang.diagnosis import diagnoses
 from scheduler.core.gang.parts import drain_debts, run_times
 from scheduler.core.gang.tenants import fair_shares
-from scheduler.core.model import advance_reservations, health_signals, reasons
+from scheduler.core.model import advance_reservations, default_settings, health_signals, reasons, time_limits
 from scheduler.core.placement import scoring_policies
 from scheduler.core.placement.pricing import targets
 from scheduler.inputs.cluster import caches, fleet, foreign_usage, mirror
@@ -111,6 +113,8 @@ class Settings:
         Whether a Prometheus server is configured.
     dead_node_s : float
         The timeout for an unreachable node to return, or 0 for none.
+    force_deletes_all : bool
+        Whether the administrator has agreed to second copies of the pods on unreachable nodes.
     """
 
     policy: scoring_policies.ScoringPolicy
@@ -120,7 +124,8 @@ class Settings:
     health_signals: str = field(default="", kw_only=True)
     detects_idle: bool = field(default=False, kw_only=True)
     scale_up_s: float = patience.NODE_S
-    dead_node_s: float = field(default=0.0, kw_only=True)
+    dead_node_s: float = field(default=time_limits.duration_s(default_settings.DEAD_NODE_AFTER), kw_only=True)
+    force_deletes_all: bool = field(default=default_settings.FORCE_DELETE == "all", kw_only=True)
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -191,6 +196,7 @@ class ControlLoop:
     _gangs: gang_updates.GangSync = field(init=False)
     _preparation: standbys.Preparation = field(init=False)
     _closed: unschedulable_nodes.UnschedulableNodes = field(init=False)
+    _spare: spare_capacity.SpareCapacity = field(init=False)
     _podless: podless_groups.PodlessGroups = field(init=False)
     _services: service_updates.ServiceUpdates = field(init=False)
     _competitors: competitor_updates.CompetitorUpdates = field(init=False)
@@ -380,7 +386,9 @@ class ControlLoop:
         while self._sent:
             self.core.decide(self._sent.pop(0), now)
         self._update_overdue(now)
-        self.core.run(self.core.lost.step(now), now)
+        self.core.run(recovering_gangs.step(self.core, now), now)
+        self.core.run(self.core.lost.step(now, self._spare, self.health.monitor.returning), now)
+        self.health.update_returning_nodes()
         if not self._reservations.left:
             self._gangs.update_gangs(now, has_time)
         self.core.budgets.update(now)
@@ -538,6 +546,7 @@ class ControlLoop:
                 settings.scale_up_s,
                 settings.dead_node_s,
             ),
+            force_deletes_all=settings.force_deletes_all,
             leads=self.leads,
             foreign=self.foreign,
             stopped=records.stopped,
@@ -551,6 +560,8 @@ class ControlLoop:
         self.core.places.restore_holds(records.follow_holds(core.places.held_at))
         self.core.places.note_evicted(records.follow_evictions(core.places.was_evicted))
         self.core.places.restore_deadline_percents(records.follow_deadline_percents(core.places.deadline_percent))
+        recovering_gangs.restore(core, records.follow_lost_nodes(core.recoveries.nodes_of))
+        self._spare = spare_capacity.SpareCapacity(core)
         self._controls = control_updates.ControlUpdates(core)
         self._usage = usage_updates.UsageUpdates(
             self.cache, self.core, self.foreign, self.verifier, settings.policy, settings.target
@@ -596,7 +607,7 @@ class ControlLoop:
         search = self.offer_search.due(self.machine) if self.leads else math.inf
         due = min(self.machine.next_tick(), search, self.core.registry.next_due(), self._usage.next_due)
         due = min(due, self.core.overdue.next_due, self._podless.next_due, self._ages_at()) if self.leads else due
-        due = min(due, self.core.lost.next_due) if self.leads else due
+        due = min(due, self.core.lost.next_due, self.core.recoveries.next_due) if self.leads else due
         due = min(due, self.health.next_due(self.clock()) if self.leads else self._preparation.next_due)
         due = min(due, self._services.next_due, self.supply.next_due)
         timeout = None if due == math.inf else max(0.0, due - self.clock())

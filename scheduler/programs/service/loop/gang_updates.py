@@ -13,6 +13,7 @@ from scheduler.controller.lifecycle import (
     patience,
     queue_places,
     reconcile,
+    recovering_gangs,
     takeovers,
     transitions,
 )
@@ -110,6 +111,8 @@ class GangSync:
         for each in recorded:
             if gang := core.registry.gangs.get(each.identity.key):
                 core.run(awaited_pods.restore(core, gang, each.nodes), now)
+            else:
+                recovering_gangs.identify(core, each.identity)
         self._await(takeovers.of_workloads(core, recorded, now))
         for service in core.cache.services.with_templates():
             self._await(takeovers.of_service(core, service, now))

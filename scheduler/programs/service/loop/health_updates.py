@@ -8,7 +8,8 @@ from scheduler.controller.messages import health_messages
 from scheduler.controller.writer.kubernetes_events import Reason, Subject
 from scheduler.core.gang import events
 from scheduler.core.model.advance_reservations import AdvanceReservation
-from scheduler.inputs.cluster.health import monitors
+from scheduler.inputs.cluster.fleet import STOPPING
+from scheduler.inputs.cluster.health import monitors, returning_nodes
 from scheduler.programs.service.loop import decisions
 
 MAINTENANCE_S = 4 * 3600.0
@@ -30,6 +31,7 @@ class HealthUpdates:
     unsaved: asyncio.Event = field(default_factory=asyncio.Event)
     _widespread: set[str] = field(default_factory=set)
     _notices: dict[str, int] = field(default_factory=dict)
+    _removed: dict[str, returning_nodes.RemovedPods] = field(default_factory=dict)
 
     def begin(self, records: Mapping[str, monitors.Record], now: float) -> None:
         for event in self.monitor.begin(records):
@@ -37,6 +39,7 @@ class HealthUpdates:
 
     def next_due(self, now: float) -> float:
         next_change = min(self.monitor.next_change, self.core.cache.kubelets.next_change)
+        next_change = min(next_change, self.monitor.returning.next_change())
         return now + max(1.0, next_change - self.core.wall_clock())
 
     def notices(self) -> list[AdvanceReservation]:
@@ -61,6 +64,7 @@ class HealthUpdates:
     def update(self, now: float) -> bool:
         """Handle the changes since the last call, and return whether the `notices` are among them."""
         faults, fleet = self.core.machine.faults, self.core.compiled.topology
+        self.update_returning_nodes()
         follows, nodes = self.monitor.update(fleet, faults)
         for event in follows:
             self.core.decide(event, now)
@@ -86,6 +90,21 @@ class HealthUpdates:
             self._notices = dict(self.monitor.notices)
         return announced
 
+    def update_returning_nodes(self) -> None:
+        """Exclude the nodes on which force-deleted pods may still be running, and end that once they have stopped."""
+        returning, before = self.monitor.returning, self._removed
+        returning.expire(self.core.wall_clock())
+        if returning.removed != before:
+            self._removed = dict(returning.removed)
+            self.unsaved.set()
+            for node in sorted(before.keys() ^ self._removed.keys()):
+                self._exclude(node)
+
+    def _exclude(self, node: str) -> None:
+        why = health_messages.state(self._evidence(node)) or STOPPING * (node in self._removed)
+        if self.core.cache.live.set_faulty(node, why):
+            self.core.cache.pending.mark_fleet()
+
     def _evidence(self, node: str) -> list[str]:
         obeyed = self.core.machine.faults.obeyed(node, self.core.compiled.topology)
         return [signal for signal in obeyed if self.monitor.table[signal] == "exclude"]
@@ -93,8 +112,7 @@ class HealthUpdates:
     def _apply(self, node: str) -> None:
         obeyed = self.core.machine.faults.obeyed(node, self.core.compiled.topology)
         excluding = self._evidence(node)
-        if self.core.cache.live.set_faulty(node, health_messages.state(excluding)):
-            self.core.cache.pending.mark_fleet()
+        self._exclude(node)
         if failed := excluding or [signal for signal in obeyed if self.monitor.has_failed(node, signal)]:
             self._record(node, Reason.NODE_UNHEALTHY, health_messages.node(node, failed, bool(excluding)))
 

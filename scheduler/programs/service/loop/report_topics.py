@@ -5,7 +5,13 @@ from typing import NamedTuple
 
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.reports import Report, Topic
-from scheduler.controller.messages import activity_messages, health_messages, report_messages, reservation_answer
+from scheduler.controller.messages import (
+    activity_messages,
+    health_messages,
+    lost_pod_messages,
+    report_messages,
+    reservation_answer,
+)
 from scheduler.controller.writer import report_channels
 from scheduler.controller.writer.kubernetes_events import Reason
 from scheduler.core.model import names, reasons
@@ -86,6 +92,7 @@ ROWS: dict[Topic, Row] = {
     Topic.ALL_STALLED: Row(report_channels.NOT_STARTED, report_messages.stalled),
     Topic.CLAIM_REFUSED: Row(report_channels.INCOMPLETE, report_messages.claim_refused),
     Topic.NO_SANDBOX: Row(report_channels.INCOMPLETE, report_messages.no_sandbox),
+    Topic.VOLUME_ON_LOST_NODE: Row(report_channels.INCOMPLETE, lost_pod_messages.attached_volume),
     Topic.NO_VOLUME: Row(report_channels.NOT_BOUND, report_messages.no_volume),
     Topic.COMPANIONS_REFUSED: Row(report_channels.NOT_BOUND, report_messages.companions_refused),
     Topic.FOLLOWERS_RESERVED: Row(report_channels.FOLLOWED, report_messages.followers_reserved),

@@ -14,7 +14,7 @@ from scheduler.endpoints.explain import explain_free_gpus, unavailable_gpus
 from scheduler.inputs.cluster.fleet import Exclusion
 from scheduler.inputs.objects import kueue
 from scheduler.programs.service.loop import control_loop
-from scheduler.programs.service.metrics import fleet, gauges, pod_owners, reservations, tenants, usage, waste
+from scheduler.programs.service.metrics import fleet, gauges, lost_pods, pod_owners, reservations, tenants, usage, waste
 
 
 @dataclass(slots=True, eq=False)
@@ -77,11 +77,12 @@ class Cluster(registry.Collector):
         yield from tenants.families(core, loop.tracked.values(), loop.clock())
         yield from reservations.families(core, loop.clock())
         yield from self._waste.families(core)
+        yield lost_pods.awaiting_consent(loop.core.lost.without_consent())
         excluded = explain_free_gpus.excluded(loop)
         yield gauges.gauge(
             "muster_excluded_nodes",
-            "GPU nodes that get no new gang, by reason: `Deleted`, `NotReady`, `Cordoned`, `Tainted`, `NoDevices` or "
-            "`Unhealthy`. Only the leader knows the last.",
+            "GPU nodes that get no new gang, by reason: `Deleted`, `NotReady`, `Cordoned`, `Tainted`, `NoDevices`, "
+            "`Unhealthy`, or `Returning` while force-deleted pods are stopping. Only the leader knows the last two.",
             ("reason",),
             ((kind.value, sum(len(each.nodes) for each in excluded if each.kind == kind)) for kind in Exclusion),
         )

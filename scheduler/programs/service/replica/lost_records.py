@@ -33,7 +33,7 @@ log = structlog.get_logger()
 async def keep(loop: control_loop.ControlLoop) -> None:
     """Periodically delete orphaned GangPlacements and recreate missing ones, until cancelled."""
     writer = loop.executor.writer
-    known: ChainMap[str, Any] = ChainMap(loop.tracked, loop.core.declines.gangs)
+    known: ChainMap[str, Any] = ChainMap(loop.tracked, loop.core.declines.gangs, loop.core.recoveries.by_key)
     there, relist_at = set[str](), -math.inf
     expected_then: set[str] | None = None
     while True:

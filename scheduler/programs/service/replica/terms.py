@@ -362,6 +362,7 @@ class Term:
             detects_idle=bool(self.config.prometheus),
             scale_up_s=self.config.scale_up_s,
             dead_node_s=time_limits.duration_s(self.config.dead_node_after),
+            force_deletes_all=self.config.force_delete == "all",
         )
 
     def _machine(self, compiled: fleet.Compiled) -> decision_machine.Machine:

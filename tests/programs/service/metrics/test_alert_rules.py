@@ -52,6 +52,7 @@ SAMPLES: dict[str, dict[str, tuple[float | None, float]]] = {
         'muster_excluded_nodes{reason="Unhealthy"}': (0, 1),
         'muster_excluded_nodes{reason="Cordoned"}': (1, 1),
     },
+    "MusterPodAwaitsConsent": {'muster_pod_awaiting_consent{lost_node="a",lost_pod="b"}': (0, 1)},
     "MusterPrometheusFailing": {"muster_prometheus_failing": (0, 1)},
     "MusterDecisionLogEnded": {"muster_decision_logs_ended_total": (0, 1)},
     "MusterLoopBlocked": {

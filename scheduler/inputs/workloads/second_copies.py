@@ -1,0 +1,48 @@
+"""Decides whether a pod's replacement may start while the pod may still be running on an unreachable node.
+
+Both copies could write the same checkpoint. So either Kubernetes would do the same in the end, or somebody has agreed.
+"""
+
+from collections.abc import Iterator, Mapping
+
+from scheduler.core.model import names
+from scheduler.inputs.objects import pods
+from scheduler.inputs.workloads import observed_gangs, operators, outlines, well_known
+
+
+def are_allowed(
+    pod: pods.Pod, gang: observed_gangs.Identity | None, objects: outlines.Objects, by_default: bool
+) -> bool:
+    """Return whether a pod may get a second copy. The annotation nearest to the pod decides.
+
+    `by_default` is the administrator's consent. It leaves out StatefulSets, whose users rely on a single copy.
+    """
+    notes = list(_annotations(pod, gang, objects))
+    for each in notes:
+        if names.SAFE_TO_FORCE_DELETE in each:
+            return each[names.SAFE_TO_FORCE_DELETE] == "true"
+    if any(each.get(well_known.KUEUE_SAFE_TO_DELETE) == "true" for each in notes):
+        return True
+    return (by_default and pod.owner.kind != "StatefulSet") or _is_replaced_while_terminating(pod, objects)
+
+
+def _annotations(
+    pod: pods.Pod, gang: observed_gangs.Identity | None, objects: outlines.Objects
+) -> Iterator[Mapping[str, str]]:
+    """Yield the annotations of a pod, of its owners from the innermost, and of the object that defines its gang."""
+    yield pod.annotations
+    yield outlines.annotations(objects.get(pod.owner.kind, pod.namespace, pod.owner.name) or {})
+    for each in reversed(operators.owning(pod)):
+        yield outlines.annotations(each.described(each.identity(pod.namespace, each.owner_name(pod)), objects))
+    if gang is not None:
+        yield outlines.annotations(operators.of(gang).described(gang, objects))
+
+
+def _is_replaced_while_terminating(pod: pods.Pod, objects: outlines.Objects) -> bool:
+    if (pod.owner.api_version, pod.owner.kind) == ("apps/v1", "ReplicaSet"):
+        return True
+    operator = operators.registry().workloads.get(pod.owner.kind)
+    if operator is None or not operator.owner_name(pod):
+        return False
+    item = objects.get(pod.owner.kind, pod.namespace, pod.owner.name)
+    return item is not None and operator.replaces_terminating(item, pod)
