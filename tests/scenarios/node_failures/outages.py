@@ -181,8 +181,11 @@ class Site(sites.Site):
             self.later(5, self._terminate, pod)
 
 
-def run(play: Callable[[Site], Awaitable[Result]]) -> Result:
-    """Play something on an empty site, and check that the site has seen no violation."""
+def run(play: Callable[[Site], Awaitable[Result]], fresh_messages: bool = False) -> Result:
+    """Play something on an empty site, and check that the site has seen no violation.
+
+    To save time, the messages of waiting gangs are refreshed only rarely, unless `fresh_messages` is set.
+    """
 
     async def lived(folder: Path) -> Result:
         async with live.cluster(folder, "") as home:
@@ -194,7 +197,8 @@ def run(play: Callable[[Site], Awaitable[Result]]) -> Result:
     with pytest.MonkeyPatch.context() as patched, tempfile.TemporaryDirectory() as folder:
         mock_clusters.quiet_scheduler(patched)
         for name, seconds in weeks.SLOWED_S.items():
-            patched.setattr(f"scheduler.{name}", seconds)
+            if not (fresh_messages and "capacity_offers" in name):
+                patched.setattr(f"scheduler.{name}", seconds)
         patched.setattr(owners, "note", lambda *_: None)
         for name in ("_advance", "_before_deletion", "_after_binding"):  # They know only the benchmark's Tenants.
             patched.setattr(observers.Observer, name, lambda *_: None)

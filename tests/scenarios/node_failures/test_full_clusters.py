@@ -182,7 +182,7 @@ def test_a_node_that_returns_takes_new_pods_once_the_removed_ones_have_stopped(r
         await sleep(40)
         assert queued.nodes() == [node]
 
-    outages.run(play)
+    outages.run(play, fresh_messages=True)
 
 
 def test_a_job_without_consent_gets_no_second_copy_until_its_user_agrees():
