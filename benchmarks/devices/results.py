@@ -41,7 +41,8 @@ def contestants(case: Case) -> dict[str, Callable[[], replays.Queue]]:
         every[EXPERT] = in_same_queue(rivals.ExpertClaim)
     for source in sources:
         every[f"Muster, {source}"] = in_same_queue(installations.Placement, source)
-    for source in () if case.is_mig else sources:
+    # The own queue takes most of the time. On NVIDIA's DRA driver, it would repeat the row of Muster's own driver.
+    for source in (source for source in sources if not case.is_mig and source != installations.NVIDIA_DRIVER):
         every[f"Muster, {source}{OWN_QUEUE}"] = functools.partial(installations.OwnQueue, case, source)
     return every
 
@@ -69,7 +70,7 @@ class Bench:
             for case in cases
             for contestant in contestants(case)
             for mix in (drawn.mig_mixes if case.is_mig else drawn.mixes)
-            for seed in drawn.seeds
+            for seed in (drawn.seeds[:1] if case.is_mig else drawn.seeds)  # MIG has more mixes and longer streams.
         ]
         self._cases = cases
         self._sums = dict(zip(runs, workers.answers(functools.partial(_play, traces), runs, processes), strict=True))

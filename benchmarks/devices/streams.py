@@ -53,12 +53,14 @@ class Streams(NamedTuple):
     mig_pods: int = 3000
 
 
-TUNING = Streams(("Venus", "serving"), tuple(MIG_MIXES)[:5], (101,))
-HELD_OUT = Streams(("PAI", "ElasticFlow", "fine-tuning"), tuple(MIG_MIXES)[5:], (1,))
+TUNING = Streams(("Venus", "serving"), tuple(MIG_MIXES)[:5], (101, 102, 103, 104))
+HELD_OUT = Streams(("PAI", "ElasticFlow", "fine-tuning"), tuple(MIG_MIXES)[5:], (1, 2, 3, 4))
 
 
 def quick(streams: Streams) -> Streams:
-    return Streams(streams.mixes[-1:], streams.mig_mixes[-1:], streams.seeds, streams.pods // 3, streams.mig_pods // 3)
+    return Streams(
+        streams.mixes[-1:], streams.mig_mixes[-1:], streams.seeds[:1], streams.pods // 3, streams.mig_pods // 3
+    )
 
 
 def draw(case: Case, mix: str, seed: int, pods: int, traces: Path) -> list[Pod]:
