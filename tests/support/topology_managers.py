@@ -15,14 +15,23 @@ EXPORT_S = 60.0
 
 @dataclass
 class Kubelet:
-    """Gives each container GPUs from the first of the smallest sets of NUMA nodes that could ever hold them."""
+    """Gives each container GPUs from the first of the smallest sets of NUMA nodes that could ever hold them.
+
+    `failed` has the NUMA node of each unhealthy GPU. `listed` are the GPUs that the exporter found, if not all: Node
+    Feature Discovery reads the healthy devices only when it starts.
+    """
 
     capacity: tuple[int, ...] = (4, 4)
     policy: str = "restricted"
     pods: dict[str, list[int]] = field(default_factory=dict)
+    failed: tuple[int, ...] = ()
+    listed: tuple[int, ...] | None = None
 
     def free(self) -> tuple[int, ...]:
-        return tuple(size - sum(taken[zone] for taken in self.pods.values()) for zone, size in enumerate(self.capacity))
+        return tuple(size - self._used(zone) - self.failed.count(zone) for zone, size in enumerate(self.capacity))
+
+    def _used(self, zone: int) -> int:
+        return sum(taken[zone] for taken in self.pods.values())
 
     def admit(self, name: str, containers: list[int]) -> bool:
         zones = range(len(self.capacity))
@@ -48,9 +57,10 @@ class Kubelet:
                 "resources": [
                     {"name": "cpu", "capacity": "56", "allocatable": "55", "available": "55"},
                     {"name": GPU, "capacity": str(size), "allocatable": str(size), "available": str(free)},
-                ],
+                ][: 2 if size else 1],
             }
-            for zone, (size, free) in enumerate(zip(self.capacity, self.free(), strict=True))
+            for zone, size in enumerate(self.listed or self.capacity)
+            for free in (max(0, size - self._used(zone)),)
         ]
         policy = {"topologyManagerPolicy": self.policy, "topologyManagerScope": "container"}
         attributes = [{"name": name, "value": value} for name, value in policy.items()]

@@ -100,12 +100,14 @@ class TopologyManagers:
         machine = self.live.machine(node)
         if machine is None or machine.driver or not _requests(coming, machine):
             return Verdict.ADMITS
-        if sum(_requests([*running, *coming], machine)) > len(machine.topology.gpus):
+        if sum(_requests([*running, *coming], machine)) > _healthy_gpus(machine):
             return Verdict.ADMITS
         if self._has_rejected(machine, running, coming):
             return Verdict.REJECTS
-        if node in self.published:
-            return self._by_zones(machine, running, coming)
+        if node in self.published and not self.published[node].is_strict:
+            return Verdict.ADMITS
+        if (zones := self._zones(machine)) is not None:
+            return self._by_zones(machine, zones, running, coming)
         if (at := self._rejected_at.get(machine.topology.machine)) is None:
             return Verdict.ADMITS
         sizes = _assumed_zones(machine)
@@ -118,21 +120,36 @@ class TopologyManagers:
 
     def is_outdated(self, node: str, running: Sequence[pods.Pod]) -> bool:
         """Return whether a node's NodeResourceTopology counts other GPUs in use than the pods `running` have."""
-        machine, policy = self.live.machine(node), self.published.get(node)
-        if machine is None or policy is None or (zones := policy.resources.get(machine.gpu_resource)) is None:
+        machine = self.live.machine(node)
+        if machine is None or (zones := self._zones(machine)) is None:
             return False
         return sum(zones.allocatable) - sum(zones.available) != sum(_requests(running, machine))
 
+    def _zones(self, machine: node_devices.NodeDevices) -> numa_zones.Zones | None:
+        """Return the GPUs of a node's NodeResourceTopology, unless it lacks some of the healthy ones.
+
+        An exporter lists the GPUs that were healthy when it started.
+        """
+        policy = self.published.get(machine.topology.name)
+        zones = policy.resources.get(machine.gpu_resource) if policy else None
+        return zones if zones and _healthy_gpus(machine) <= sum(zones.capacity) <= len(machine.topology.gpus) else None
+
     def _by_zones(
-        self, machine: node_devices.NodeDevices, running: Sequence[pods.Pod], coming: Sequence[pods.Pod]
+        self,
+        machine: node_devices.NodeDevices,
+        zones: numa_zones.Zones,
+        running: Sequence[pods.Pod],
+        coming: Sequence[pods.Pod],
     ) -> Verdict:
         policy = self.published[machine.topology.name]
-        zones = policy.resources.get(machine.gpu_resource)
-        if zones is None or sum(zones.capacity) != len(machine.topology.gpus):
-            return Verdict.ADMITS
         had, asked = (_requests(some, machine, policy.aligns_whole_pods) for some in (running, coming))
-        state = (zones.allocatable, had) if self.is_outdated(machine.topology.name, running) else (zones.available, ())
-        return numa_admission.verdict(zones.capacity, *state, asked, policy.is_single_zone)
+        is_outdated = self.is_outdated(machine.topology.name, running)
+        free, taken = (zones.allocatable, had) if is_outdated else (zones.available, ())
+        # A GPU that failed after the exporter started is still listed, and can be in any NUMA node.
+        failed = (1,) * (sum(zones.allocatable) - _healthy_gpus(machine))
+        # The kubelet also counts failed GPUs when it decides how many NUMA nodes a request may span.
+        sizes = zones.capacity if sum(zones.capacity) == len(machine.topology.gpus) else _assumed_zones(machine)
+        return numa_admission.verdict(sizes, free, (*taken, *failed), asked, policy.is_single_zone)
 
     def _has_rejected(
         self, machine: node_devices.NodeDevices, running: Sequence[pods.Pod], coming: Sequence[pods.Pod]
@@ -156,6 +173,10 @@ def _requests(some: Iterable[pods.Pod], machine: node_devices.NodeDevices, whole
     """Return the sorted sizes of the requests for a node's GPUs that the kubelet aligns one by one."""
     each = (pod.extended if whole_pods else pod.container_devices or pod.extended for pod in some)
     return tuple(sorted(count for amounts in each for name, count in amounts if count and name == machine.gpu_resource))
+
+
+def _healthy_gpus(machine: node_devices.NodeDevices) -> int:
+    return len(machine.topology.gpus) - dict(machine.unallocatable).get(machine.gpu_resource, 0)
 
 
 def _assumed_zones(machine: node_devices.NodeDevices) -> Counts:

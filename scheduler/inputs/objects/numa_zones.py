@@ -26,9 +26,10 @@ class Zones:
 
 @dataclass(frozen=True, slots=True)
 class NodeZones:
-    """How a kubelet aligns devices. `resources` is empty unless its policy rejects pods that it cannot align."""
+    """How a kubelet aligns devices. `resources` is empty unless it `is_strict`, and rejects pods that it cannot align."""
 
     resources: Mapping[str, Zones]
+    is_strict: bool = True
     is_single_zone: bool = False
     aligns_whole_pods: bool = False
 
@@ -40,7 +41,7 @@ def read(item: JsonObject) -> NodeZones:
     older = "".join(item.get("topologyPolicies") or ())
     policy = attributes.get("topologyManagerPolicy", older).replace("-", "").lower()
     if not policy.startswith(("singlenumanode", "restricted")):
-        return NodeZones({})
+        return NodeZones({}, is_strict=False)
     rows: dict[str, list[list[int]]] = {}
     for zone in (zone for zone in item.get("zones") or () if zone.get("type") == "Node"):
         for each in (each for each in zone.get("resources") or () if plugin_resources.is_accelerator(each["name"])):

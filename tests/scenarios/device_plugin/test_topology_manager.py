@@ -90,6 +90,45 @@ def test_a_dead_exporter_only_delays_a_pod(tmp_path, monkeypatch):
     run(tmp_path, monkeypatch, play, 1)
 
 
+@pytest.mark.regression
+@pytest.mark.parametrize("listed", [(4, 3), (4, 4)], ids=["before the exporter started", "afterwards"])
+def test_a_failed_gpu_is_not_counted_as_free(tmp_path, monkeypatch, listed):
+    async def play(cluster):
+        kubelets, [first, second] = topology_managers.Kubelets(cluster), scenarios.nodes(cluster)
+        kubelets.of[first].listed, kubelets.of[second].listed = listed, (3, 4)
+        await kubelets.export()
+        cluster.submit(job("three", 3, node=first))
+        cluster.submit(job("one", 1, node=second))
+        await asyncio.sleep(70)
+        for node, zone in ((first, 1), (second, 0)):  # Both nodes have a fault, so that packing prefers the first.
+            kubelets.of[node].failed = (zone,)
+            cluster.advertise(node, 7)
+        await asyncio.sleep(10)
+        cluster.submit(job("later", 4))
+        await asyncio.sleep(120)
+        assert is_running(cluster, "later") and not kubelets.rejected
+
+    run(tmp_path, monkeypatch, play, 2)
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("listed", [(0, 0), (4, 3)], ids=["before the device plugin", "before a repair"])
+def test_a_rejection_protects_nodes_whose_exporter_started_too_early(tmp_path, monkeypatch, listed):
+    async def play(cluster):
+        kubelets, [first, second, *_] = topology_managers.Kubelets(cluster), scenarios.nodes(cluster)
+        for kubelet in kubelets.of.values():
+            kubelet.listed = listed
+        await kubelets.export()
+        await split(cluster, first)
+        await split(cluster, second, "other")
+        for name, gpus in (("a", 4), ("b", 4), ("whole", 8)):
+            cluster.submit(job(name, gpus))
+            await asyncio.sleep(30)
+        assert kubelets.rejected == ["a"] and all(is_running(cluster, name) for name in ("a", "b", "whole"))
+
+    run(tmp_path, monkeypatch, play, 4)
+
+
 def test_the_pods_of_a_gang_must_be_aligned_together(tmp_path, monkeypatch):
     async def play(cluster):
         kubelets, [first, _] = topology_managers.Kubelets(cluster), scenarios.nodes(cluster)
