@@ -17,7 +17,7 @@ from scheduler.inputs.objects.claims import Request, Spec
 Rows = dict[str, tuple[claims.Allocation, ...]]
 
 REMEDY = (
-    f"request one device of {vendors.CPUS} for each equal group of the pod's GPUs, and tie it to them with a "
+    f"request one device of {vendors.CPUS} for each equal group of the pod's GPUs, and tie it to them with one "
     f"matchAttribute on {STANDARD_NUMA}; or request the CPUs in a separate claim"
 )
 
@@ -77,20 +77,33 @@ def tied(
     """
     if not cpus:
         return way
-    _check(way, cpus, wanted)
-    supply, others = cpus[0].supply, [rule for rule in way.device_constraints if rule.attribute != "numa"]
-    takes = tuple((numa, shares.resource, shares.takes) for numa, shares in supply.by_numa)
-    with_nics = any(rule.nics for rule in way.device_constraints) or any(
-        need.kind == "nic" and cpus[0].covers(need.claim, need.request) for need in wanted
-    )
-    rule = requests.DeviceConstraint("numa", nics=with_nics, sets=len(cpus), takes=takes)
+    rule = _numa_constraint(way, cpus, wanted)
+    _check(way, rule, cpus, wanted)
+    takes = tuple((numa, each.resource, each.takes * len(cpus) // rule.sets) for numa, each in cpus[0].supply.by_numa)
+    rules = (replace(rule, takes=takes), *(other for other in way.device_constraints if other.attribute != "numa"))
     closed = tuple(sorted({*way.nodes.closed, *_without_cpus(cpus[0], catalog)}))
-    # The engine reads the scope from the first constraint, and requires the same scope of the others.
-    rules = (rule, *(replace(other, nics=with_nics) for other in others))
     return replace(way, device_constraints=rules, nodes=replace(way.nodes, closed=closed))
 
 
-def _check(way: requests.PodRequest, cpus: Sequence[CpuRequest], wanted: Sequence[needs.Need]) -> None:
+def _numa_constraint(
+    way: requests.PodRequest, cpus: Sequence[CpuRequest], wanted: Sequence[needs.Need]
+) -> requests.DeviceConstraint:
+    """Return the constraint through which the engine takes the CPUs.
+
+    The engine enforces constraints of one scope. If a single tie covers all tied devices, `way` keeps them on one NUMA
+    node already, so the constraint can have the scope of the others. Each of its sets then takes a part of the CPUs.
+    """
+    covered = [need for need in wanted if cpus[0].covers(need.claim, need.request)]
+    has_one_tie = any(all(constraints.concerns(tie, need.request) for need in covered) for tie in cpus[0].ties)
+    if way.device_constraints and len(cpus) == 1 and has_one_tie:
+        return replace(way.device_constraints[0], attribute="numa")
+    with_nics = any(rule.nics for rule in way.device_constraints) or any(need.kind == "nic" for need in covered)
+    return requests.DeviceConstraint("numa", nics=with_nics, sets=len(cpus))
+
+
+def _check(
+    way: requests.PodRequest, numa: requests.DeviceConstraint, cpus: Sequence[CpuRequest], wanted: Sequence[needs.Need]
+) -> None:
     """Raise `RequestError` unless the requests are equal, and each is tied to one of the engine's sets of devices."""
     first, where = cpus[0], needs.place(cpus[0].claim, cpus[0].request.name)
     gpus = [need for need in wanted if need.kind in ("gpu", "mig")]
@@ -102,7 +115,8 @@ def _check(way: requests.PodRequest, cpus: Sequence[CpuRequest], wanted: Sequenc
         and all(tie.get("matchAttribute") == STANDARD_NUMA for each in cpus for tie in each.ties)
         and all((each.request.mode, each.request.count) == ("ExactCount", 1) for each in cpus)
         and len({claim_drivers.kind_of(each.request) for each in cpus}) == 1
-        and all(rule.gpus and not rule.distinct and rule.sets == len(cpus) for rule in way.device_constraints)
+        and all(rule.gpus and not rule.distinct and rule.sets == numa.sets for rule in way.device_constraints)
+        and all(rule.nics == numa.nics for rule in way.device_constraints if rule.attribute != "numa")
         and (len(cpus) == 1 or (way.kind is requests.RequestKind.WHOLE and not way.gpu_parts))
     )
     if not is_planned:

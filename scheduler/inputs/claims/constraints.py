@@ -193,13 +193,15 @@ def _suits_by_node(
 def _narrowing(
     specs: Mapping[str, claims.Spec], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
 ) -> list[Narrowing]:
-    return [
+    """Return the constraints that restrict the choice of devices. One that repeats another is left out."""
+    every = (
         Narrowing(name, constraint, concerned)
         for name, spec in specs.items()
         for constraint in spec.constraints
         for concerned in (tuple(need for need in wanted if need.claim == name and concerns(constraint, need.request)),)
         if not _always(constraint, concerned, catalog)
-    ]
+    )
+    return list({(each.claim, each.attribute, each.distinct, each.concerned): each for each in every}.values())
 
 
 def _apart(every: Sequence[Narrowing], wanted: Sequence[needs.Need]) -> list[Narrowing]:

@@ -53,8 +53,11 @@ async def verdicts(here, names):
     return all(bound[name] or name in refused for name in names) and bound
 
 
-async def test_muster_serves_the_claims_that_kube_scheduler_serves(here):
-    every = (case for claim in link_claims.CLAIMS for case in link_claims.cases(claim, draws=1) if case.node in KINDS)
+async def test_muster_serves_the_claims_that_kube_scheduler_serves(here, control_plane):
+    # The allocator of 1.34 ignores distinctAttribute.
+    is_old = control_plane.kubernetes.minor < 35
+    claims = [name for name, each in link_claims.CLAIMS.items() if not (is_old and "distinctAttribute" in str(each))]
+    every = (case for claim in claims for case in link_claims.cases(claim, draws=1) if case.node in KINDS)
     cases = {f"oracle-{number}": case for number, case in enumerate(every)}
     chosen = {name: {device for _, device in case.allocated()} for name, case in cases.items()}
     for name, kind in ((GPU, "gpu"), (NIC, "nic")):

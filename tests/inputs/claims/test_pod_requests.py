@@ -270,13 +270,6 @@ REFUSALS: list[tuple[Spec, str, bool]] = [
         True,
     ),
     (
-        spec(
-            exactly("g", GPU, 2), exactly("n", NIC), constraints=[{"requests": ["g"], "matchAttribute": PCIE_ROOT}] * 2
-        ),
-        "constraints on pcie_root: are for 4 of the pod's 2 GPUs",
-        False,
-    ),
-    (
         spec(exactly("a", GPU), exactly("b", GPU), exactly("n", NIC), constraints=[PAIR]),
         "constraints on pcie_root: are for 1 of the pod's 2 GPUs and 1 of its 1 NIC",
         False,

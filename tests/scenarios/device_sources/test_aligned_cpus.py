@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from tests.inputs.claims.link_claims import ISLAND, NUMA, PAIR, match
+from tests.inputs.claims.link_claims import ISLAND, NUMA, PAIR, RAIL, match
 from tests.inputs.claims.pod_requests import GPU, NIC
 from tests.support import live, scenarios
 from tests.support.fleets import exactly
@@ -118,6 +118,36 @@ def test_a_pod_with_a_whole_node_gets_cpus_beside_each_half(tmp_path, monkeypatc
     scenarios.run(tmp_path, monkeypatch, play)
 
 
+@pytest.mark.regression
+@pytest.mark.parametrize("new_leader", [False, True])
+def test_gpus_with_the_nics_of_their_rails_share_one_request_for_cpus(tmp_path, monkeypatch, new_leader):
+    async def play(cluster):
+        await publish(cluster)
+        pairs = exactly("a", GPU), exactly("m", NIC), exactly("b", GPU), exactly("n", NIC)
+        ties = [match(NUMA), match(RAIL, "am"), match(RAIL, "bn")]
+        for name, count in (("first", 35), ("second", 35), ("large", 22), ("small", 21)):
+            await submit(cluster, name, *pairs, cpus(count), constraints=ties)
+            if new_leader and name == "second":
+                await cluster.restart()
+        assert scenarios.running(cluster) == {"first", "second", "small"}
+        for name, rows in results(cluster).items():
+            index = {row["request"]: row["device"][-1] for row in rows}
+            assert len(numas(cluster, name)) == 1 and (index["a"], index["b"]) == (index["m"], index["n"])
+
+    scenarios.run(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.regression
+def test_separate_ties_that_muster_cannot_plan_together_are_refused(tmp_path, monkeypatch):
+    async def play(cluster):
+        await publish(cluster)
+        ties = [match(NUMA, "gc"), match(NUMA, "nc"), match(PAIR, "g")]
+        await submit(cluster, "pod", exactly("g", GPU, 2), exactly("n", NIC), cpus(8), constraints=ties)
+        assert "tie it to them with one matchAttribute" in scenarios.last_event(cluster, "pod", "GangInvalid")
+
+    scenarios.run(tmp_path, monkeypatch, play)
+
+
 def test_cpus_that_kube_scheduler_has_allocated_are_not_given_again(tmp_path, monkeypatch):
     async def play(cluster):
         [node] = scenarios.nodes(cluster)
@@ -158,7 +188,7 @@ def test_other_claims_and_layouts_get_a_remedy(tmp_path, monkeypatch):
         await publish(cluster, [vendor_slices.device(f"cpudev{cpu:03}", {NUMA: 0}) for cpu in range(4)])
         await submit(cluster, "untied", exactly("g", GPU), exactly("c", CPUS), constraints=())
         await submit(cluster, "single", exactly("g", GPU), exactly("c", CPUS))
-        assert "tie it to them with a matchAttribute" in scenarios.last_event(cluster, "untied", "GangInvalid")
+        assert "tie it to them with one matchAttribute" in scenarios.last_event(cluster, "untied", "GangInvalid")
         assert "grouped by NUMA node" in scenarios.last_event(cluster, "single", "GangInvalid")
 
     scenarios.run(tmp_path, monkeypatch, play)
