@@ -172,9 +172,9 @@ class ClusterRecords:
     def _device(self, row: JsonObject) -> Record:
         """Return a device with its UUID; a part of a GPU has that of the GPU too."""
         place = (row["driver"], row["pool"], row["device"])
-        data = row.get("data") or {}
+        data = row["data"] if isinstance(row.get("data"), Mapping) else {}  # A driver may write any JSON here.
         said = {"uuid": data.get("uuid"), "parent": data.get("parentUUID")}
-        known = self._uuids.get(place, {}) | {name: text for name, text in said.items() if text}
+        known = self._uuids.get(place, {}) | {name: text for name, text in said.items() if text and type(text) is str}
         device = dict(zip(("driver", "pool", "device"), place, strict=True)) | known
         if share := row.get("shareID"):
             device["share"] = share

@@ -141,8 +141,11 @@ class Evaluations:
 async def _content(request: Request) -> dict[str, Any]:
     try:
         content = orjson.loads(await request_bodies.read(request, MAX_BODY))
+        orjson.dumps(content)  # Parts are encoded again later, and the encoder allows less nesting than the decoder.
     except orjson.JSONDecodeError as error:
         raise ValueError(f"not JSON: {error}") from None
+    except orjson.JSONEncodeError:
+        raise ValueError("the body is nested too deeply") from None
     if not isinstance(content, dict):
         raise ValueError("must be a JSON object")
     return content

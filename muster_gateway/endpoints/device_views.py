@@ -128,7 +128,8 @@ def _milli(device: fields.PublishedDevice) -> int:
     if device.text("type") != "mig":
         return devices.WHOLE_GPU_MILLI
     whole = gpu_models.of_product(device.text("productName")).compute_slices or MOST_SLICES
-    slices = device.number("computeSlices", 0) or int(device.text("profile", "1")[0])  # 3g.40gb
+    first = device.text("profile")[:1]  # of 3g.40gb
+    slices = device.number("computeSlices", 0) or (int(first) if first.isdecimal() else 1)
     return min(devices.WHOLE_GPU_MILLI, devices.WHOLE_GPU_MILLI * slices // whole)
 
 

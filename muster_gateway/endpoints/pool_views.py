@@ -23,6 +23,12 @@ ACTIVE_PORTS = ("llm-d.ai/active-ports", "inference.networking.k8s.io/active-por
 GROUP, NUMBER = "leaderworkerset.sigs.k8s.io/group-key", "leaderworkerset.sigs.k8s.io/worker-index"
 """Labels of pods that serve together; the first of them answers for all."""
 
+UNREADABLE = (AttributeError, KeyError, TypeError, ValueError)
+"""The exceptions that a field of the wrong type causes."""
+
+MAX_MILLI = 2**31
+"""A pod may request any number of GPUs, but the integers of a published view are limited."""
+
 
 class Endpoint(msgspec.Struct, frozen=True, omit_defaults=True):
     """Where a model server answers. A server of several pods has the claims and devices of all of them.
@@ -136,6 +142,15 @@ def view_and_members(objects: ClusterObjects) -> tuple[dict[str, Any], dict[str,
             members[member.server.uid] = replace(counted, pool=first.pool, addresses=addresses)
     members.pop("", None)
     return msgspec.json.decode(msgspec.json.encode({"pools": listed})), members
+
+
+def check(kind: str, item: JsonObject) -> None:
+    """Raise one of `UNREADABLE` if an object would make `view` fail. `kind` is a field of `ClusterObjects`."""
+    if kind == "pools":
+        msgspec.convert((_selector(item), _ports(item)), tuple[dict[str, str], list[int | None]])
+    if kind == "pods":
+        is_ready(item)  # Without a pool, the view does not read the status.
+    view(ClusterObjects(**{kind: [item]}))
 
 
 def _indexed(objects: ClusterObjects) -> _Cluster:
@@ -313,4 +328,4 @@ def _plugin_milli(pod: JsonObject) -> int:
                 milli += devices.WHOLE_GPU_MILLI * int(count)
             elif name.startswith(plugin_resources.MIG) and slices.isdigit() and str(count).isdigit():
                 milli += devices.WHOLE_GPU_MILLI * int(count) * int(slices) // device_views.MOST_SLICES
-    return milli
+    return min(milli, MAX_MILLI)

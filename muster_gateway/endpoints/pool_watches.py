@@ -227,7 +227,7 @@ class PoolWatches:
                     if last.get(topic) != (bool(away), value):
                         self._publish(topic, value, confirmed)
                         last[topic] = bool(away), value
-            except (AttributeError, KeyError, OSError, TypeError, ValueError) as error:
+            except (OSError, *pool_views.UNREADABLE) as error:
                 log.exception("endpoints stay as they were published last", problem=str(error))
             await asyncio.sleep(max(PAUSE_S, 4 * (time.monotonic() - began)))  # leaves the processor to others
 
@@ -271,10 +271,8 @@ def read_file(path: Path) -> pool_views.ClusterObjects:
             raise source.fault((*place, "kind"), "this kind is not used", item.get("kind"), remedy)
         items.setdefault(OBJECT_KINDS[item["kind"]], []).append(item)
         try:
-            pool_views.view(pool_views.ClusterObjects(**{OBJECT_KINDS[item["kind"]]: [item]}))
-            if item["kind"] == "Pod":
-                pool_views.is_ready(item)  # without a pool, the view does not read the status
-        except (AttributeError, KeyError, TypeError, ValueError) as error:
+            pool_views.check(OBJECT_KINDS[item["kind"]], item)
+        except pool_views.UNREADABLE as error:
             raise source.fault(place, f"not as the API has it ({type(error).__name__}: {error})") from error
     return pool_views.ClusterObjects(**items)
 
@@ -291,9 +289,20 @@ def _uid(item: JsonDict) -> str:
 
 
 def _kept(item: JsonDict, kind: Kind, version: str) -> JsonDict:
-    """Return what is read of an object: most of a pod is not, and there are many of them."""
+    """Return what is read of an object: most of a pod is not, and there are many of them.
+
+    Of an unreadable pool, only the metadata is kept, so it has no endpoints. The API server itself checks the types of
+    the other kinds.
+    """
     item["apiVersion"] = version  # lists leave it out
     item["metadata"].pop("managedFields", None)
+    if kind.field == "pools":
+        try:
+            pool_views.check(kind.field, item)
+        except pool_views.UNREADABLE as error:
+            namespace, name = item["metadata"].get("namespace"), item["metadata"]["name"]
+            log.warning("an unreadable InferencePool has no endpoints", pool=f"{namespace}/{name}", cause=str(error))
+            return _only(item, ("apiVersion", "metadata"))
     if kind.field == "pods":
         spec = item.get("spec") or {}
         containers = [_only(container, ("resources",)) for container in spec.get("containers") or ()]

@@ -164,3 +164,11 @@ async def test_a_decision_that_could_not_be_written_is_logged_later(tmp_path, mo
     await cluster.observe(POD, 0.0)
     assert integrator.step(0.0) == 1
     journal.close()
+
+
+@pytest.mark.parametrize("data", [[1], "text", {"uuid": {"a": [1e308]}, "parentUUID": 7}])
+def test_a_driver_may_write_anything_as_the_data_of_a_device(data):
+    observer = cluster_records.ClusterRecords()
+    changed(observer, SLICE, POD, CLAIM)
+    [record] = observer.observe(CLAIM | {"status": CLAIM["status"] | {"devices": [ROWS[0] | {"data": data}]}}, 7.0)
+    assert record["devices"] == [ROWS[0] | {"uuid": "GPU-0"}]

@@ -5,6 +5,7 @@ import contextlib
 import functools
 import json
 
+import orjson
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
@@ -63,6 +64,48 @@ async def test_endpoints_follow_the_cluster_and_ended_pods_are_known():
         server.change("/api/v1/pods", "DELETED", first)
         await published.until(lambda values: addresses(values) == ["10.0.0.2:8000"] and values["pods"])
         assert list(published.values["pods"]) == ["uid-a"]
+
+
+def odd_pool(**spec):
+    item = objects.pool("odd", {"app": "chat"})
+    item["spec"] |= spec
+    return POOLS, item
+
+
+def odd_partition(profile):
+    device = objects.gpu(0, "odd")
+    device["attributes"] |= {"type": {"string": "mig"}, "profile": {"string": profile}}
+    return "/apis/resource.k8s.io/v1/resourceslices", objects.resource_slice("odd", device)
+
+
+def odd_pod(resource):
+    item = objects.pod("odd", "", node="n1")
+    item["spec"]["containers"] = [{"resources": {"limits": {resource: str(2**63 - 1)}}}]
+    return "/api/v1/pods", item
+
+
+@pytest.mark.parametrize(
+    ("path", "item"),
+    [
+        odd_pool(selector=[1]),
+        odd_pool(selector={"matchLabels": {"app": []}}),
+        odd_pool(targetPorts=[[]]),
+        odd_pool(targetPorts=[{"number": {}}]),
+        odd_partition(""),
+        odd_partition("half"),
+        odd_pod("nvidia.com/gpu"),
+        odd_pod("nvidia.com/mig-3g.40gb"),
+    ],
+)
+async def test_an_odd_object_keeps_no_other_endpoints_from_changing(path, item):
+    collections = {POOLS: [objects.pool()], "/api/v1/pods": [objects.pod("a", "10.0.0.1")]}
+    collections.setdefault(path, []).append(item)
+    async with following(collections) as (server, published):
+        await published.until(lambda values: addresses(values) == ["10.0.0.1:8000"])
+        server.change(path, "MODIFIED", item)
+        server.change("/api/v1/pods", "ADDED", objects.pod("b", "10.0.0.2"))
+        await published.until(lambda values: len(addresses(values)) == 2)
+        assert orjson.dumps(published.values), "the workers get it as JSON"
 
 
 async def test_kinds_that_can_not_be_read_are_left_out_and_logged_once():

@@ -9,9 +9,10 @@ import orjson
 import pytest
 
 from scheduler.controller.documents import registry
-from scheduler.core.model import annotations
+from scheduler.core.model import annotations, plugin_resources
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.workloads import operators
+from tests.scenarios.device_plugin import plugin_clusters
 from tests.support import custom_resources, live, mock_clusters, raw_values, scenarios
 from tests.testbed.embedded.kinds import Kind
 from tests.testbed.embedded.requests.paths import Target
@@ -153,6 +154,34 @@ def test_the_devices_of_an_unreadable_claim_stay_taken_and_the_rest_of_its_node_
         assert scenarios.count_running(cluster, "four") == 1
 
     scenarios.run(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("fleet", [plugin_clusters.fleet(1), "hgx-h100=1"])
+def test_the_gpus_of_a_pod_with_unreadable_managed_fields_stay_taken(tmp_path, monkeypatch, fleet, restarts):
+    """The API server checks the types of all other fields of a pod."""
+
+    def gang(name: str, gpus: int) -> mock_clusters.Gang:
+        return mock_clusters.Gang(name, "job", 1, gpus, resource=plugin_resources.NVIDIA_GPU * ("@" in fleet))
+
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        deep = (await with_raw_values(cluster)).placeholder(raw_values.UNREADABLE["too deep to decode"])
+        cluster.submit(gang("deep", 8))
+        await asyncio.sleep(30)
+        [pod] = cluster.of("pods")
+        value = [{"manager": "other", "fieldsV1": {"f:a": deep}}]
+        cluster.patch("pods", pod["metadata"]["name"], {"metadata": {"managedFields": value}})
+        if restarts:
+            await cluster.restart()
+        cluster.submit(gang("four", 4))
+        await asyncio.sleep(60)
+        assert scenarios.running_pods(cluster) == {pod["metadata"]["name"]}
+        assert plugin_clusters.all_gated(cluster, "four", 1)
+        cluster.end("deep")
+        await asyncio.sleep(60)
+        assert scenarios.count_running(cluster, "four") == 1
+
+    scenarios.run(tmp_path, monkeypatch, play, fleet)
 
 
 def test_muster_never_allocates_a_claim_whose_configuration_it_would_copy_in_part(tmp_path, monkeypatch):
