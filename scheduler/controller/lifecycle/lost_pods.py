@@ -163,13 +163,13 @@ class LostPods:
         self._requested &= {*self._verdicts, *(pod.uid for pod in orphans)}
         due: dict[str, list[str]] = {}
         for pod in [*self._take_interrupted(), *orphans, *(pod for pod, _ in lost)]:
-            gang, verdict = self.cache.gang_of(pod), self._verdicts.get(pod.uid)
+            gang, own = self.cache.gang_of(pod), self._verdicts.get(pod.uid)
             if gang is None or pod.uid in self._requested:
                 continue
-            if verdict is None or verdict.at <= today:
+            if own is None or own.at <= today:
                 self._requested.add(pod.uid)
                 due.setdefault(gang.key, []).append(pod.uid)
-            elif verdict != before.get(pod.uid):
+            elif own != before.get(pod.uid):
                 yield WakeAt(gang, now)
         # Consent, free capacity and the end of an outage change nothing on these nodes, so they have to be polled for.
         waits = [min(each.at - today, patience.RENEW_S) for each in self._verdicts.values() if each.at > today]

@@ -125,7 +125,7 @@ class Settings:
     detects_idle: bool = field(default=False, kw_only=True)
     scale_up_s: float = patience.NODE_S
     dead_node_s: float = field(default=time_limits.duration_s(default_settings.DEAD_NODE_AFTER), kw_only=True)
-    force_deletes_all: bool = field(default=default_settings.FORCE_DELETE == "all", kw_only=True)
+    force_deletes_all: bool = field(default=False, kw_only=True)
 
 
 @dataclass(slots=True, eq=False, repr=False)
