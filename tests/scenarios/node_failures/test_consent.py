@@ -67,6 +67,24 @@ def test_a_replacement_policy_alone_forbids_a_second_copy():
     sites.run(play, "aaa")
 
 
+@pytest.mark.parametrize(
+    ("retries", "conditions"),
+    [(0, []), (6, [{"type": "FailureTarget", "status": "True", "reason": "DeadlineExceeded"}])],
+)
+def test_a_failing_job_keeps_its_terminating_pod_which_stops_a_jobset_from_restarting(retries, conditions):
+    async def play(site):
+        job = await site.train("train", 2, 8, retries=retries)
+        pod = job.running()[0]
+        site.jobs.clear()
+        site.cluster.ready(pod["spec"]["nodeName"], False)
+        site.cluster.patch("jobs.batch", "train", {"status": {"conditions": conditions}}, "status")
+        job.jobs[0].stop()
+        await site.wait(60)
+        assert exists(site, pod)
+
+    sites.run(play, "aaa")
+
+
 @pytest.mark.parametrize("value", ["true", "false"])
 def test_the_annotation_of_a_jobset_applies_to_the_pods_of_every_stage(value):
     async def play(site):

@@ -224,7 +224,9 @@ class Job(interfaces.WorkloadOperator):
     def replaces_terminating(self, item: JsonObject, pod: pods.Pod) -> bool:
         spec = item.get("spec") or {}
         waits = "podFailurePolicy" in spec or spec.get("podReplacementPolicy") == "Failed"
-        return not (waits or "deletionTimestamp" in item["metadata"] or failure_reasons(item, [pod]))
+        is_over = "deletionTimestamp" in item["metadata"] or ended(item.get("status") or {})
+        # The pod counts even if it has lost its finalizer, because the cached status may not show its failure yet.
+        return not (waits or is_over or failure_reasons(item, [replace(pod, deleting=False)]))
 
     def pod_sets(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
