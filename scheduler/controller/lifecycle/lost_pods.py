@@ -15,12 +15,13 @@ from dataclasses import dataclass, field
 from scheduler.common.apiserver import timestamps
 from scheduler.controller.lifecycle import patience
 from scheduler.controller.lifecycle.actions import Decide, Step, WakeAt
+from scheduler.controller.lifecycle.views.eviction import second_copies
 from scheduler.controller.lifecycle.views.planning import plan_members
 from scheduler.core.gang import effects, events
 from scheduler.inputs.cluster import caches, mirror
 from scheduler.inputs.cluster.health import returning_nodes
 from scheduler.inputs.objects import node_selection, nodes, pods, volumes
-from scheduler.inputs.workloads import identities, observed_gangs, operators, second_copies
+from scheduler.inputs.workloads import identities, observed_gangs, operators
 
 REASON = effects.Eviction.NODE_UNREACHABLE
 
@@ -226,9 +227,7 @@ class LostPods:
         if not self.after_s:
             return Verdict(Delay.DISABLED)
         has_begun = pod.disrupted == REASON.value
-        if has_begun or second_copies.are_allowed(
-            pod, self.cache.gang_of(pod), self.cache.gangs.objects, self.deletes_all
-        ):
+        if has_begun or second_copies.are_allowed(pod, self.cache, self.deletes_all):
             return None
         return Verdict(Delay.NO_CONSENT)
 

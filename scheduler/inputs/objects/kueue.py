@@ -53,6 +53,9 @@ _NO_DEVICE = re.compile(r"cpu|memory|pods|ephemeral-storage|hugepages-.*")
 
 _PREEMPTOR = re.compile(r"\(UID: ([^,)]+)")
 
+SAFE_TO_DELETE = "kueue.x-k8s.io/safe-to-forcefully-delete"
+"""The annotation that lets Kueue force-delete a pod from an unreachable node."""
+
 
 @dataclass(frozen=True, slots=True)
 class TopologyRequest:

@@ -6,7 +6,9 @@ from dataclasses import dataclass, replace
 from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names, plugin_resources
-from scheduler.inputs.objects import pods
+from scheduler.inputs.objects import kueue, pods
+
+CONSENT = (names.SAFE_TO_FORCE_DELETE, kueue.SAFE_TO_DELETE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +42,8 @@ class ServiceSpec:
         neither ``minReadySeconds`` nor a new template from which none has been created yet.
     hold : str
         The object's own annotation `names.HOLD`.
+    consent : tuple of (str, str)
+        The object's own annotations among `CONSENT`.
     """
 
     api_version: str
@@ -57,6 +61,7 @@ class ServiceSpec:
     template: JsonObject | None = None
     settled: bool = True
     hold: str = ""
+    consent: tuple[tuple[str, str], ...] = ()
 
     @property
     def enough(self) -> int:
@@ -74,14 +79,15 @@ def read(item: JsonObject) -> ServiceSpec:
     metadata, replicas = item["metadata"], (item.get("spec") or {}).get("replicas")
     wanted = replicas if isinstance(replicas, int) else 1
     template = (item.get("spec") or {}).get("template")
-    templates = with_devices(item, template)
+    templates, notes = with_devices(item, template), metadata.get("annotations") or {}
     return ServiceSpec(
         item.get("apiVersion", ""),
         metadata.get("uid", ""),
         0 if "deletionTimestamp" in metadata else wanted,
-        (metadata.get("annotations") or {}).get(names.POOL, ""),
+        notes.get(names.POOL, ""),
         templates=templates,
-        hold=(metadata.get("annotations") or {}).get(names.HOLD, ""),
+        hold=notes.get(names.HOLD, ""),
+        consent=tuple((key, notes[key]) for key in CONSENT if key in notes),
         template=template if templates else None,
         created=timestamps.seconds(stamp) if (stamp := metadata.get("creationTimestamp")) else 0.0,
     )

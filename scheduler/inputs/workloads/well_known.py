@@ -61,7 +61,6 @@ KUEUE_WORKLOAD = "kueue.x-k8s.io/workload"
 KUEUE_ADMISSION_GATE = "kueue.x-k8s.io/admission"
 KUEUE_ELASTIC_GATE = KUEUE_ELASTIC
 KUEUE_TOPOLOGY_GATE = "kueue.x-k8s.io/topology"
-KUEUE_SAFE_TO_DELETE = "kueue.x-k8s.io/safe-to-forcefully-delete"
 KUEUE_POD_SET = "kueue.x-k8s.io/podset"
 KUEUE_REQUIRED = "kueue.x-k8s.io/podset-required-topology"
 KUEUE_PREFERRED = "kueue.x-k8s.io/podset-preferred-topology"

@@ -111,6 +111,22 @@ def test_which_replicas_are_removed_from_a_silent_node(is_stateful, notes, remov
     sites.run(play, "aaa")
 
 
+@pytest.mark.parametrize(
+    ("strategy", "notes", "removed"),
+    [
+        (service_controllers.STATEFUL, {names.SAFE_TO_FORCE_DELETE: "true"}, True),
+        (service_controllers.STATEFUL, {KUEUE: "true"}, True),
+        (service_controllers.ROLLING, {names.SAFE_TO_FORCE_DELETE: "false"}, False),
+    ],
+)
+def test_the_annotation_of_a_service_applies_to_its_replicas(strategy, notes, removed):
+    async def play(site):
+        service = await site.serve("chat", 1, 8, strategy=strategy, annotations=notes)
+        assert await is_removed(site, service.ready()[0]) is removed
+
+    sites.run(play, "aaa")
+
+
 @pytest.mark.parametrize("taint", [SHUTDOWN, OUT_OF_SERVICE, None], ids=["shutdown", "out-of-service", "deleted"])
 def test_the_pods_of_a_node_that_is_off_are_replaced_at_once_without_consent(taint):
     async def play(site):

@@ -1,1 +1,1 @@
-"""Inputs for evictions: disruption budgets, checkpoints and exclusive volumes."""
+"""Inputs for evictions: disruption budgets, checkpoints, exclusive volumes and consent to second copies."""

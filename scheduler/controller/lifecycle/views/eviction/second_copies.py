@@ -6,32 +6,32 @@ Both copies could write the same checkpoint. So either Kubernetes would do the s
 from collections.abc import Iterator, Mapping
 
 from scheduler.core.model import names
-from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import observed_gangs, operators, outlines, well_known
+from scheduler.inputs.cluster import caches
+from scheduler.inputs.objects import kueue, pods
+from scheduler.inputs.workloads import operators, outlines, services
 
 
-def are_allowed(
-    pod: pods.Pod, gang: observed_gangs.Identity | None, objects: outlines.Objects, by_default: bool
-) -> bool:
+def are_allowed(pod: pods.Pod, cache: caches.ClusterCache, by_default: bool) -> bool:
     """Return whether a pod may get a second copy. The annotation nearest to the pod decides.
 
     `by_default` is the administrator's consent. It leaves out StatefulSets, whose users rely on a single copy.
     """
-    notes = list(_annotations(pod, gang, objects))
+    notes = list(_annotations(pod, cache))
     for each in notes:
         if names.SAFE_TO_FORCE_DELETE in each:
             return each[names.SAFE_TO_FORCE_DELETE] == "true"
-    if any(each.get(well_known.KUEUE_SAFE_TO_DELETE) == "true" for each in notes):
+    if any(each.get(kueue.SAFE_TO_DELETE) == "true" for each in notes):
         return True
-    return (by_default and pod.owner.kind != "StatefulSet") or _is_replaced_while_terminating(pod, objects)
+    return (by_default and pod.owner.kind != "StatefulSet") or _is_replaced_while_terminating(pod, cache.gangs.objects)
 
 
-def _annotations(
-    pod: pods.Pod, gang: observed_gangs.Identity | None, objects: outlines.Objects
-) -> Iterator[Mapping[str, str]]:
+def _annotations(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[Mapping[str, str]]:
     """Yield the annotations of a pod, of its owners from the innermost, and of the object that defines its gang."""
+    objects, gang = cache.gangs.objects, cache.gang_of(pod)
     yield pod.annotations
     yield outlines.annotations(objects.get(pod.owner.kind, pod.namespace, pod.owner.name) or {})
+    if (member := services.membership(pod)) and (spec := cache.services.spec(member.service)):
+        yield dict(spec.consent)
     for each in reversed(operators.owning(pod)):
         yield outlines.annotations(each.described(each.identity(pod.namespace, each.owner_name(pod)), objects))
     if gang is not None:
