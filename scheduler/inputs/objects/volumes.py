@@ -102,6 +102,11 @@ class VolumeClaim:
     attributes: str = ""
     owner: str = ""
 
+    @property
+    def is_for_one_node(self) -> bool:
+        """Whether its volume can be attached to only one node at a time."""
+        return self.modes.isdisjoint(("ReadWriteMany", "ReadOnlyMany"))
+
 
 @dataclass(frozen=True, slots=True)
 class AttachLimits:

@@ -178,7 +178,17 @@ def test_a_pod_whose_volume_is_local_to_its_node_has_no_other_place():
         term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": ["a1"]}]}
         job = with_volume(site, "train", "ReadWriteOnce", nodeAffinity={"required": {"nodeSelectorTerms": [term]}})
         await site.wait(10)
-        assert not await is_removed(site, job.running()[0])
+        assert not await is_removed(site, job.running()[0], {KUEUE: "true"})
+
+    sites.run(play, "aaa")
+
+
+@pytest.mark.parametrize("mode", ["ReadWriteOnce", "ReadWriteOncePod", "ReadWriteMany"])
+def test_a_pod_whose_replacement_would_wait_for_its_volume_needs_consent(mode):
+    async def play(site):
+        job = with_volume(site, "train", mode)
+        await site.wait(10)
+        assert await is_removed(site, job.running()[0]) is (mode == "ReadWriteMany")
 
     sites.run(play, "aaa")
 
@@ -195,7 +205,7 @@ def test_the_status_names_a_volume_that_is_still_attached_to_the_dead_node(mode,
         spec = {"attacher": "disk", "nodeName": node, "source": {"persistentVolumeName": "pv-1"}}
         site.cluster.create("volumeattachments.storage.k8s.io", {"metadata": {"name": "one"}, "spec": spec})
         monkeypatch.setattr(site.cluster, "control", lambda: None)  # No kubelet can start the replacement.
-        assert await is_removed(site, lost)
+        assert await is_removed(site, lost, {KUEUE: "true"})
         await site.wait(20)
         remedy = f"kubectl taint node {node} node.kubernetes.io/out-of-service"
         assert ("PersistentVolumeClaim data" in message(site) and remedy in message(site)) is (mode == "ReadWriteOnce")

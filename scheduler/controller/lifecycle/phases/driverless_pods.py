@@ -15,8 +15,6 @@ from scheduler.inputs.objects import pods
 
 INACTIVE = {Activity.IDLE: Topic.IDLE, Activity.HUNG: Topic.HUNG}
 
-SHARED_MODES = ("ReadWriteMany", "ReadOnlyMany")
-
 
 def report_startup(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Report that all pods with devices are bound, or report the obstacle that still keeps the gang from running."""
@@ -72,7 +70,7 @@ def _attached_to_lost_node(ctx: Context, gang: TrackedGang, bound: list[pods.Pod
     for pod in (pod for pod in bound if pod.phase == "Pending" and not pod.deleting):
         for name in (volume.claim for volume in pod.volumes):
             claim = ctx.stored("volumeclaims").get((pod.namespace, name))
-            if claim and claim.modes.isdisjoint(SHARED_MODES) and nodes.get(claim.volume, pod.node) != pod.node:
+            if claim and claim.is_for_one_node and nodes.get(claim.volume, pod.node) != pod.node:
                 return Report(gang, Topic.VOLUME_ON_LOST_NODE, [pod], names=[name, nodes[claim.volume]])
     return None
 

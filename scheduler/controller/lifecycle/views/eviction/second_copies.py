@@ -22,7 +22,9 @@ def are_allowed(pod: pods.Pod, cache: caches.ClusterCache, by_default: bool) -> 
             return each[names.SAFE_TO_FORCE_DELETE] == "true"
     if any(each.get(kueue.SAFE_TO_DELETE) == "true" for each in notes):
         return True
-    return (by_default and pod.owner.kind != "StatefulSet") or _is_replaced_while_terminating(pod, cache.gangs.objects)
+    if by_default and pod.owner.kind != "StatefulSet":
+        return True
+    return _is_replaced_while_terminating(pod, cache.gangs.objects) and not _holds_volume(pod, cache)
 
 
 def _annotations(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[Mapping[str, str]]:
@@ -46,3 +48,9 @@ def _is_replaced_while_terminating(pod: pods.Pod, objects: outlines.Objects) -> 
         return False
     item = objects.get(pod.owner.kind, pod.namespace, pod.owner.name)
     return item is not None and operator.replaces_terminating(item, pod)
+
+
+def _holds_volume(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether a replacement needs a volume that Kubernetes leaves on the pod's node while the pod exists."""
+    claims = (cache.store["volumeclaims"].get((pod.namespace, each.claim)) for each in pod.volumes if not each.coming)
+    return any(claim is None or claim.is_for_one_node for claim in claims)
