@@ -28,7 +28,7 @@ help: ## list the targets
 
 setup: $(STAMP) ## make the environment in .venv from the hashed lock file
 
-$(STAMP): $(LOCKS) pyproject.toml
+$(STAMP): $(LOCKS) pyproject.toml .python-version
 	@PYTHON="$(PYTHON)" UV="$(UV)" tools/setup.sh $(VENV) $(LOCKS)
 	@touch $@
 
@@ -175,12 +175,12 @@ testbed-checks: $(STAMP) ## after changing the testbed: run its own tests and re
 envoy-gateway: $(STAMP) ## after changing the manifests for Envoy Gateway in deploy/gateway/examples: run them through its translator; needs Go
 	$(BIN)/python -m tests.gateway.envoy_gateway.translations
 
-# The compiler needs an old protobuf and Python 3.11 or 3.12, so it runs in an environment of its own.
+# The compiler has an environment of its own, so that nobody else installs it.
 protos: $(STAMP) ## generate the Python code of the files in proto/
-	$(ANY_UV) run --quiet --isolated --no-project --python '>=3.11,<3.13' --with-requirements requirements/protos.txt \
+	$(ANY_UV) run --quiet --isolated --no-project --python $(BIN)/python --with-requirements requirements/protos.txt \
 	  python -m dra_driver.protocols.generate
 
-lock: $(STAMP) ## resolve the lock files again
+lock: $(STAMP) ## resolve the lock files to the latest releases
 	tools/lock.sh $(ANY_UV)
 
 # Releases

@@ -11,8 +11,8 @@ Builds the named images, or all of them, as [REGISTRY/]muster-scheduler:TAG and 
   -e, --engine NAME      podman, buildah or docker; the first of them that is installed
   -r, --registry NAME    put before the images' names, e.g. registry.example.org/gpu
   -t, --tag TAG          the version by default; a new build that is to replace another needs a tag of its own
-  -b, --base IMAGE       base image with Python 3.11 or later (python:3.13-slim)
-  -g, --go IMAGE         image with Go 1.26 or later and gcc, which builds NVIDIA's hook for the driver (golang:1.26)
+  -b, --base IMAGE       base image with Python 3.14 (python:3.14-slim)
+  -g, --go IMAGE         image with Go 1.27 or later and gcc, which builds NVIDIA's hook for the driver (golang:1.27)
   -p, --platform LIST    e.g. linux/amd64,linux/arm64 (this machine's); for others it needs QEMU (Debian: qemu-user-static)
   -o, --output FOLDER    write each image there as an archive, with its parts list (SPDX) and SHA256SUMS
   -k, --sign-key FILE    sign SHA256SUMS with this Ed25519 key
@@ -31,7 +31,7 @@ fail() {
   exit 2
 }
 
-engine='' registry='' version='' base=python:3.13-slim go=golang:1.26 platform='' output='' key='' push='' names=()
+engine='' registry='' version='' base=python:3.14-slim go=golang:1.27 platform='' output='' key='' push='' names=()
 while [ $# -gt 0 ]; do
   case $1 in
     -e | --engine) engine=${2:?"$1 needs a value"}; shift ;;

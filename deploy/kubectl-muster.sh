@@ -14,14 +14,15 @@ fail() {
   exit 3
 }
 
+# Some of the pinned packages have no build for a newer Python yet.
 find_python() {
-  for candidate in python3 python3.13 python3.12 python3.11; do
-    if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; then
+  for candidate in python3 python3.14; do
+    if "$candidate" -c 'import sys; sys.exit(sys.version_info[:2] != (3, 14))' 2> /dev/null; then
       command -v "$candidate"
       return
     fi
   done
-  fail "the plugin needs Python 3.11 or later, and none is on the PATH; install it and try again"
+  fail "the plugin needs Python 3.14, and none is on the PATH; install it and try again"
 }
 
 add() { # arguments of `pip install`

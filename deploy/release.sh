@@ -79,7 +79,7 @@ spec:
     Assesses how a cluster uses its GPUs. Where Muster is installed, explains
     placements, pending gangs and their estimated start times.
   caveats: |
-    This plugin needs Python 3.11 or later. Its first run downloads pinned
+    This plugin needs Python 3.14. Its first run downloads pinned
     packages from PyPI, or from the index that pip or uv is configured to use.
   platforms:
     - selector:

@@ -32,7 +32,7 @@ def may_have_claims(store: checkpoints.Store, cdi: cdi_files.CdiFolder) -> bool:
     try:
         checkpoint = store.read()
         return bool(checkpoint.claims or checkpoint.rebuilding or (not store.path.exists() and cdi.claims()))
-    except (checkpoints.CheckpointError, OSError):
+    except checkpoints.CheckpointError, OSError:
         return True
 
 

@@ -9,7 +9,6 @@ import asyncio
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
-from typing import Generic, TypeVar
 
 import structlog
 
@@ -21,8 +20,6 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.tasks import wait_for_event
 from scheduler.core.model import claims
 
-T = TypeVar("T")
-
 FIRST_S = 10.0
 """How long after the start work waits for the first observation before it is refused."""
 RETRY_S = 2.0
@@ -32,7 +29,7 @@ log = structlog.get_logger()
 
 
 @dataclass(slots=True)
-class _Objects(Generic[T]):
+class _Objects[T]:
     """What `read` makes of the objects that a selector matches; `unread` says why that may not be up to date."""
 
     path: str

@@ -11,10 +11,6 @@ import os
 import time
 from collections.abc import Callable, Hashable
 from contextvars import ContextVar
-from typing import ParamSpec, TypeVar
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 State = tuple[int, int, int]
 MAX_RESULTS = 16
@@ -32,7 +28,7 @@ def look_at(place: str) -> None:
         places.add(place)
 
 
-def kept(search: Callable[P, T]) -> Callable[P, T]:
+def kept[**P, T](search: Callable[P, T]) -> Callable[P, T]:
     """Cache a search by its arguments, and repeat it only when a path that it recorded has changed."""
     results: dict[Hashable, tuple[T, dict[str, State | None]]] = {}
 

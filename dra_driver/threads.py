@@ -9,9 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from concurrent import futures
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 LEAVE_S = 3.0
 """How long a driver that ends waits for calls into the hardware; none takes so long but one that hangs."""
@@ -27,7 +25,7 @@ class Threads(futures.ThreadPoolExecutor):
         super().__init__(count, name)
         self._mine: set[futures.Future[Any]] = set()
 
-    def submit(self, call: Callable[..., T], /, *args: Any, **kwargs: Any) -> futures.Future[T]:
+    def submit[T](self, call: Callable[..., T], /, *args: Any, **kwargs: Any) -> futures.Future[T]:
         """Start a call."""
         future = super().submit(call, *args, **kwargs)
         _CALLS[future] = _text(call, args)

@@ -49,7 +49,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except exit_errors.EXPECTED as error:
         click.echo(f"muster-gateway: {str(error) or type(error).__name__}", err=True)
         return 2
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         return 130
     return code if isinstance(code, int) else 0
 

@@ -62,7 +62,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return 2
     except console.Interrupted:
         return 130
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         click.echo("muster-sim: interrupted; nothing was written", err=True)
         return 130
     except BrokenPipeError:

@@ -6,9 +6,6 @@ As in SimPy, events are ordered by time, then by rank, then by insertion. The cl
 import heapq
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import Generic, TypeVar
-
-Item = TypeVar("Item")
 
 
 class Rank(IntEnum):
@@ -22,7 +19,7 @@ class Rank(IntEnum):
 
 
 @dataclass(slots=True, eq=False)
-class Clock(Generic[Item]):
+class Clock[Item]:
     """A heap of future events, earliest first. `now` is the time of the last event that was taken."""
 
     now: float = 0.0

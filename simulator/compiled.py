@@ -261,13 +261,13 @@ class Compiled:
                 if gang.gpus > 1 and (moves_pods if gang.size == 1 else moves_gangs):
                     self._note_best(self.quick[0], number)
 
-    def _note_best(self, rules: "states.Rules", kind: int) -> None:
+    def _note_best(self, rules: states.Rules, kind: int) -> None:
         pace = paces.best(self._examples[kind], self.scored, self.tiers)
         rules.best[kind], rules.best_crossing[kind], rules.best_speed[kind] = pace.mb_s, pace.crossing, pace.speed
 
     def _quick_parts(
         self, queue: queue_config.QueueConfig, examples: list[Gang]
-    ) -> tuple["states.Rules", "queues.Queue", "RunTimes", "states.Plans", "drains.Drains", "sweeps.Sweeps"]:
+    ) -> tuple[states.Rules, queues.Queue, RunTimes, states.Plans, drains.Drains, sweeps.Sweeps]:
         """Return what only the queues that look ahead need, for classes of which these gangs are examples."""
         models = one_model.fastest_first(self.scored) if queue.waits_for_better else []
         rules = states.new_rules(queue, examples, [0] * len(examples))._replace(
@@ -333,7 +333,7 @@ class Compiled:
         self._refuse_several_pools(state.plans)
         return more
 
-    def _refuse_several_pools(self, plans: "states.Plans") -> None:
+    def _refuse_several_pools(self, plans: states.Plans) -> None:
         if plans.kept[states.SEVERAL_POOLS]:
             raise NeedsEngineError("jobs wait in several node pools, and it reserves nodes in only one at a time")
 
@@ -444,7 +444,7 @@ def _refused(trace: jobs.Trace, scored: scorings.Scoring, tiers: bandwidths.Tier
 
 def _classes(
     trace: jobs.Trace, scored: scorings.Scoring, refused: dict[int, reasons.Rejection]
-) -> tuple["Classes", "arrays.Pods", "gangs.Gangs", Ints, list[Gang]]:
+) -> tuple[Classes, arrays.Pods, gangs.Gangs, Ints, list[Gang]]:
     """Number what jobs ask for; jobs that the queue takes for equal have one class. The last is a gang of each."""
     keys: dict[tuple[object, ...], int] = {}
     of_shape = []
@@ -470,7 +470,7 @@ def _classes(
 
 def _gang_rows(
     examples: list[Gang], wanted: list[requests.PodRequest], scored: scorings.Scoring
-) -> tuple["gangs.Gangs", list[int]]:
+) -> tuple[gangs.Gangs, list[int]]:
     """Return rows for every role of the gangs of several pods, and the first row of each example; -1 for a single pod."""
     fleet, rule = scored.topology, scored.policy.spec.gangs.devices
     search = searches.Search(snapshots.empty(fleet), scored)
@@ -516,7 +516,7 @@ def _whole_gpus(role: Role) -> int:
     return role.count * role.request.gpus if role.request.kind is requests.RequestKind.WHOLE else 0
 
 
-def _jobs(trace: jobs.Trace, kind: Ints, classes: "Classes") -> "Jobs":
+def _jobs(trace: jobs.Trace, kind: Ints, classes: Classes) -> Jobs:
     """Return the rows of jobs of which nothing has happened."""
     total = len(trace)
     levels = np.unique(-trace.priority.astype(np.int64))

@@ -68,7 +68,7 @@ class Jobs:
     reference_mb_s: Ints
     placed: Ints
 
-    def copy(self) -> "Jobs":
+    def copy(self) -> Jobs:
         """Return rows of their own."""
         return Jobs(**{column.name: getattr(self, column.name).copy() for column in fields(self)})
 
@@ -111,7 +111,7 @@ class Series:
     fragmented_gpus: list[float] = field(default_factory=list)
     waiting: list[int] = field(default_factory=list)
 
-    def copy(self) -> "Series":
+    def copy(self) -> Series:
         """Return rows of their own."""
         return Series(**{column.name: list(getattr(self, column.name)) for column in fields(self)})
 

@@ -200,7 +200,7 @@ class Replay:
     _waited_for: dict[str, int] = field(default_factory=dict)
     _evictions: dict[str, int] = field(default_factory=dict)
     _breakage: faults.Breakage = field(init=False)
-    _pace: "Pace" = field(init=False)
+    _pace: Pace = field(init=False)
     _submitted: Trace = field(init=False)
     _next_sample_s: float = 0.0
     _interval_s: float = 0.0

@@ -13,14 +13,12 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent import futures
 from multiprocessing.synchronize import Event
-from typing import Any, TypeVar
+from typing import Any
 
 from scheduler.common import heap
 
-Item = TypeVar("Item")
-Answer = TypeVar("Answer")
 Stopped = Callable[[], bool]
-Work = Callable[[Item, Stopped], Answer]
+type Work[Item, Answer] = Callable[[Item, Stopped], Answer]
 """Makes one run; must be picklable, and when `Stopped` says so it may end early with what it has."""
 
 Processes = int | str
@@ -45,7 +43,7 @@ def is_alone(count: Processes, items: int) -> bool:
     return not isinstance(count, str) and min(count, items) <= 1
 
 
-def answers(
+def answers[Item, Answer](
     work: Work[Item, Answer], items: Sequence[Item], count: Processes = 1, stopped: Stopped = never
 ) -> Iterator[Answer | None]:
     """Yield the answer to every item in the order of `items`; None for each that was not begun before the stop.
@@ -66,7 +64,9 @@ def answers(
             yield None if stopped() else work(item, stopped)
 
 
-def _spread(work: Work[Item, Answer], items: Sequence[Item], count: int, stopped: Stopped) -> Iterator[Answer | None]:
+def _spread[Item, Answer](
+    work: Work[Item, Answer], items: Sequence[Item], count: int, stopped: Stopped
+) -> Iterator[Answer | None]:
     """Give the items to spawned processes, and pass a stop on to them."""
     context = multiprocessing.get_context("spawn")
     stop = context.Event()
@@ -84,7 +84,9 @@ def _spread(work: Work[Item, Answer], items: Sequence[Item], count: int, stopped
         pool.shutdown(cancel_futures=True)
 
 
-def _afar(work: Work[Item, Answer], items: Sequence[Item], address: str, stopped: Stopped) -> Iterator[Answer | None]:
+def _afar[Item, Answer](
+    work: Work[Item, Answer], items: Sequence[Item], address: str, stopped: Stopped
+) -> Iterator[Answer | None]:
     """Give the items to the workers of a Dask cluster."""
     try:
         distributed = importlib.import_module("distributed")
@@ -105,7 +107,7 @@ def _afar(work: Work[Item, Answer], items: Sequence[Item], address: str, stopped
 _turn = threading.Lock()
 
 
-def _one_at_a_time(work: Work[Item, Answer], item: Item) -> Answer:
+def _one_at_a_time[Item, Answer](work: Work[Item, Answer], item: Item) -> Answer:
     """Work on an item in a Dask worker, whose threads share what the work remembers."""
     with _turn:
         return work(item, never)
@@ -115,7 +117,7 @@ _work: Callable[[Any, Stopped], Any]
 _stop: Event
 
 
-def _begin(work: Work[Item, Answer], stop: Event) -> None:
+def _begin[Item, Answer](work: Work[Item, Answer], stop: Event) -> None:
     """Prepare a spawned process; Ctrl-C reaches it too, but only its parent decides."""
     global _work, _stop
     signal.signal(signal.SIGINT, signal.SIG_IGN)

@@ -2,7 +2,6 @@
 
 import gc
 import os
-import signal
 import sys
 
 os.environ["PYTHONDONTWRITEBYTECODE"] = ""  # each program that a test starts would compile its imports, for seconds
@@ -42,10 +41,6 @@ pytest_plugins = ["tests.stages"]
 
 gc.set_threshold(100_000)  # early, so that it also holds while thousands of tests are collected
 sys.dont_write_bytecode = False  # this process keeps its own too
-if sys.version_info < (3, 13):
-    # To learn that a handler is no signal's number, it writes out the value of the asynchronous fixture: seconds for a scheduler.
-    _of_number = signal._int_to_enum
-    signal._int_to_enum = lambda value, kind: _of_number(value, kind) if isinstance(value, int) else value
 UNHURRIED = hypothesis.settings(deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow])
 hypothesis.settings.register_profile("dev", UNHURRIED, max_examples=50)
 hypothesis.settings.register_profile("ci", UNHURRIED, max_examples=100, derandomize=True)

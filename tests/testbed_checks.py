@@ -47,7 +47,7 @@ def unchanged(root: Path) -> dict[str, str]:
     """Return the entries of the record that still hold. None does if it is unreadable, as after a merge conflict."""
     try:
         record = dict(json.loads((root / RECORD).read_bytes()))
-    except (OSError, TypeError, ValueError):
+    except OSError, TypeError, ValueError:
         return {}
     return {tests: record[tests] for tests in INPUTS if record.get(tests) == digest(tests, root)}
 

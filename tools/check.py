@@ -122,9 +122,7 @@ class Selection:
         self.paths = [ROOT / path for path in paths]
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_collection_modifyitems(
-        self, config: pytest.Config, items: list[pytest.Item]
-    ) -> Generator[None, None, None]:
+    def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
         yield  # until all markers are set
         from tests import stages  # pytest has to import its plugins first
 

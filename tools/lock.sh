@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# `make lock`: resolves the lock files in requirements/ again. Usage: lock.sh UV
+# `make lock`: resolves the lock files in requirements/ to the latest releases. Usage: lock.sh UV
 set -euo pipefail
 uv=$1
 
 lock() { # the file's name, then what it holds
-  "$uv" pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header --no-annotate \
+  "$uv" pip compile --quiet --universal --upgrade --python-version "$(< .python-version)" --generate-hashes --no-header --no-annotate \
     "${@:2}" -o "requirements/$1.txt"
 }
 

@@ -24,7 +24,7 @@ def open_record(command: Sequence[object]) -> Path | None:
         commit, changes = _git("rev-parse", "HEAD"), _git("diff", "--binary", "--no-ext-diff", "HEAD")
         untracked = map(Path, os.fsdecode(_git("ls-files", "-z", "--others", "--exclude-standard")).split("\0"))
         contents = [(path, hashlib.sha256(path.read_bytes()).digest()) for path in untracked if path.is_file()]
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return None
     settings = sorted(
         each for each in os.environ.items() if each[0].startswith(("MUSTER_", "HYPOTHESIS_", "PYTEST_ADD"))
@@ -57,7 +57,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None, None, None]:
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
     """Deselect the tests that have passed, after all other plugins have made their selection."""
     yield
     passed = earlier(config.getoption("--passed"))

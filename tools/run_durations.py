@@ -37,7 +37,7 @@ def by_file(report: Path) -> dict[str, FileTime]:
     """Add up a JUnit report. A stage that runs no tests or was killed has none."""
     try:
         cases = ElementTree.parse(report).iter("testcase")
-    except (OSError, ElementTree.ParseError):
+    except OSError, ElementTree.ParseError:
         return {}
     files: dict[str, FileTime] = defaultdict(FileTime)
     for case in cases:

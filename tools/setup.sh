@@ -4,20 +4,22 @@ set -euo pipefail
 venv=$1
 shift
 
-# A shim that exists but does not run (pyenv, asdf) counts as absent.
+# Some libraries have no build for a newer Python yet. A shim that exists but does not run (pyenv, asdf) counts as absent.
 find_python() {
-  local candidate
-  for candidate in python3.13 python3.12 python3.11 python3; do
-    if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; then
+  local candidate version
+  version=$(< .python-version)
+  for candidate in "python$version" python3; do
+    if [[ $("$candidate" --version 2> /dev/null) == "Python $version."* ]]; then
       command -v "$candidate"
       return
     fi
   done
-  echo "Python 3.11 or newer is needed; install it or set PYTHON=/path/to/python" >&2
+  echo "Python $version is needed; install it, for example with 'uv python install $version', or set PYTHON=/path/to/python" >&2
   return 1
 }
 
 python=${PYTHON:-$(find_python)}
+[ "$("$venv/bin/python" --version 2> /dev/null)" = "$("$python" --version)" ] || rm -rf "$venv"
 if [ -n "${UV:-}" ]; then
   [ -x "$venv/bin/python" ] || "$UV" venv --quiet --python "$python" "$venv"
   "$UV" pip sync --quiet --python "$venv/bin/python" --require-hashes "$@"

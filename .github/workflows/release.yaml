@@ -47,7 +47,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.14"
       - run: make docs
       - name: Install the emulator for other platforms
         if: vars.PLATFORMS != ''

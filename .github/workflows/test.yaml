@@ -24,7 +24,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.14"
       - run: make test docs
         env:
           HYPOTHESIS_PROFILE: ci
@@ -43,7 +43,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.14"
       - name: Install what the image builds need
         run: sudo apt-get update -q && sudo apt-get install -y -q buildah mmdebstrap debian-archive-keyring
       - name: Restore the parts of the testbed

@@ -45,7 +45,7 @@ class Run:
     past: past_gangs.PastGangs
 
     @classmethod
-    def warm(cls, size: clusters.Size, seed: int = 0) -> "Run":
+    def warm(cls, size: clusters.Size, seed: int = 0) -> Run:
         """Make up a past, which would take minutes to play: the gangs that started in the last hour arrived then."""
         cluster, past = clusters.Cluster(size, seed), past_gangs.PastGangs(clusters.START - clusters.HOUR)
         machine = cluster.machine

@@ -161,7 +161,7 @@ def _snapshot(scheduler: app.Scheduler) -> snapshots.Snapshot:
     return scheduler.loop.machine.snapshot
 
 
-async def _trips(port: int, requests: "Requests", some: Sequence[JsonDict], times: dict[str, Times]) -> None:
+async def _trips(port: int, requests: Requests, some: Sequence[JsonDict], times: dict[str, Times]) -> None:
     """Ask the server itself, over one connection that stays open."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port, limit=1 << 22)
     for pod in some:

@@ -47,7 +47,7 @@ class Product:
     name: str = NAME
 
     @classmethod
-    async def install(cls, made: clusters.Cluster, api: client.Client) -> "Product":
+    async def install(cls, made: clusters.Cluster, api: client.Client) -> Product:
         """Apply what users apply, but for the webhooks and the rule that owns the devices."""
         site = sites.of(made, NOBODY)
         classes = [live.device_class(), live.device_class("mig.muster.dev", "mig")]

@@ -13,7 +13,6 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
 import psutil
 
@@ -23,8 +22,6 @@ from scheduler.common.apiserver import client
 from tests.testbed import build, clusters, versions
 from tests.testbed.fleet import create, presets
 from tests.testbed.parts import kwok
-
-T = TypeVar("T")
 
 RUNS, WARM_PODS = 3, 20
 FLEETS = (presets.fleet_500, presets.fleet_5000)
@@ -40,7 +37,7 @@ class Bench:
     ready: dict[str, tuple[clusters.Cluster, float] | Exception] = field(default_factory=dict)
     taken: dict[str, list[burst.Burst] | Exception] = field(default_factory=dict)
 
-    def __enter__(self) -> "Bench":
+    def __enter__(self) -> Bench:
         return self
 
     def __exit__(self, *problem: object) -> None:
@@ -108,7 +105,7 @@ def started(version: str, fleet: presets.Fleet, heartbeats: bool = True) -> Iter
         yield made, time.monotonic() - begin
 
 
-def once(answers: dict[str, T | Exception], key: str, make: Callable[[], T]) -> T:
+def once[T](answers: dict[str, T | Exception], key: str, make: Callable[[], T]) -> T:
     """Return what `make` gives, asked once per key; a failure is raised again each time, since a try takes minutes."""
     if key not in answers:
         try:

@@ -30,7 +30,7 @@ class Saved:
     taken: list[results.Measurement] = field(default_factory=list)
 
     @classmethod
-    def read(cls, path: Path) -> "Saved":
+    def read(cls, path: Path) -> Saved:
         return msgspec.json.decode(path.read_bytes(), type=cls)
 
     def add(self, measured: results.Measurement, path: Path) -> None:

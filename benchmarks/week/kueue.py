@@ -68,7 +68,7 @@ class _Usage:
             if node in self.free:
                 self.free[node] -= sign * workload.pod_gpus
 
-    def without(self, victims: Iterable[Workload]) -> "_Usage":
+    def without(self, victims: Iterable[Workload]) -> _Usage:
         rest = _Usage(dict(self.free), self.used.copy(), self.promised)
         for each in victims:
             rest.add(each, each.nodes, -1)

@@ -14,7 +14,7 @@ class Ratio(NamedTuple):
     value: float
     doubt: float
 
-    def differs_from(self, other: "Ratio") -> bool:
+    def differs_from(self, other: Ratio) -> bool:
         """Return whether chance does not explain the difference."""
         doubt = math.hypot(self.doubt, other.doubt)
         return not math.isnan(doubt) and abs(math.log(self.value / other.value)) > doubt

@@ -57,7 +57,7 @@ class Result(NamedTuple):
     """Only lived weeks have more than `measures`."""
 
     measures: Mapping[str, float]
-    complaints: Sequence["complaints.Complaint"] = ()
+    complaints: Sequence[complaints.Complaint] = ()
     gpu_hours: Mapping[str, float] = {}
     wait_hours: Mapping[str, float] = {}
     errors: Sequence[str] = ()

@@ -1,7 +1,7 @@
 // Pins NVIDIA's hook for the driver's image. To update it: go get -tool PACKAGE@VERSION && go mod tidy
 module muster.dev/cdi-hook
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/NVIDIA/nvidia-container-toolkit/cmd/nvidia-cdi-hook
 

@@ -15,7 +15,7 @@ import contextlib
 import functools
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import structlog
 
@@ -32,7 +32,6 @@ Step = preparation.Step  # inside the class, `prepare` is a method for the type 
 
 log = structlog.get_logger()
 
-T = TypeVar("T")
 
 MAX_PODS = 16
 """That use one claim and are asked about; a claim of more gives its GPUs no order."""
@@ -185,7 +184,7 @@ class ClaimOwner:
         self._closed = True
         await self._threads.close()
 
-    async def in_thread(self, call: Callable[..., T], *args: Any) -> T:
+    async def in_thread[T](self, call: Callable[..., T], *args: Any) -> T:
         """Return what a call into the hardware, or below files of its driver, returns."""
         return await asyncio.get_running_loop().run_in_executor(self._threads, call, *args)
 
@@ -563,7 +562,7 @@ class ClaimOwner:
         try:
             async with asyncio.timeout(UNDO_S):
                 return await self.in_thread(self.parts.hardware.is_usable, gpu_uuid)
-        except (TimeoutError, mig_instances.HardwareError):
+        except TimeoutError, mig_instances.HardwareError:
             return False
 
     async def _lacks_programs(self) -> bool:

@@ -9,13 +9,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from concurrent import futures
-from typing import Any, TypeVar
+from typing import Any
 
 from dra_driver import event_reasons, ownership
 from dra_driver.claims import checkpoints, preparation, prepared_claims
 from dra_driver.device_sharing import mig_instances, mig_records
-
-T = TypeVar("T")
 
 FOREIGN_REMEDY = (
     "remove such instances with nvidia-smi mig -dci and -dgi, or annotate the node with"
@@ -43,7 +41,7 @@ class MigOwner:
         self.records = mig_records.MigRecords(store.path.parent, boot_id)
         self._hardware, self._store, self._threads, self._note = hardware, store, threads, note
 
-    async def _in_thread(self, call: Callable[..., T], *args: Any) -> T:
+    async def _in_thread[T](self, call: Callable[..., T], *args: Any) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._threads, call, *args)
 
     async def _instances(self, gpu_uuid: str) -> Sequence[mig_instances.Instance]:

@@ -73,7 +73,7 @@ class Recovery:
     def _complete(self) -> bool:
         try:
             return not self.state.parts.store.read().rebuilding
-        except (checkpoints.CheckpointError, OSError):
+        except checkpoints.CheckpointError, OSError:
             return False
 
     async def _bring_up(self) -> None:

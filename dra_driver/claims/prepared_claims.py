@@ -39,7 +39,7 @@ class Partition:
     start: int
     size: int
 
-    def overlaps(self, other: "Partition") -> bool:
+    def overlaps(self, other: Partition) -> bool:
         """Return whether two placements on one GPU share a memory slice."""
         return self.start < other.start + other.size and other.start < self.start + self.size
 
@@ -144,7 +144,7 @@ class Device:
         """What has to be locked while the device is changed: its GPU, as all partitions of one GPU go together."""
         return self.gpu_uuid or self.pci_bus_id or self.name
 
-    def excludes(self, other: "Device") -> bool:
+    def excludes(self, other: Device) -> bool:
         """Return whether the two cannot be held by two claims at a time."""
         if self.admin_access or other.admin_access:
             return False
@@ -225,11 +225,11 @@ class Checkpoint:
     rebuilding: bool = False
     claims: Mapping[ClaimUid, Claim] = field(default_factory=dict)
 
-    def having(self, entry: Claim) -> "Checkpoint":
+    def having(self, entry: Claim) -> Checkpoint:
         """Return it with an entry added or replaced."""
         return replace(self, claims={**self.claims, entry.uid: entry})
 
-    def lacking(self, uid: ClaimUid) -> "Checkpoint":
+    def lacking(self, uid: ClaimUid) -> Checkpoint:
         """Return it without a claim."""
         return replace(self, claims={known: entry for known, entry in self.claims.items() if known != uid})
 

@@ -35,5 +35,5 @@ def _devices(path: Path) -> Iterator[str]:
         content: Any = json.loads(text) if path.suffix == ".json" else yaml.safe_load(text)
         kind, devices = content["kind"], content["devices"]
         yield from (f"{kind}={device['name']}" for device in devices)
-    except (OSError, ValueError, KeyError, TypeError, yaml.YAMLError):
+    except OSError, ValueError, KeyError, TypeError, yaml.YAMLError:
         return  # runtimes pass over what they can't read

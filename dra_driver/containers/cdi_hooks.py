@@ -118,5 +118,5 @@ def _named_in(program: Path) -> frozenset[str]:
     try:
         with program.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
             return frozenset(hook for hook in NEWER_HOOKS if content.find(hook.encode()) >= 0)
-    except (OSError, ValueError):  # it is missing, or empty because an installer is about to write it
+    except OSError, ValueError:  # it is missing, or empty because an installer is about to write it
         return frozenset()

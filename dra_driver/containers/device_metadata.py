@@ -100,5 +100,5 @@ def _generation(path: Path) -> int:
     """Return the generation of a file, 0 if there is none that can be read."""
     try:
         return int(orjson.loads(path.read_bytes())["metadata"]["generation"])
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return 0

@@ -41,7 +41,7 @@ def read(path: Path) -> SharedObject | None:
     try:
         status = path.stat()
         return _read(path, status.st_mtime_ns, status.st_size)
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return None
 
 

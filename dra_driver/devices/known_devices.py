@@ -117,7 +117,7 @@ def held(store: checkpoints.Store) -> Names:
     """Return the names of the devices of prepared claims; none if the checkpoint cannot be read."""
     try:
         claims = store.read().claims.values()
-    except (checkpoints.CheckpointError, OSError):
+    except checkpoints.CheckpointError, OSError:
         return {}
     return {_key(device): whole_name(device.name) for entry in claims for device in entry.devices if _key(device)}
 

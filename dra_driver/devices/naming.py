@@ -4,13 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import TypeVar
 
 from dra_driver.devices import known_devices
 from dra_driver.probe import roots
 from scheduler.core.model import devices, nodes
-
-Other = TypeVar("Other", devices.Nic, devices.Accelerator)
 
 MAX_NAMES = 512
 """Names of devices that are gone are forgotten beyond that."""
@@ -89,7 +86,9 @@ def _gpus(gpus: Iterable[devices.Gpu], names: Mapping[str, str]) -> tuple[device
     )
 
 
-def _others(devices: Sequence[Other], names: Mapping[str, str], kind: str) -> tuple[Other, ...]:
+def _others[Other: (devices.Nic, devices.Accelerator)](
+    devices: Sequence[Other], names: Mapping[str, str], kind: str
+) -> tuple[Other, ...]:
     ordered = sorted(devices, key=lambda function: roots.natural(names[function.pci_bus_id]))
     return tuple(
         replace(

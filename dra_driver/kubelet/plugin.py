@@ -10,7 +10,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import grpc
 import structlog
@@ -25,7 +25,6 @@ PATIENCE_S = 45.0  # of the kubelet, for one call
 MARGIN_S = 2.0  # to write and send the answer
 MAX_CLAIMS = 1024  # of one call, which is for one pod; each costs a task and a request to the API server
 
-T = TypeVar("T")
 
 log = structlog.get_logger()
 
@@ -260,7 +259,7 @@ def _checked(references: Sequence[Any]) -> tuple[list[allocated_claims.Reference
     return list(valid.values()), answers
 
 
-def _joined(running: dict[str, asyncio.Task[T]], uid: str, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+def _joined[T](running: dict[str, asyncio.Task[T]], uid: str, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """Return the task that works on a claim already, or start one."""
     if uid in running:
         work.close()

@@ -10,14 +10,12 @@ import contextlib
 import ctypes
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import pynvml  # type: ignore[import-untyped]
 
 from dra_driver.device_sharing import mig_hardware
 from dra_driver.probe import probes
-
-T = TypeVar("T")
 
 BASIC = frozenset({
     "nvmlDeviceGetMemoryInfo", "nvmlDeviceGetPowerUsage", "nvmlDeviceGetTemperature", "nvmlDeviceGetUtilizationRates",
@@ -74,7 +72,7 @@ def named(device_name: str, call: str) -> Iterator[None]:
         raise hardware_error(device_name, call, error) from error
 
 
-def optional(call: Callable[[], T], default: T) -> T:
+def optional[T](call: Callable[[], T], default: T) -> T:
     """Return an optional fact, or a default where the call fails."""
     try:
         return call()
@@ -106,7 +104,7 @@ class Answers:
         """Return what a function of the binding returns for the GPU; None where it fails."""
         return self.call(name, lambda: getattr(pynvml, name)(self.handle, *arguments))
 
-    def call(self, name: str, call: Callable[[], T]) -> T | None:
+    def call[T](self, name: str, call: Callable[[], T]) -> T | None:
         """Return the value of a call; None where it fails."""
         try:
             value = call()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from typing import Any
 
 import pynvml  # type: ignore[import-untyped]
 
@@ -15,8 +15,6 @@ from dra_driver.probe.nvlinks import fabrics, links
 from scheduler.core.model import devices, nodes
 from scheduler.core.model.machine_models import gpu_models
 from scheduler.core.model.resource_slices import device_attributes
-
-T = TypeVar("T")
 
 ARCHITECTURES = {2: "Kepler", 3: "Maxwell", 4: "Pascal", 5: "Volta", 6: "Turing", 7: "Ampere", 8: "Ada Lovelace",
                  9: "Hopper", 10: "Blackwell", 13: "Rubin"}  # fmt: skip
@@ -195,7 +193,7 @@ class Survey:
                 self.unlinked |= {self.gpus[a].uuid, self.gpus[b].uuid}
         return reach
 
-    def _answer(self, name: str, what: str, call: Callable[[], T]) -> T | None:
+    def _answer[T](self, name: str, what: str, call: Callable[[], T]) -> T | None:
         """Return the answer; None, and a problem more, where there is none."""
         try:
             with calls.named(name, what):
@@ -239,7 +237,7 @@ def _common(models: list[devices.GpuModel]) -> devices.GpuModel:
     )
 
 
-def _or(value: T | None, default: T) -> T:
+def _or[T](value: T | None, default: T) -> T:
     return default if value is None else value
 
 
@@ -323,7 +321,7 @@ def _end(handle: Any, number: int) -> links.Link:
     return links.Link(kind, remote, _gbps(handle, number), number)
 
 
-def _visible(call: Callable[[], T], default: T) -> T:
+def _visible[T](call: Callable[[], T], default: T) -> T:
     """Return a fact about the other end of a link, or a default where there is none; raises other `NVMLError`s."""
     try:
         return call()

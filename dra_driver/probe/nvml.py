@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pynvml  # type: ignore[import-untyped]
 import structlog
@@ -33,8 +33,6 @@ from dra_driver.probe import (
 )
 from dra_driver.probe.nvlinks import fabrics, neighbours
 from scheduler.core.model import devices
-
-T = TypeVar("T")
 
 log = structlog.get_logger()
 
@@ -338,6 +336,8 @@ class NvmlProbe:
             self._profiler.forget(instance.gpu_uuid)
             mig.destroy_gpu_instance(self._handle(instance.gpu_uuid), instance)
 
-    def _on(self, instance: mig_instances.Instance, what: str, call: Callable[[Any, mig_instances.Instance], T]) -> T:
+    def _on[T](
+        self, instance: mig_instances.Instance, what: str, call: Callable[[Any, mig_instances.Instance], T]
+    ) -> T:
         with self._using(f"GPU {instance.gpu_uuid}", f"{what} {instance.gpu_instance}"):
             return call(self._handle(instance.gpu_uuid), instance)

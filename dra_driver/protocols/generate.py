@@ -2,8 +2,7 @@
 
 The code of ``proto/NAME/`` goes to the program that has a package ``protocols/NAME/``.
 
-The compiler is that of protobuf 4.25. Its code runs with every later protobuf. Code of a newer compiler refuses each protobuf
-that is older than itself, and with it the client libraries that need one.
+The generated code refuses a protobuf or grpcio that is older than the compiler, so ``pyproject.toml`` requires those versions.
 """
 
 import argparse

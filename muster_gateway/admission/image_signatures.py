@@ -148,7 +148,7 @@ def _loaded(pem: str) -> Any:
     """Return a public key; None for a text that is none, with which nothing is signed."""
     try:
         return serialization.load_pem_public_key(pem.encode())
-    except (ValueError, exceptions.UnsupportedAlgorithm):
+    except ValueError, exceptions.UnsupportedAlgorithm:
         return None
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -12,7 +12,6 @@ MAX_BYTES = 8 << 20
 """The API server takes bodies of 3 MiB, and a review of a change holds the object twice."""
 
 Operation = dict[str, Any]
-Object = TypeVar("Object")
 
 
 class User(msgspec.Struct, gc=False):
@@ -56,7 +55,7 @@ def read(body: bytes | bytearray) -> ReviewRequest:
     return envelope.request
 
 
-def decoded(text: bytes | bytearray | msgspec.Raw, kind: type[Object], place: str) -> Object:
+def decoded[Object](text: bytes | bytearray | msgspec.Raw, kind: type[Object], place: str) -> Object:
     """Read one object; `place` is its name in messages.
 
     Raises

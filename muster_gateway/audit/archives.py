@@ -61,7 +61,7 @@ def trim(folder: Path, cut: int) -> None:
                 _release(folder, log, entry)
         except bad_input.BadInput:
             raise
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             pass  # a damaged tile must not keep all later ones
         for path in stored(folder, number):
             path.unlink()

@@ -132,7 +132,7 @@ def read_private_key(data: bytes, name: str) -> ed25519.Ed25519PrivateKey:
     """Return a private key in PEM form; `name` is for errors."""
     try:
         key = serialization.load_pem_private_key(data, None)
-    except (ValueError, TypeError, exceptions.UnsupportedAlgorithm):
+    except ValueError, TypeError, exceptions.UnsupportedAlgorithm:
         raise CheckpointError("no private key in PEM form without a password", file=name) from None
     if not isinstance(key, ed25519.Ed25519PrivateKey):
         raise CheckpointError("the log is signed with an Ed25519 key", file=name)
@@ -158,7 +158,7 @@ def read_public_key(data: bytes, name: str) -> ed25519.Ed25519PublicKey:
     """Return a public key in PEM form; `name` is for errors."""
     try:
         key = serialization.load_pem_public_key(data)
-    except (ValueError, exceptions.UnsupportedAlgorithm):
+    except ValueError, exceptions.UnsupportedAlgorithm:
         raise CheckpointError("no public key in PEM form", file=name) from None
     if not isinstance(key, ed25519.Ed25519PublicKey):
         raise CheckpointError("the log is signed with an Ed25519 key", file=name)

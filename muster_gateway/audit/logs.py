@@ -12,14 +12,12 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent import futures
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import orjson
 
 from muster_gateway.audit import checkpoints, records, tiles, trees
 from scheduler.common import bad_input
-
-T = TypeVar("T")
 
 TRIMMED = "trimmed"
 """File with the number of first entries that were deleted here."""
@@ -79,7 +77,7 @@ class Log:
         note = files.read(tiles.CHECKPOINT).decode(errors="replace")
         try:
             first = int(files.read(TRIMMED))
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             first = 0
         try:
             return cls(files, note, checkpoints.read(note), first)
@@ -110,7 +108,7 @@ class Log:
             return {hashlib.sha256(text.encode()).hexdigest(): text for text in texts}
         except FileNotFoundError:
             return {}
-        except (ValueError, TypeError, AttributeError):
+        except ValueError, TypeError, AttributeError:
             file = f"{self.files.name}/{POLICIES}"
             raise bad_input.BadInput("not a JSON list of texts", file=file, remedy="restore or remove it") from None
 
@@ -135,7 +133,7 @@ class Log:
         for first, entries in self.bundles(start):
             yield from ((index, entry) for index, entry in enumerate(entries, first) if index >= start)
 
-    def each(self, read: Callable[[int], T], numbers: Iterable[int]) -> Iterator[T]:
+    def each[T](self, read: Callable[[int], T], numbers: Iterable[int]) -> Iterator[T]:
         """Return what is read for each number, in order; reads from afar go on at once."""
         if self.files.parallel == 1:
             yield from map(read, numbers)
@@ -204,7 +202,7 @@ def open_logs(place: str) -> list[Log]:
     for files in places:
         try:
             logs.append(Log.read(files))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue
     if not logs:
         raise bad_input.BadInput("there is no log", value=place, remedy="name a folder or s3://BUCKET/PREFIX")

@@ -190,7 +190,7 @@ def read(body: bytes) -> Body:
         return BLANK
     try:
         content = _decoded(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return Body(ambiguous=f"the body is not JSON, {UNKNOWN}")
     if isinstance(content, list):
         return Body(ambiguous="the body holds several calls; send them one by one")

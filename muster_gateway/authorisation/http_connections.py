@@ -65,7 +65,7 @@ class WholeRequests:
                 method = self._parser.get_method().decode("latin-1")
                 headers = http_checks.joined(self._headers)
                 return WholeRequest(method, self._target.decode("latin-1"), headers, self._body)
-        except (httptools.HttpParserError, httptools.HttpParserUpgrade):
+        except httptools.HttpParserError, httptools.HttpParserUpgrade:
             pass  # who reads it next says what is wrong
         self._parser = httptools.HttpRequestParser(self)  # the former one waits for the rest
         return None
@@ -109,8 +109,9 @@ class GatewayConnection(connection_limits.BoundedProtocol):
         """Return whether a request is being answered."""
         return self._is_deciding or super().busy
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes | memoryview) -> None:
         """Answer a whole check, and let the server read everything else."""
+        data = bytes(data)
         if self._is_deciding:  # gateways wait for the answer, but need not
             self._ahead += data
             self.transport.pause_reading()

@@ -263,7 +263,7 @@ def confirm(file: BinaryIO, key: Path) -> int:
         try:
             entry = orjson.loads(line)
             proved = proofs.is_proved(entry["record"], entry["proof"], public)
-        except (ValueError, TypeError, KeyError):
+        except ValueError, TypeError, KeyError:
             raise bad_input.BadInput("no record with its proof", file=file.name, line=number) from None
         click.echo(f"{file.name}, line {number}: {'is in the log' if proved else 'is not proved'}")
         faults += not proved

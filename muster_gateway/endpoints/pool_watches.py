@@ -169,7 +169,7 @@ class PoolWatches:
                 if error.status not in (401, 403, 404):
                     return version  # the watch knows how to wait
                 cause = cause if error.missing and cause else str(error)
-            except (TimeoutError, OSError):  # those of aiohttp too
+            except TimeoutError, OSError:  # those of aiohttp too
                 return version
             else:
                 return version

@@ -61,7 +61,7 @@ def read(content: bytes) -> Call | None:
     """Return the message of a body, or None if it is no JSON-RPC."""
     try:
         return _CALL.decode(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

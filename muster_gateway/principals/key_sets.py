@@ -184,7 +184,7 @@ def _usable(entry: Mapping[str, Any]) -> Iterator[tuple[tuple[str, str], Any]]:
             continue
         try:
             key = VERIFIERS[algorithm].from_jwk(dict(entry))
-        except (jwt.InvalidKeyError, ValueError, TypeError, KeyError):
+        except jwt.InvalidKeyError, ValueError, TypeError, KeyError:
             return
         if isinstance(key, rsa.RSAPublicKey) and key.key_size < LEAST_RSA_BITS:
             return

@@ -5,7 +5,6 @@ from __future__ import annotations
 import datetime
 import math
 from collections.abc import Sequence
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
@@ -22,7 +21,6 @@ from muster_gateway.principals.trust_stores import TrustStore
 SKEW_S = 60.0
 LIMIT = 64 * 1024
 LONGEST_CHAIN = 8
-Kind = TypeVar("Kind", bound=x509.ExtensionType)
 
 
 def prove(store: TrustStore, client: ClientCertificate, evidence: str, now: float) -> Proof:
@@ -103,7 +101,7 @@ def identity(leaf: x509.Certificate, now: float) -> spiffe_ids.SpiffeId:
         return _named(leaf.extensions)
     except UnknownPrincipal:
         raise
-    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         raise _fault("its extensions can't be read") from None
 
 
@@ -111,7 +109,7 @@ def _alternative_names(leaf: x509.Certificate) -> list[str]:
     """Return the names that Envoy may write into the header."""
     try:
         names = _extension(leaf.extensions, x509.SubjectAlternativeName)
-    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+    except ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType:
         raise _fault("its extensions can't be read") from None
     if names is None:
         return []
@@ -138,7 +136,7 @@ def _named(extensions: x509.Extensions) -> spiffe_ids.SpiffeId:
     return spiffe_ids.parse(uris[0])
 
 
-def _extension(extensions: x509.Extensions, kind: type[Kind]) -> x509.Extension[Kind] | None:
+def _extension[Kind: x509.ExtensionType](extensions: x509.Extensions, kind: type[Kind]) -> x509.Extension[Kind] | None:
     try:
         return extensions.get_extension_for_class(kind)
     except x509.ExtensionNotFound:

@@ -30,7 +30,7 @@ class Reference:
     name: str
 
     @classmethod
-    def read(cls, namespace: str, words: Mapping[str, str]) -> "Reference":
+    def read(cls, namespace: str, words: Mapping[str, str]) -> Reference:
         """Read the trigger's metadata: `workload`, as ``Deployment/NAME``.
 
         Raises

@@ -150,5 +150,5 @@ def _contains(present: Any, wanted: Any) -> bool:
     if isinstance(wanted, dict) and isinstance(present, dict):
         return all(_contains(present.get(key), value) for key, value in wanted.items() if key not in UNCOMPARED)
     if isinstance(wanted, list) and isinstance(present, list):
-        return len(present) == len(wanted) and all(map(_contains, present, wanted))
+        return len(present) == len(wanted) and all(map(_contains, present, wanted, strict=False))
     return bool(present == wanted)

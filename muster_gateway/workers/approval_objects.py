@@ -141,7 +141,7 @@ def _logged(request: Mapping[str, str]) -> dict[str, Any]:
     if "arguments" in request:
         try:
             logged["arguments"] = json.loads(request_details.as_json(request["arguments"]))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             logged["arguments"] = records.REMOVED
     return logged
 
@@ -242,7 +242,7 @@ class _Objects:
         for path in sorted(self.tickets.glob("t-*.json")):
             try:
                 wanted = from_ticket(orjson.loads(path.read_bytes()), self.namespace)
-            except (ValueError, KeyError, TypeError, AttributeError):
+            except ValueError, KeyError, TypeError, AttributeError:
                 log.warning("a ticket can't be read", file=path.name)
                 path.unlink(missing_ok=True)
                 continue
@@ -279,7 +279,7 @@ class _Objects:
         try:
             # An answer that has just come makes a new version, and stays.
             await self.api.delete(self.path(metadata["name"]), metadata["uid"], metadata["resourceVersion"])
-        except (errors.NotFound, errors.Conflict):
+        except errors.NotFound, errors.Conflict:
             return
         self.items.pop(metadata["name"], None)
 

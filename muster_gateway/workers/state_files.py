@@ -38,7 +38,7 @@ def read(folder: Path, topic: Topic) -> Any:
     """Return what was published last, None where nothing was, or by a version that wrote otherwise."""
     try:
         return orjson.loads((folder / f"{topic}.json").read_bytes())["value"]
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 

@@ -146,7 +146,7 @@ class Worker:
             await asyncio.sleep(REFRESH_S)
             try:
                 states.refresh()
-            except (ValueError, KeyError, TypeError):  # what the keeper published is for another version, say
+            except ValueError, KeyError, TypeError:  # what the keeper published is for another version, say
                 log.exception("a published state can't be used; the previous one stays in force")
 
 

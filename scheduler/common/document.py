@@ -6,7 +6,7 @@ A document is composed to nodes first, because only nodes know their lines, then
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pydantic
 import yaml
@@ -21,7 +21,6 @@ MAX_VALUES = 1_000_000
 MAX_DEPTH = 64
 
 Place = tuple[str | int, ...]
-Model = TypeVar("Model", bound=pydantic.BaseModel)
 
 STRICT = pydantic.ConfigDict(
     frozen=True, extra="forbid", alias_generator=alias_generators.to_camel, populate_by_name=True
@@ -61,7 +60,7 @@ class Document:
             problem, file=self.file, line=self.line(place), field=spell(place), value=str(value), remedy=remedy
         )
 
-    def check(self, model: type[Model]) -> Model:
+    def check[Model: pydantic.BaseModel](self, model: type[Model]) -> Model:
         """Validate the document against `model` and return the instance. Raises `BadInput` for the first error."""
         try:
             return model.model_validate(self.value)

@@ -6,7 +6,7 @@ The modules that declare commands and options import everything else like this::
         from scheduler.programs.service import app
 
 Such a file needs ``from __future__ import annotations``, and can defer only modules, not classes or functions.
-`importlib.util.LazyLoader` would not do: it changes the module for all importers, and is not thread-safe in Python 3.11.
+`importlib.util.LazyLoader` would not do: it changes the module for all importers.
 """
 
 import builtins

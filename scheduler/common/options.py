@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
-from typing import Any, Literal, TypeVar, get_args, get_origin
+from typing import Any, Literal, get_args, get_origin
 
 import click
 import pydantic
@@ -16,8 +16,6 @@ with lazy_imports.deferred():
 
 MAX_FILE = 1024 * 1024
 """The maximum size of a settings file, in bytes."""
-
-Model = TypeVar("Model", bound=pydantic.BaseModel)
 
 
 def options(
@@ -61,7 +59,7 @@ def flag(name: str) -> str:
     return f"--{name.replace('_', '-')}"
 
 
-def validated(model: type[Model], values: Mapping[str, Any]) -> Model:
+def validated[Model: pydantic.BaseModel](model: type[Model], values: Mapping[str, Any]) -> Model:
     """Return the settings, or raise a usage error that names each wrong option."""
     try:
         return model.model_validate(values)

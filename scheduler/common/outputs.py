@@ -32,5 +32,5 @@ def check_not_input(output: Path | None, inputs: Iterable[Path | str | None]) ->
 def _is_same_file(path: Path, other: Path | str) -> bool:
     try:
         return path.is_file() and path.samefile(other)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False

@@ -9,7 +9,7 @@ import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from starlette.requests import ClientDisconnect, Request
@@ -31,9 +31,6 @@ PROBLEM = "application/problem+json"
 
 READABLE = "muster.readable"
 """The ASGI scope key for the callback that checks the caller's namespace access. If it is absent, all are readable."""
-
-
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,7 +185,7 @@ class OneAtATime:
     wait_s: float = 5.0
     _lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
-    async def run(self, job: Callable[[], Result]) -> Result:
+    async def run[Result](self, job: Callable[[], Result]) -> Result:
         """Run `job` in a thread once no other job is running. Raises `Busy` after waiting `wait_s` seconds."""
         try:
             async with asyncio.timeout(self.wait_s):

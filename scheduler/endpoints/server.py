@@ -41,7 +41,7 @@ class Metrics:
     verdicts: prometheus_client.Counter
 
     @classmethod
-    def new(cls, registry: prometheus_client.CollectorRegistry | None = None) -> "Metrics":
+    def new(cls, registry: prometheus_client.CollectorRegistry | None = None) -> Metrics:
         """Register the extender's metrics in `registry`, or in a new registry."""
         registry = registry or prometheus_client.CollectorRegistry()
         seconds = prometheus_client.Histogram(

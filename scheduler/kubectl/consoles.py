@@ -34,7 +34,7 @@ class Relay:
     scheduler: scheduler_client.Scheduler
     secret: str = field(default_factory=lambda: secrets.token_urlsafe(16))
     fetch_record: Callable[[], Awaitable[record_files.Files]] | None = None
-    _history: "asyncio.Task[scheduler_client.Answer | str] | None" = None
+    _history: asyncio.Task[scheduler_client.Answer | str] | None = None
     _stale_at: float = 0.0
 
     def app(self) -> web.Application:

@@ -36,7 +36,7 @@ def compare(
         package = (error.name or "").partition(".")[0]
         if not package or package in programs.OWN:
             raise
-        remedy = "in a clone of Muster's repository, run: pipx install --force '.[kubectl,sim]'"
+        remedy = "in a clone of Muster's repository, run: pipx install --python 3.14 --force '.[kubectl,sim]'"
         raise bad_input.BadInput(f"the replay needs the package {package}", remedy=remedy) from error
     answer: scheduler_client.Answer = simulator.report(
         files, str(folder or ""), _progress(), policy=policy, resumable=resumable

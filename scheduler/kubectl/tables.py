@@ -33,7 +33,7 @@ class Paper:
     rich: bool
 
     @classmethod
-    def standard(cls) -> "Paper":
+    def standard(cls) -> Paper:
         """Return a printer of lines and tables for standard output, with colors only if that is a terminal."""
         return cls(sys.stdout, sys.stdout.isatty())
 

@@ -151,7 +151,7 @@ def _of_earlier_release(folder: Path) -> tuple[str, ...]:
     """Return the tuned files if they hold nothing but what `write` writes. An installation's own have the same names."""
     try:
         documents = [yaml.safe_load((folder / name).read_bytes()) for name in FILES]
-    except (OSError, yaml.YAMLError):
+    except OSError, yaml.YAMLError:
         return ()
     match documents:
         case [

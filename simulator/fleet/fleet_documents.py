@@ -81,7 +81,7 @@ class Domain(_Frozen):
     name: Name
     level: str
     count: Count = 1
-    domains: "list[Domain]" = []
+    domains: list[Domain] = []
     nodes: list[NodeGroup] = []
 
 

@@ -67,7 +67,7 @@ class Case:
     learns: bool = False
     mix_of: jobs.Trace | None = None
     compiles: bool = True
-    replayed: dict[int, "Result"] = field(default_factory=dict, init=False, repr=False)
+    replayed: dict[int, Result] = field(default_factory=dict, init=False, repr=False)
 
     @property
     def may_have_victims(self) -> bool:

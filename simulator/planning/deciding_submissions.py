@@ -93,7 +93,8 @@ def _suspects(result: cases.Result, goal: goals.Goal, recorded: jobs.Trace) -> l
     """Return the recorded submissions with most blame. Some of the goal's jobs remain, or any fleet would meet it."""
     numbers = submissions.of(recorded)
     originals = submissions.of(result.trace) % (numbers.max() + 1)
-    blame = np.max([np.bincount(originals, each) / (each.sum() or 1) for each in _blames(result, goal)], axis=0)
+    shares = [np.bincount(originals, each) / (each.sum() or 1) for each in _blames(result, goal)]
+    blame = np.asarray(np.max(shares, axis=0), dtype=np.float64)
     measured = set(numbers[goal.measure.rows(recorded)].tolist())
     # On a tie, a job that never ran comes first: it is the likelier mistake.
     unstarted = np.isin(np.arange(len(blame)), numbers[recorded.backlog()])

@@ -37,7 +37,7 @@ class Terms:
     energy_price: float = 0.0
     crossing_costs: crossings.Costs = ()
 
-    def with_run_time(self, stated: scoring_policies.RunTime, *fleets: fabrics.Fabric) -> "Terms":
+    def with_run_time(self, stated: scoring_policies.RunTime, *fleets: fabrics.Fabric) -> Terms:
         """Add what a policy states. Speeds of machine models take precedence; the first fleet is today's."""
         speeds = self.speeds if self.speeds.by_machine else of_policy(stated, *fleets)
         return replace(self, speeds=speeds, crossing_costs=stated.crossings)

@@ -86,7 +86,7 @@ class Search:
     progress: Callable[[int, int], None] = lambda done, count: None
     _met: dict[frozenset[tuple[str, int]], bool] = field(default_factory=dict)
 
-    def of(self, shop: Shop) -> "Search":
+    def of(self, shop: Shop) -> Search:
         """Return a new search for the same goal."""
         return Search(shop, self.goal, self.max_power_kw, self.stopped, self.progress)
 

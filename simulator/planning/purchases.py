@@ -86,7 +86,7 @@ def _rack_size(fleet: fabrics.Fabric) -> int:
     return max(1, int(np.median([count for count in finest if count])))
 
 
-def _domain(graph: "nx.DiGraph[str]", fleet: fabrics.Fabric, kind: str, rack: int) -> str:
+def _domain(graph: nx.DiGraph[str], fleet: fabrics.Fabric, kind: str, rack: int) -> str:
     """Return the domain of a new rack, made with those above it where it is not there yet."""
     above = fleet.root
     for depth, level in enumerate(fleet.levels[1:-1], 1):
@@ -99,7 +99,7 @@ def _domain(graph: "nx.DiGraph[str]", fleet: fabrics.Fabric, kind: str, rack: in
     return above
 
 
-def _free(graph: "nx.DiGraph[str]", name: str) -> str:
+def _free(graph: nx.DiGraph[str], name: str) -> str:
     """Return a name that no node or domain has."""
     while name in graph:
         name += "x"

@@ -50,7 +50,7 @@ class Setting:
         """Return for how long a gang may be overtaken, 0 for ever; the queue ``quick`` has a bound of its own."""
         return deadlines.bounds_of(self.queue).longest_s if self.queue.mode == "quick" else self.queue.patience_s
 
-    def changes(self, base: "Setting") -> str:
+    def changes(self, base: Setting) -> str:
         """Write what differs from another setting, "" for nothing."""
         own, other = self.queue, base.queue
         words = [f"queue {own.mode}"] if own.mode != other.mode else []
@@ -137,7 +137,7 @@ class Trying:
         seconds = np.where(np.isinf(seconds), last - result.trace.submit_s, seconds)
         rows, counts = self.measure.rows(result.trace), self.measure.weights(result.trace)
         edges = self.weeks.edges
-        parts = [slice(edges[0], edges[-1]), *map(slice, edges[:-1], edges[1:])]
+        parts = [slice(edges[0], edges[-1]), *map(slice, edges[:-1], edges[1:], strict=False)]
         work = result.trace.gpus() * result.trace.duration_s
         hours = float(result.gpu_hours().sum() * work.sum() / (work[np.isfinite(result.wait_s)].sum() or 1))
         measured = [np.flatnonzero(rows[part]) + part.start for part in parts if rows[part].any()]

@@ -184,7 +184,8 @@ def _rack(box: Box, corner: tuple[int, int], classes: Sequence[str], held: Held)
 
 
 def _legend(coarse: bool, held: Held) -> str:
-    words, classes = (SHADES, SHADE_CLASSES) if coarse else (STATES, CLASSES)
+    words: tuple[str, ...] = SHADES if coarse else STATES
+    classes: tuple[str, ...] = SHADE_CLASSES if coarse else CLASSES
     if held.holders:
         tenants = held.classes
         others = {holder.tenant for holder in held.holders} - set(tenants)

@@ -35,7 +35,7 @@ def _of_earlier_release(path: Path) -> Sequence[str]:
     """Return the files that belong to the folder's ``result.json``. There are none if another program wrote that."""
     try:
         result = json.loads((path / MARK).read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return []
     match result:
         case {"provenance": {"source_sha256": _}, "policies": [*policies]}:

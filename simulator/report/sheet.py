@@ -35,7 +35,7 @@ class Sheet:
         if wrong:
             raise ValueError(f"table {self.title!r}: a row has {len(wrong[0])} cells for {len(self.columns)} columns")
 
-    def titled(self, title: str) -> "Sheet":
+    def titled(self, title: str) -> Sheet:
         """Return the same table under another title."""
         return replace(self, title=title)
 

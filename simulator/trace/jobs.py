@@ -204,11 +204,11 @@ class Trace:
         per_shape = [gpus_of(shape.gang) for shape in self.shapes]
         return np.array(per_shape, dtype=np.float64)[self.shape]
 
-    def head(self, jobs: int) -> "Trace":
+    def head(self, jobs: int) -> Trace:
         """Return the first jobs."""
         return self.take(np.arange(min(max(jobs, 0), len(self))), f"head {jobs}")
 
-    def take(self, rows: NDArray[np.int64], words: str) -> "Trace":
+    def take(self, rows: NDArray[np.int64], words: str) -> Trace:
         """Return some of the jobs; `words` says which, and goes into the hash."""
         columns = (self.names, self.submit_s, self.duration_s, self.expected_s, self.shape, self.tenant, self.priority)
         names, submit_s, duration_s, expected_s, shape, tenant, priority = (column[rows] for column in columns)
@@ -228,7 +228,7 @@ class Trace:
             submission=None if self.submission is None else _frozen(self.submission[rows]),
         )
 
-    def on_any_gpus(self) -> "Trace":
+    def on_any_gpus(self) -> Trace:
         """Return the same jobs without the GPU models that they asked for."""
         shapes = []
         for shape in self.shapes:
@@ -236,7 +236,7 @@ class Trace:
             shapes.append(replace(shape, gang=replace(shape.gang, roles=roles)))
         return replace(self, sha256=_derived("any GPU model", self), shapes=tuple(shapes))
 
-    def scale_load(self, factor: float) -> "Trace":
+    def scale_load(self, factor: float) -> Trace:
         """Return the same jobs arriving `factor` times as fast; run times stay."""
         if not 0 < factor < np.inf:
             raise ValueError(f"load factor must be a positive number, got {factor}")

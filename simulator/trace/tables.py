@@ -94,7 +94,7 @@ class Table:
             return np.arange(len(self), dtype=np.int64) + self.first_line
         return self.odd_lines[: len(self)]
 
-    def take(self, rows: NDArray[np.int64]) -> "Table":
+    def take(self, rows: NDArray[np.int64]) -> Table:
         """Return some rows, by number."""
         return replace(self, frame=self.frame[rows], odd_lines=self.lines()[rows])
 
@@ -104,7 +104,7 @@ class Table:
             caveats.note("row", reason, (f"line {self.line(row)}" for row in np.flatnonzero(rows).tolist()))
         )
 
-    def need(self, required: Iterable[str], optional: Iterable[str] = ()) -> "Table":
+    def need(self, required: Iterable[str], optional: Iterable[str] = ()) -> Table:
         """Return the table with these columns, called so whatever their letter case and blanks; notes name the others.
 
         Raises
@@ -132,14 +132,14 @@ class Table:
             self.notes.append(f"columns that were not used: {', '.join(unknown)}")
         return replace(self, frame=self.frame.select(list(named)).rename(named))
 
-    def without(self, rows: pl.Series) -> "Table":
+    def without(self, rows: pl.Series) -> Table:
         """Return the table without some rows; the others keep their lines."""
         kept = ~rows
         if not kept.any():
             raise jobs.TraceError("the table has no rows", file=self.file)
         return replace(self, frame=self.frame.filter(kept), odd_lines=self.lines()[kept.to_numpy()])
 
-    def emptied(self, field: str, words: Iterable[str]) -> "Table":
+    def emptied(self, field: str, words: Iterable[str]) -> Table:
         """Return the table with a column in which cells with one of these words are empty."""
         cells = self.frame[field]
         empty = cells.str.to_lowercase().is_in(list(words)).fill_null(True)

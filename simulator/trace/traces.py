@@ -169,7 +169,7 @@ def _check_head(path: Path, chosen: Options, head: bytes) -> None:
 def _is_object(line: bytes) -> bool:
     try:
         return isinstance(json.loads(line), dict)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
 
 
@@ -196,7 +196,7 @@ def _joined_json(words: str) -> list[Any]:
     parts = re.split(r"(?<=\n\})\s*(?=\{)", words) if re.search(r"\n\}\s*\{", words) else []
     try:
         return [json.loads(part) for part in parts]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return []
 
 

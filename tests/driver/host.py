@@ -86,7 +86,7 @@ def machine(kind: str = "dgx-a100", *, mig_gpus: Sequence[int] = (), name: str =
 
 def _one_at_a_time(call: Callable) -> Callable:
     @functools.wraps(call)
-    def locked(self: "Hardware", *args: object) -> object:
+    def locked(self: Hardware, *args: object) -> object:
         with self._lock:
             return call(self, *args)
 

@@ -46,7 +46,7 @@ class Kubelet:
         self.registry, self.knows = registry, tuple(knows)
         self.plugins: dict[Path, Plugin] = {}
 
-    async def __aenter__(self) -> "Kubelet":
+    async def __aenter__(self) -> Kubelet:
         return self
 
     async def __aexit__(self, *_: object) -> None:

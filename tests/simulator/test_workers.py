@@ -57,7 +57,7 @@ class Cluster:
         self.pool = futures.ThreadPoolExecutor(4)
         assert address == "tcp://head:8786"
 
-    def __enter__(self) -> "Cluster":
+    def __enter__(self) -> Cluster:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -10,7 +10,7 @@ import functools
 import selectors
 import time
 from collections.abc import Callable, Coroutine, Iterator
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -18,8 +18,6 @@ from scheduler.common.apiserver import client
 from scheduler.controller.writer import lease
 from scheduler.programs.service.loop import control_loop
 from tests.testbed.embedded import direct
-
-Result = TypeVar("Result")
 
 LOOKS = 3
 """What one end of a socket has written is there for the other when it looks again."""
@@ -87,7 +85,7 @@ def _kept(clock: Clock, loop: asyncio.BaseEventLoop, monkeypatch: pytest.MonkeyP
         yield
 
 
-def run(job: Coroutine[Any, Any, Result], monkeypatch: pytest.MonkeyPatch) -> Result:
+def run[Result](job: Coroutine[Any, Any, Result], monkeypatch: pytest.MonkeyPatch) -> Result:
     """Run something in this time."""
     clock = Clock()
     loop = asyncio.SelectorEventLoop(clock)

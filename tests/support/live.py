@@ -138,7 +138,7 @@ class Cluster:
     kubeconfig: Path
     folder: Path
     scheduler: app.Scheduler | None = None
-    task: "asyncio.Task[None] | None" = None
+    task: asyncio.Task[None] | None = None
     settings: dict[str, Any] = field(default_factory=dict)
 
     async def start(self, **settings: Any) -> None:

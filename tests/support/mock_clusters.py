@@ -121,7 +121,7 @@ class MockCluster:
 
     # The API, from inside.
 
-    def within(self, namespace: str) -> "MockCluster":
+    def within(self, namespace: str) -> MockCluster:
         """Return the same cluster, for objects of another namespace."""
         other = copy.copy(self)
         other.namespace = namespace

@@ -4,9 +4,7 @@ import asyncio
 import heapq
 import itertools
 from collections.abc import Coroutine
-from typing import Any, TypeVar
-
-Result = TypeVar("Result")
+from typing import Any
 
 
 class VirtualTime:
@@ -36,7 +34,7 @@ class VirtualTime:
             self._busy += woken.cancelled()
             raise
 
-    def start(self, job: Coroutine[Any, Any, Result]) -> "asyncio.Task[Result]":
+    def start[Result](self, job: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
         """Run something beside the test."""
         self._busy += 1
 
@@ -52,7 +50,7 @@ class VirtualTime:
 
         return asyncio.create_task(run())
 
-    async def until(self, task: "asyncio.Task[Result]") -> Result:
+    async def until[Result](self, task: asyncio.Task[Result]) -> Result:
         """Let time go on until a task that was started here has ended."""
         self._awaited.add(task)
         self._rest()

@@ -85,8 +85,8 @@ class Cluster:
             sweep.watch(self.folder, [node.cgroup for node in self.nodes.values()], self.own_folder)
             self.control.start(self.options.scheduler)
             self.report(f"control plane {self.version} ready in {time.monotonic() - began:.1f} s")
-            for node in self.nodes.values():
-                node.start()
+            for each in self.nodes.values():
+                each.start()
             self.wait_ready(tuple(self.nodes))
             if self.nodes:
                 self.report(f"{len(self.nodes)} real nodes ready in {time.monotonic() - began:.1f} s")

@@ -214,7 +214,7 @@ def _parameters(item: pytest.Item, fixture: str) -> list[str]:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, None, None]:
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None]:
     """End the cluster of a group after its last test: an idle control plane takes processor time from all later tests."""
     yield
     grouped = item.config.getoption("loadgroup", False) and isinstance(item, pytest.Function)

@@ -33,12 +33,12 @@ class Causes(NamedTuple):
     higher_priorities: frozenset[str]
 
     @classmethod
-    def of(cls, state: State, key: str) -> "Causes":
+    def of(cls, state: State, key: str) -> Causes:
         priority = state.priority(key)
         higher = frozenset(other for other in state.jobs if state.priority(other) > priority)
         return cls(state.status(key).reason, priority, state.is_held(key), frozenset(state.free), higher)
 
-    def are_new_since(self, before: "Causes") -> bool:
+    def are_new_since(self, before: Causes) -> bool:
         return self._replace(higher_priorities=self.higher_priorities | before.higher_priorities) != before
 
 

@@ -22,7 +22,7 @@ class Amounts(NamedTuple):
     cpus: float
     memory: float
 
-    def blocks(self, nodes: Iterable["Node"]) -> int:
+    def blocks(self, nodes: Iterable[Node]) -> int:
         """Return the GPUs that this request blocks on the node where those are fewest."""
         sizes = {node.allocatable for node in nodes if node.gpus}
         blocked = (max(own * size.gpus / whole for own, whole in zip(self, size, strict=True)) for size in sizes)

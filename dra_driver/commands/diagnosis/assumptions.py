@@ -42,7 +42,7 @@ def check(config: config.Config) -> Iterator[Finding]:
     yield _holders(config.root)
     yield _kernel_log(config.root)
     yield from map(_mig_table, dict.fromkeys(gpu.model for gpu in found.topology.gpus if gpu.model.mig))
-    yield from map(_reading, found.topology.gpus, readings)
+    yield from map(_reading, found.topology.gpus, readings, strict=False)
 
 
 def open_gpus(process: Path) -> set[str]:

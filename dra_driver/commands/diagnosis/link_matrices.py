@@ -41,7 +41,7 @@ def ask(programs: driver_programs.Programs) -> str:
         return subprocess.check_output(
             command, env=environment, stderr=subprocess.DEVNULL, text=True, errors="replace", timeout=ANSWER_S
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
 
 

@@ -38,7 +38,7 @@ def recording(tape: Tape) -> Iterator[None]:
             code = int(real(*arguments))
             for buffer in buffers:
                 _anonymise(name, buffer, numbers)
-            tape[key] = [code, *map(_changes, before, map(bytes, buffers))]
+            tape[key] = [code, *map(_changes, before, map(bytes, buffers), strict=False)]
             return code
 
         return real if name == ERROR_TEXT else call

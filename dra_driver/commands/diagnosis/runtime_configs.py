@@ -13,12 +13,11 @@ import tomllib
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from dra_driver import driver_roots
 from scheduler.common import saved_files
 
-T = TypeVar("T")
 Table = Mapping[str, Any]
 
 CONTAINERD, CRI_O, DOCKER = "containerd", "cri-o", "docker"
@@ -195,7 +194,7 @@ def _table(table: Table, *keys: str) -> Table:
     return table
 
 
-def _value(table: Table, key: str, kind: type[T]) -> T | None:
+def _value[T](table: Table, key: str, kind: type[T]) -> T | None:
     value = table.get(key)
     return value if isinstance(value, kind) else None
 

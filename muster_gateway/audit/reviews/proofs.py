@@ -43,7 +43,7 @@ def is_proved(record: Mapping[str, Any], proof: Mapping[str, Any], key: ed25519.
         checkpoint = checkpoints.verify(proof["checkpoint"], key)
         hashes = [base64.b64decode(text, validate=True) for text in proof["hashes"]]
         root = trees.included_root(trees.leaf_hash(entry), proof["index"], checkpoint.size, hashes)
-    except (ValueError, TypeError, KeyError, binascii.Error):
+    except ValueError, TypeError, KeyError, binascii.Error:
         return False
     return root == checkpoint.root
 
@@ -58,5 +58,5 @@ def begins_with(log: logs.Log, earlier: checkpoints.Checkpoint) -> bool:
     try:
         proof = trees.consistency_proof(earlier.size, size, nodes(log))
         return trees.consistent_roots(earlier.size, size, earlier.root, proof) == (earlier.root, log.checkpoint.root)
-    except (ValueError, FileNotFoundError, IndexError):
+    except ValueError, FileNotFoundError, IndexError:
         return False

@@ -102,7 +102,7 @@ def _decision(entry: bytes) -> str:
     """Return the decision of an entry that may be damaged."""
     try:
         return str(orjson.loads(entry)["decision"])[:80]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return "unreadable"
 
 
@@ -174,7 +174,7 @@ def _pass_expired(log: logs.Log, report: Report, growth: _Growth, earlier: Mappi
     start = growth.entries.tree.size
     try:
         kept = proofs.nodes(log)(8, start // trees.TILE)
-    except (FileNotFoundError, ValueError, IndexError):
+    except FileNotFoundError, ValueError, IndexError:
         return False
     for side in filter(None, (growth.entries, growth.stored)):
         side.append(kept, level=1)

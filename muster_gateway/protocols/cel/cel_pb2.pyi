@@ -1,7 +1,8 @@
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
+from collections.abc import Iterable as _Iterable, Mapping as _Mapping
+from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -33,7 +34,7 @@ class Constant(_message.Message):
     STRING_VALUE_FIELD_NUMBER: _ClassVar[int]
     bool_value: bool
     string_value: str
-    def __init__(self, bool_value: bool = ..., string_value: _Optional[str] = ...) -> None: ...
+    def __init__(self, bool_value: _Optional[bool] = ..., string_value: _Optional[str] = ...) -> None: ...
 
 class Ident(_message.Message):
     __slots__ = ("name",)
@@ -49,7 +50,7 @@ class Select(_message.Message):
     operand: Expr
     field: str
     test_only: bool
-    def __init__(self, operand: _Optional[_Union[Expr, _Mapping]] = ..., field: _Optional[str] = ..., test_only: bool = ...) -> None: ...
+    def __init__(self, operand: _Optional[_Union[Expr, _Mapping]] = ..., field: _Optional[str] = ..., test_only: _Optional[bool] = ...) -> None: ...
 
 class Call(_message.Message):
     __slots__ = ("target", "function", "args")

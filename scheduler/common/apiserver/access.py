@@ -358,7 +358,7 @@ class _Merged:
             raise KubeconfigError(f"kubeconfig: {path} cannot be read: {error}") from error
         except yaml.YAMLError as error:
             raise KubeconfigError(f"kubeconfig {path}: {error}") from error
-        except (_library().ConfigException, TypeError, KeyError, AttributeError):
+        except _library().ConfigException, TypeError, KeyError, AttributeError:
             if path.stat().st_size and yaml.safe_load(_text(path, "kubeconfig")):  # kubectl accepts an empty file
                 problem = "the top level is not a mapping, or a cluster, context or user has no name"
                 raise KubeconfigError(f"kubeconfig {path}: {problem}; see kubectl config view") from None

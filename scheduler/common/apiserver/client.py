@@ -13,7 +13,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
 from types import TracebackType
-from typing import Any, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 
 import aiohttp
 import msgspec
@@ -35,9 +35,6 @@ APPLY = "application/apply-patch+yaml"
 
 Observe = Callable[[str, str, int, float], None]
 """Called with each request when it has ended: method, path, HTTP status (0 where there was no answer), seconds."""
-
-Projected = TypeVar("Projected")
-Result = TypeVar("Result")
 
 
 class _Page(msgspec.Struct):
@@ -62,13 +59,13 @@ class Page(NamedTuple):
 def _read_page(body: bytes) -> Page:
     try:
         page = _split_page(body)
-    except (msgspec.DecodeError, RecursionError):  # one object has a value that msgspec cannot even skip
+    except msgspec.DecodeError, RecursionError:  # one object has a value that msgspec cannot even skip
         whole = object_json.parsed(body)
         return Page(whole.get("kind", ""), whole["metadata"], map(object_json.checked, whole.get("items") or ()))
     return Page(page.kind, page.metadata, (object_json.loads(memoryview(item)) for item in page.items or ()))
 
 
-async def _repeated(method: str, send: Callable[[], Awaitable[Result]]) -> Result:
+async def _repeated[Result](method: str, send: Callable[[], Awaitable[Result]]) -> Result:
     """Send a request, and repeat a read while the server throttles it. Each attempt has its own timeout."""
     for _ in range(RETRIES if method == "GET" else 0):
         try:
@@ -274,7 +271,7 @@ class Client:
                 return
             more["continue"] = token
 
-    async def projected(
+    async def projected[Projected](
         self, path: str, project: Callable[[dict[str, Any]], Projected | None], **params: str
     ) -> tuple[list[Projected], str]:
         """List a collection, and return the non-None results of `project` for its objects, and the resource version."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 import orjson
@@ -13,9 +13,6 @@ from scheduler.common.apiserver.wire import protobuf_fields
 
 PROBLEM = "application/problem+json"
 """The content type of Muster's own error responses. For these, `ApiError.details` is the whole problem document."""
-
-
-Result = TypeVar("Result")
 
 
 UNANSWERED = (TimeoutError, OSError, aiohttp.ClientError)
@@ -101,7 +98,7 @@ FAILED = (ApiError, *UNANSWERED)
 """All exceptions that a failed request can raise."""
 
 
-async def ignore_not_found(request: Awaitable[Result]) -> Result | None:
+async def ignore_not_found[Result](request: Awaitable[Result]) -> Result | None:
     """Await a request and return its result, or None on a 404."""
     try:
         return await request
@@ -135,5 +132,5 @@ def _seconds(value: Any) -> float | None:
     """Parse a Retry-After value as seconds. Return None if it is missing or not a positive number."""
     try:
         return float(value) if value is not None and 0 < float(value) < math.inf else None
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None

@@ -5,11 +5,9 @@ import contextlib
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from scheduler.common.apiserver import client
-
-Answer = TypeVar("Answer")
 
 Connect = Callable[[], Coroutine[Any, Any, client.Client]]
 
@@ -21,7 +19,7 @@ class SideThread:
     api: client.Client
     _loop: asyncio.AbstractEventLoop
 
-    async def run(self, work: Coroutine[Any, Any, Answer]) -> Answer:
+    async def run[Answer](self, work: Coroutine[Any, Any, Answer]) -> Answer:
         """Run a coroutine in the thread and return its result. A cancellation reaches it before any later work begins."""
         return await _run(self._loop, work)
 
@@ -52,5 +50,5 @@ async def _close(opened: contextlib.AsyncExitStack) -> None:
     await opened.aclose()
 
 
-async def _run(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, Answer]) -> Answer:
+async def _run[Answer](loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, Answer]) -> Answer:
     return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, loop))

@@ -6,7 +6,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -30,8 +30,6 @@ ACCESS = paths.of("authorization.k8s.io/v1", "subjectaccessreviews")
 
 User = Mapping[str, Any]
 """The fields `user`, `groups`, `uid` and `extra` of a SubjectAccessReview."""
-
-Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +95,7 @@ class Reviews:
 
 
 @dataclass(slots=True, eq=False)
-class Cache(Generic[Result]):
+class Cache[Result]:
     """The results of recent reviews. Keys contain tokens, so only their digests are stored.
 
     Attributes

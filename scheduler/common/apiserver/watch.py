@@ -271,7 +271,7 @@ async def _changes(
     lines: Callable[[aiohttp.ClientResponse], AsyncIterator[bytes]],
     read: Reader,
     params: dict[str, str],
-) -> AsyncGenerator[tuple[str, Event | None], None]:
+) -> AsyncGenerator[tuple[str, Event | None]]:
     """Run one watch request, and yield (resource version, event). `Resumed` comes first; a bookmark's event is None."""
     asked = {
         "watch": "1",
@@ -294,7 +294,7 @@ def _skimming(fields: type) -> Reader:
         try:
             event: Any = decode(line)
             version = str(event.object["metadata"]["resourceVersion"])
-        except (ValueError, KeyError, RecursionError, msgspec.DecodeError):
+        except ValueError, KeyError, RecursionError, msgspec.DecodeError:
             return _read(line)
         if event.type not in ("ADDED", "MODIFIED"):
             return _read(line)

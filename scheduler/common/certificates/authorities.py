@@ -104,7 +104,7 @@ def _current(leaf: Signed | None, signer: Signed, names: Sequence[str], now: dat
     certificate = leaf.certificate
     try:
         certificate.verify_directly_issued_by(signer.certificate)
-    except (ValueError, TypeError, exceptions.InvalidSignature):
+    except ValueError, TypeError, exceptions.InvalidSignature:
         return None
     if list(names) != _names_of(certificate):
         return None

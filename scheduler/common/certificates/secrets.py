@@ -66,7 +66,7 @@ def _decoded(data: Mapping[str, str], name: str) -> bytes:
 def _pair(certificate: bytes, key: bytes) -> authorities.Signed | None:
     try:
         return authorities.Signed.from_pem(certificate, key)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None
 
 

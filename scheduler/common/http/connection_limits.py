@@ -57,7 +57,7 @@ class BoundedProtocol(httptools_impl.HttpToolsProtocol):
             _least_missed(cast("set[BoundedProtocol]", self.connections)).end()
         self.timeout_keep_alive_task = self.loop.call_later(self.timeout_keep_alive, self.timeout_keep_alive_handler)
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes | memoryview) -> None:
         """Parse incoming data, and start the header timeout if a new request has begun."""
         while data and not self.transport.is_closing():
             room = MAX_HEAD - self._head_bytes

@@ -4,7 +4,7 @@ The Go structs have no tags, so their keys are capitalised; the objects inside t
 Go sends `null` for every empty list and map.
 """
 
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import msgspec
 
@@ -189,8 +189,6 @@ class ErrorBody(msgspec.Struct, rename="pascal"):
     error: str
 
 
-Decoded = TypeVar("Decoded")
-
 _ARGS = msgspec.json.Decoder(ExtenderArgs)
 _PREEMPTION = msgspec.json.Decoder(ExtenderPreemptionArgs)
 _ENCODER = msgspec.json.Encoder()
@@ -229,7 +227,9 @@ def _uids(victims: Victims) -> list[MetaPod]:
     return [MetaPod(victim.metadata.uid) for victim in victims.pods or ()]
 
 
-def decode(decoder: msgspec.json.Decoder[Decoded], text: bytes | bytearray | msgspec.Raw, where: str) -> Decoded:
+def decode[Decoded](
+    decoder: msgspec.json.Decoder[Decoded], text: bytes | bytearray | msgspec.Raw, where: str
+) -> Decoded:
     """Decode JSON. Oversized or malformed input raises a `BadRequest` whose message begins with `where`."""
     if len(text) > MAX_BYTES:
         raise BadRequest(f"{where} of {len(text)} bytes is larger than {MAX_BYTES}")

@@ -65,7 +65,7 @@ class MetricAccess:
         )
 
     @classmethod
-    def for_setting(cls, api: client.Client | None, protect_metrics: bool) -> "MetricAccess":
+    def for_setting(cls, api: client.Client | None, protect_metrics: bool) -> MetricAccess:
         """Return the access rule of a program's `--protect-metrics`."""
         return cls(api, View.PUBLIC if protect_metrics else View.ALL)
 

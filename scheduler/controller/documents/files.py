@@ -84,7 +84,7 @@ class Files:
     by_kind: dict[interfaces.Kind[Any], File] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, settings: Mapping[str, Any]) -> "Files":
+    def of(cls, settings: Mapping[str, Any]) -> Files:
         """Collect the reloadable configuration files that the scheduler's settings name, without reading them yet."""
         given = (kind for kind in registry.KINDS if kind.option and kind.is_file(settings[kind.option]))
         return cls(settings["namespace"], {kind: File(kind, Path(settings[kind.option])) for kind in given})

@@ -6,7 +6,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.controller.documents import files, interfaces, objects, registry
-from scheduler.controller.documents.interfaces import Value
 from scheduler.inputs.cluster import caches, mirror
 
 AnyKind = interfaces.Kind[Any]
@@ -47,11 +46,11 @@ class Documents:
         cache.listen(self._take)
         self._wake = cache.pending.wake
 
-    def objects(self, kind: interfaces.Kind[Value]) -> Mapping[str, Value]:
+    def objects[Value](self, kind: interfaces.Kind[Value]) -> Mapping[str, Value]:
         """Return the last valid parsed spec of each custom resource of a kind, by name, oldest object first."""
         return self.resources[kind].values()
 
-    def file(self, kind: interfaces.Kind[Value]) -> Value | None:
+    def file[Value](self, kind: interfaces.Kind[Value]) -> Value | None:
         """Return the last valid parsed content of a kind's configuration file, or None if none is configured."""
         file = self.mounted.by_kind.get(kind)
         value: Value | None = file.value if file else None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 import pydantic
 
@@ -14,8 +14,6 @@ from scheduler.core.gang import decision_machine, events
 from scheduler.core.model import names
 from scheduler.core.model.advance_reservations import AdvanceReservation
 from scheduler.inputs.cluster import caches
-
-Value = TypeVar("Value")
 
 
 class DocumentError(bad_input.BadInput):
@@ -46,10 +44,10 @@ class Loop(Protocol):
 class InForce(Protocol):
     """Read access to the last valid version of the scheduler's configuration files and custom resources."""
 
-    def objects(self, kind: Kind[Value]) -> Mapping[str, Value]:
+    def objects[Value](self, kind: Kind[Value]) -> Mapping[str, Value]:
         """Return the last valid parsed spec of each custom resource of a kind, by name, oldest object first."""
 
-    def file(self, kind: Kind[Value]) -> Value | None:
+    def file[Value](self, kind: Kind[Value]) -> Value | None:
         """Return the last valid parsed content of a kind's configuration file, or None if none is configured."""
 
 
@@ -90,7 +88,7 @@ class Resource:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Kind(Generic[Value]):
+class Kind[Value]:
     """Declares how one kind of configuration is parsed, validated and applied.
 
     Attributes

@@ -3,20 +3,19 @@
 import contextlib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Generic
+from typing import Any
 
 import structlog
 
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.documents import interfaces
-from scheduler.controller.documents.interfaces import Value
 
 log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
-class Version(Generic[Value]):
+class Version[Value]:
     """An accepted version of a custom resource's spec, with its parsed value."""
 
     uid: str
@@ -26,7 +25,7 @@ class Version(Generic[Value]):
 
 
 @dataclass(slots=True, eq=False)
-class Objects(Generic[Value]):
+class Objects[Value]:
     """The validation state of all custom resources of one kind.
 
     Attributes

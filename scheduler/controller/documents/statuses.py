@@ -49,7 +49,7 @@ async def _write(api: fenced_client.FencedClient, path: str, kind: str, item: Js
     """
     try:
         await api.replace(path, item | {"kind": kind, "status": wanted})
-    except (errors.Conflict, errors.NotFound):
+    except errors.Conflict, errors.NotFound:
         return ""  # the watch brings the newer version
     except (*errors.FAILED, fenced_client.Fenced) as error:
         return fenced_client.in_words(error)

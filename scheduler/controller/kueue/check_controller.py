@@ -153,7 +153,7 @@ class Controller:
                 await self._patch(effect.workload, version, status)
             else:
                 await self._activate(effect, version)
-        except (errors.Conflict, errors.NotFound):  # the mirror's next update triggers a new write
+        except errors.Conflict, errors.NotFound:  # the mirror's next update triggers a new write
             self._failures.pop(key, None)
         except errors.ApiError as error:
             self._later(key, effect, str(error))

@@ -7,7 +7,6 @@ after a `Decide` the step can read the decision machine's new state. Call one st
 import enum
 from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from scheduler.controller.lifecycle.reports import Report
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
@@ -284,8 +283,7 @@ Action = (
     | SetCondition
 )
 
-Result = TypeVar("Result")
-Step = Generator[Action, None, Result]
+type Step[Result] = Generator[Action, None, Result]
 
 
 def request_eviction(

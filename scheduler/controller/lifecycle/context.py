@@ -26,7 +26,7 @@ from scheduler.core.model import health_signals, names, node_constraints
 from scheduler.core.model.causes import Cause
 from scheduler.inputs.cluster import caches, fleet, foreign_usage
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import holds, identities, observed_gangs, outlines, plans, well_known
+from scheduler.inputs.workloads import identities, observed_gangs, outlines, plans, well_known
 
 
 class Writes(Protocol):
@@ -139,7 +139,7 @@ class Context:
     def holding(self, gang: TrackedGang) -> holdings.Holding | None:
         """Return the gang's current allocation in the decision machine, or None."""
         held = self.machine.held
-        return held[gang.key] if gang.key in held else None  # noqa: SIM401
+        return held[gang.key] if gang.key in held else None
 
     def running(self, gang: TrackedGang) -> set[str]:
         """Return the UIDs of the gang's pods that were assigned devices, still exist and have not finished."""
@@ -190,12 +190,12 @@ class Context:
     def awaits_labels(self, nodes: node_constraints.NodeConstraints) -> bool:
         return self.cache.awaits_labels(nodes)
 
-    def once(self, question: Hashable, now: float, find: Callable[[], holds.Answer]) -> holds.Answer:
+    def once[Answer](self, question: Hashable, now: float, find: Callable[[], Answer]) -> Answer:
         if now != self._answered_at:
             self._answered_at, self._answers = now, {}
         if question not in self._answers:
             self._answers[question] = find()
-        answer: holds.Answer = self._answers[question]
+        answer: Answer = self._answers[question]
         return answer
 
     def waited_s(self, key: str, now: float) -> float:

@@ -101,7 +101,7 @@ class ScaleUp:
             self.since = min(self.since, now) if pods else math.inf
         return pods != before
 
-    def withheld(self) -> "ScaleUp":
+    def withheld(self) -> ScaleUp:
         """Return the request of a gang that lacks quota. It begins again later, but keeps its place among the others."""
         return ScaleUp(over_quota=True, delay_s=self.delay_s, allotted=self.allotted, timeouts=self.timeouts)
 

@@ -8,7 +8,7 @@ import math
 from collections.abc import Container, Iterator
 from dataclasses import KW_ONLY, dataclass, field, replace
 from enum import Enum
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.lifecycle import gang_phases, scale_ups
@@ -41,8 +41,6 @@ class State(Enum):
 
 NO_POD = ""
 """The entry of `TrackedGang.ranked` for devices that are reserved for a pod which does not exist yet."""
-
-AnyPhase = TypeVar("AnyPhase", bound=gang_phases.Phase)
 
 
 class WriteTask(Protocol):
@@ -353,7 +351,7 @@ class TrackedGang:
         if broken:
             raise IllegalState(f"gang {self.key} is {self.state.value}: {'; '.join(broken)}")
 
-    def enter(self, kind: type[AnyPhase]) -> AnyPhase:
+    def enter[AnyPhase: gang_phases.Phase](self, kind: type[AnyPhase]) -> AnyPhase:
         """Switch to the phase `kind` and return it. If the gang is already in that phase, its timers keep running."""
         before = self.phase
         if isinstance(before, kind):

@@ -35,7 +35,7 @@ class Audience:
         cache: caches.ClusterCache,
         state: state_views.StateView,
         lookup: workload_names.Lookup,
-    ) -> "Audience":
+    ) -> Audience:
         """Return the users of a gang. They know its tenant, the Tenants that list its namespace, and their ancestors."""
         namespace = workload.identity.namespace
         own = [tenant for tenant, spaces in cache.admission.tenant_namespaces.items() if namespace in spaces]

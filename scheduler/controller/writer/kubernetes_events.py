@@ -376,19 +376,19 @@ class Subject:
     uid: str
 
     @classmethod
-    def pod(cls, pod: pods.Pod) -> "Subject":
+    def pod(cls, pod: pods.Pod) -> Subject:
         return cls("v1", "Pod", pod.namespace, pod.name, pod.uid)
 
     @classmethod
-    def claim(cls, claim: claims.Claim) -> "Subject":
+    def claim(cls, claim: claims.Claim) -> Subject:
         return cls("resource.k8s.io/v1", "ResourceClaim", claim.namespace, claim.name, claim.uid)
 
     @classmethod
-    def owner(cls, namespace: str, owner: pods.Owner) -> "Subject":
+    def owner(cls, namespace: str, owner: pods.Owner) -> Subject:
         return cls(owner.api_version, owner.kind, namespace, owner.name, owner.uid)
 
     @classmethod
-    def placement(cls, namespace: str, name: str, uid: str) -> "Subject":
+    def placement(cls, namespace: str, name: str, uid: str) -> Subject:
         return cls(names.API_VERSION, names.KIND, namespace, name, uid)
 
     @property

@@ -165,7 +165,7 @@ class Observer:
         timeline.pending = {pod.uid for pod in new.pods if not nodes.get(pod.uid)}
         self._gang_of.update(dict.fromkeys(timeline.pending, gang.key))
 
-    def stage(self, key: str, name: str) -> "Stage":
+    def stage(self, key: str, name: str) -> Stage:
         """Return a context manager that times a stage of a plan write. The `WRITE` stage adds the gang and trace to logs."""
         return Stage(self.by_gang.get(key), name, self.listeners, self.trace)
 

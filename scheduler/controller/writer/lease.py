@@ -184,7 +184,7 @@ class Lease:
         send = self.api.create if create else self.api.replace
         try:
             item = await send(self._path(collection=create), self._body(term))
-        except (errors.Conflict, errors.AlreadyExists):
+        except errors.Conflict, errors.AlreadyExists:
             return False
         self.term, self.holder, self._version = term, self.identity, item["metadata"]["resourceVersion"]
         return True

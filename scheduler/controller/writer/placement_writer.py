@@ -301,7 +301,7 @@ class PlacementWriter:
                 record["spec"].pop("plan", None)
                 try:
                     record = await self.api.replace(_path(identity), record)
-                except (errors.Conflict, errors.NotFound):
+                except errors.Conflict, errors.NotFound:
                     continue
                 faultpoint.reach("record-cleared")
                 await self.update_status(record, gang_placement.Phase.WAITING, status_reasons.ROLLED_BACK, why)

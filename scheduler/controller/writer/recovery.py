@@ -142,7 +142,7 @@ class Cluster:
         self.read_claims.update((claim.uid, claim) for claim in map(claims.read, self.claims))
 
     @classmethod
-    async def read(cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan]) -> "Cluster":
+    async def read(cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan]) -> Cluster:
         """List from the API server the pods of the `recorded` plans, and all claims and DeviceClasses."""
         of_pods, of_claims, of_classes = LISTS
         uids = {pod.uid for plan in recorded for pod in plan.pods}
@@ -157,7 +157,7 @@ class Cluster:
     @classmethod
     async def mirrored(
         cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan], store: mirror.Mirror
-    ) -> "Cluster":
+    ) -> Cluster:
         """Take the `recorded` plans' pods and all claims from an up-to-date watch cache, and list only the DeviceClasses."""
         named = (store["pods"].get((plan.identity.namespace, pod.name)) for plan in recorded for pod in plan.pods)
         read_pods = {pod.uid: pod for pod in named if pod is not None}
@@ -190,7 +190,7 @@ def _readable_claim(item: JsonDict) -> claims.Claim | None:
     """Parse a claim, or return None if it is malformed. The mirror reports malformed claims."""
     try:
         return claims.read(item)
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         return None
 
 

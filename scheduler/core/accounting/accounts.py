@@ -47,7 +47,7 @@ class Key(NamedTuple):
     model: str
     state: State
 
-    def merged(self) -> "Key":
+    def merged(self) -> Key:
         """Return the key without the workload's name. The namespace stays, because it decides who may read the entry."""
         namespace, slash, _ = self.workload.rpartition("/")
         return Key(self.tenant, self.workload and namespace + slash + OTHER, self.model, self.state)
@@ -69,7 +69,7 @@ class Period:
     idle_measured_s: float = 0.0
     omitted: frozenset[str] = frozenset()
 
-    def add(self, other: "Period") -> None:
+    def add(self, other: Period) -> None:
         for key, gpu_s in other.gpu_s.items():
             self.gpu_s[key] += gpu_s
         self.estimated_s += other.estimated_s
@@ -158,7 +158,7 @@ class Account:
                     period.gpu_s[key._replace(state=cause)] += gpu_s
                     self._count(key._replace(state=cause), gpu_s)
 
-    def inherit(self, earlier: "Account", first_rates: Rates, unsaved_s: float) -> None:
+    def inherit(self, earlier: Account, first_rates: Rates, unsaved_s: float) -> None:
         """Add the previous leader's account, and fill the gap between its end and the beginning of this one.
 
         That leader saved each change within `unsaved_s`, so its last rates probably held for most of a long gap.

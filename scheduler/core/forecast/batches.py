@@ -68,7 +68,7 @@ class Batches:
     _first_s: OrderedDict[str, float] = field(default_factory=OrderedDict)
     _differences: OrderedDict[Asked, Differences] = field(default_factory=OrderedDict)
 
-    def copy(self) -> "Batches":
+    def copy(self) -> Batches:
         memories = self._open, self._of, self._mixed, self._first_s, self._differences
         return Batches(*(memory.copy() for memory in memories))  # type: ignore[arg-type]
 

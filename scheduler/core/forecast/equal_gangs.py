@@ -32,7 +32,7 @@ def count(machine: decision_machine.MachineView, gang: gangs.Gang, most: int) ->
     return None if certain is None else allowed(machine, certain, most)
 
 
-def allowed(machine: decision_machine.MachineView, certain: "Copies", most: int) -> int | None:
+def allowed(machine: decision_machine.MachineView, certain: Copies, most: int) -> int | None:
     """Limit the number of fitting copies by `most` and by the tenant's quota.
 
     Returns None if some copies would borrow while nodes are reserved, since the reservation may exclude only those.
@@ -46,7 +46,7 @@ def allowed(machine: decision_machine.MachineView, certain: "Copies", most: int)
     return None if differ and not machine.ledger.entitled(joined(asked, number)) else number
 
 
-def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> "Copies | None":
+def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> Copies | None:
     """Count how many copies of a gang fit now and on which nodes, or return None if counting alone cannot decide.
 
     The gang must be able to fit in an empty cluster.

@@ -56,7 +56,7 @@ class PastGangs:
     ending: Mapping[str, float] = field(default_factory=dict)
     leaving: Mapping[str, float] = field(default_factory=dict)
 
-    def copy(self) -> "PastGangs":
+    def copy(self) -> PastGangs:
         memories = self._latest, self._batches, self._ran_s, self._kinds, self._running, dict(self.ending)
         copies = (memory.copy() for memory in (*memories, dict(self.leaving)))
         return PastGangs(self.since, *copies)  # type: ignore[arg-type]

@@ -242,7 +242,7 @@ class Trial:
     _samples: list[tuple[float, float]] = field(default_factory=list)
 
     @classmethod
-    def of(cls, machine: decision_machine.Machine, change: Change, pods: Counter[requests.PodRequest]) -> "Trial":
+    def of(cls, machine: decision_machine.Machine, change: Change, pods: Counter[requests.PodRequest]) -> Trial:
         """Start a comparison of scoring policies on two copies of the scheduler, one of them with `change` applied.
 
         `pods` is the request mix for measuring stranded GPUs, the free GPUs that such pods cannot use.

@@ -49,7 +49,7 @@ class Expected:
     median: float
     latest: float
 
-    def stretched(self, now: float, early: float, late: float) -> "Expected":
+    def stretched(self, now: float, early: float, late: float) -> Expected:
         """Scale the bounds' distances from the median by `early` and `late`, on a logarithmic scale of the wait.
 
         >>> Expected(40, 940, 1940).stretched(0, 1.0, 2.0)

@@ -18,7 +18,7 @@ class Eviction(Enum):
     _value_: str
     rule: EvictionRule
 
-    def __new__(cls, code: str, rule: EvictionRule) -> "Eviction":
+    def __new__(cls, code: str, rule: EvictionRule) -> Eviction:
         reason = object.__new__(cls)
         reason._value_, reason.rule = code, rule
         return reason
@@ -433,7 +433,7 @@ class Eviction(Enum):
         can finish.
     """
 
-    def between(self, victim: gangs.Gang, successor: gangs.Gang) -> "Eviction":
+    def between(self, victim: gangs.Gang, successor: gangs.Gang) -> Eviction:
         """Return `PREEMPTED` if both gangs belong to one tenant, which cannot reclaim from itself, and otherwise this reason."""
         return Eviction.PREEMPTED if victim.tenant == successor.tenant else self
 
@@ -486,7 +486,7 @@ class Claimant:
     in_exchange: bool = field(default=False, compare=False)
 
     @classmethod
-    def of(cls, gang: gangs.Gang) -> "Claimant":
+    def of(cls, gang: gangs.Gang) -> Claimant:
         return cls(gang.name, gang.tenant)
 
 

@@ -225,7 +225,7 @@ def decide_borrowing(annotations: Mapping[str, str]) -> bool:
     return names.MAY_BORROW in annotations and _Reader(annotations, "").truth(names.MAY_BORROW) is not None
 
 
-def _preemptible(reader: "_Reader") -> bool | None:
+def _preemptible(reader: _Reader) -> bool | None:
     """A gang declines to borrow in order not to be preempted, and the quotas rely on it that such a gang stays."""
     stated = reader.truth(names.PREEMPTIBLE)
     return False if reader.truth(names.MAY_BORROW) is False else stated
@@ -236,7 +236,7 @@ def resumable(declared: Iterable[bool | None]) -> bool | None:
     return min((each for each in declared if each is not None), default=None)
 
 
-def _parse(reader: "_Reader") -> GangAnnotations:
+def _parse(reader: _Reader) -> GangAnnotations:
     reader.choice(names.WORKLOAD_TYPE, WORKLOAD_TYPES)  # `services` reads it from each pod.
     return GangAnnotations(
         gang_name=reader.name(names.GANG_NAME, _SUBDOMAIN, GANG_NAME_LENGTH, "a name of lower-case letters, digits, -"),

@@ -47,7 +47,7 @@ class Cause:
     facts: tuple[tuple[str, Any], ...] = ()
 
     @classmethod
-    def of(cls, reason: str, source: Source = Source.NONE, **facts: object) -> "Cause":
+    def of(cls, reason: str, source: Source = Source.NONE, **facts: object) -> Cause:
         """Build a cause of a gang's wait from a reason code and the named values that its message needs.
 
         >>> Cause.of("Role", role="worker").fact("role")

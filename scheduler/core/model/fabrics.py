@@ -62,7 +62,7 @@ class Fabric:
         No arborescence, unknown or reversed levels, a leaf without topology.
     """
 
-    def __init__(self, graph: "nx.DiGraph[str]", levels: Sequence[str]) -> None:
+    def __init__(self, graph: nx.DiGraph[str], levels: Sequence[str]) -> None:
         self.graph = graph
         self.levels = tuple(levels)
         validate(self)
@@ -208,7 +208,7 @@ def from_paths(nodes: Mapping[str, NodeTopology], paths: Mapping[str, Sequence[s
 
 
 def attach(
-    graph: "nx.DiGraph[str]", name: str, machine: NodeTopology, path: Sequence[str], levels: Sequence[str]
+    graph: nx.DiGraph[str], name: str, machine: NodeTopology, path: Sequence[str], levels: Sequence[str]
 ) -> list[str]:
     """Add one node of `from_paths` with the domains that are missing, and return the vertices from the root to it."""
     if len(path) not in (0, len(levels)):
@@ -268,7 +268,7 @@ def _check_uuids(fabric: Fabric) -> None:
                 raise FabricError(f"node {machine.name}: GPU {gpu.uuid} is also in node {other}")
 
 
-def _why_no_tree(graph: "nx.DiGraph[str]") -> str:
+def _why_no_tree(graph: nx.DiGraph[str]) -> str:
     """Return a phrase that explains why a graph is not a tree: it is empty, or has a cycle, two parents or two roots."""
     if not graph:
         return "it has no domains"

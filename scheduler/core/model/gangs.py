@@ -36,7 +36,7 @@ class Segment:
 
     size: int
     level: str
-    inner: "Segment | None" = None
+    inner: Segment | None = None
 
     def __str__(self) -> str:
         own = f"{self.size} pods in one {self.level}"
@@ -81,7 +81,7 @@ class Followers:
     level: str
     count: int
     asks: requests.PodRequest | None = None
-    roles: "tuple[Role, ...]" = ()
+    roles: tuple[Role, ...] = ()
     are_running: bool = field(default=False, compare=False, repr=False)
 
 

@@ -33,7 +33,7 @@ def fabric_json(source: fabrics.Fabric) -> str:
     return _json(_summary(source))
 
 
-def _summary(source: fabrics.Fabric) -> "nx.DiGraph[str]":
+def _summary(source: fabrics.Fabric) -> nx.DiGraph[str]:
     """Return a copy of the topology tree in which each node has only its machine model, GPU count and GPU models."""
     tree: nx.DiGraph[str] = nx.DiGraph()
     for vertex, data in source.graph.nodes(data=True):
@@ -49,13 +49,13 @@ def _facts(machine: nodes.NodeTopology | None) -> dict[str, Any]:
     return {"machine": machine.machine, "gpus": len(machine.gpus), "models": " ".join(models)}
 
 
-def _json(graph: "nx.Graph[str]") -> str:
+def _json(graph: nx.Graph[str]) -> str:
     """Return a graph in the node-link form, vertices and edges in their order."""
     data = nx.node_link_data(graph, edges="links")
     return json.dumps({"nodes": data["nodes"], "links": data["links"]}, indent=1)
 
 
-def _dot(graph: "nx.Graph[str]", name: str) -> str:
+def _dot(graph: nx.Graph[str], name: str) -> str:
     arrow = "->" if graph.is_directed() else "--"
     lines = [f"{'digraph' if graph.is_directed() else 'graph'} {_quote(name)} {{"]
     for vertex, data in graph.nodes(data=True):

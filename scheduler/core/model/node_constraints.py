@@ -36,7 +36,7 @@ def avoided(taints: Iterable[Taint]) -> str:
     return ",".join(map(spelled, taints))
 
 
-def avoided_by(value: str, tolerations: Collection["Toleration"]) -> bool:
+def avoided_by(value: str, tolerations: Collection[Toleration]) -> bool:
     """Return whether a pod with `tolerations` should avoid a node that has the comma-separated taints in `value`.
 
     It should if a PreferNoSchedule taint is not tolerated, or a NoExecute taint is tolerated only for a limited time.
@@ -164,7 +164,7 @@ class Toleration:
             return bool(self.key) and _compares(self.operator, value, (self.value,))
         return self.operator == "Equal" and bool(self.key) and self.value == value
 
-    def includes(self, other: "Toleration") -> bool:
+    def includes(self, other: Toleration) -> bool:
         """Return whether this toleration matches every taint that `other` matches."""
         wider = self.operator == "Exists" or (self.operator, self.value) == (other.operator, other.value)
         return wider and self.key in ("", other.key) and self.effect in ("", other.effect)
@@ -221,12 +221,12 @@ class NodeConstraints:
         return frozenset(requirement.key for requirement in every if not requirement.field)
 
     @property
-    def lasting(self) -> "NodeConstraints":
+    def lasting(self) -> NodeConstraints:
         """Only the permanent constraints, ignoring taints, excluded domains and requirements that come from other pods."""
         return NodeConstraints(self.written.selector, self.terms, ANYTHING)
 
     @property
-    def written(self) -> "NodeConstraints":
+    def written(self) -> NodeConstraints:
         """Only the user's own node selector and required affinity, and the node affinity of the pod's volumes."""
         return NodeConstraints(tuple(each for each in self.selector if not each.passing), self.terms)
 
@@ -236,7 +236,7 @@ class NodeConstraints:
         pins = [next(filter(_names_nodes, (*self.selector, *term)), None) for term in self.terms or ((),)]
         return frozenset(name for pin in pins if pin for name in pin.values) if all(pins) else frozenset()
 
-    def without_source(self, source: causes.Source) -> "NodeConstraints":
+    def without_source(self, source: causes.Source) -> NodeConstraints:
         """Return a copy without the selector requirements that come from `source`."""
         return replace(self, selector=tuple(each for each in self.selector if each.source is not source))
 
@@ -263,7 +263,7 @@ class NodeConstraints:
         ours = all(key in named for key, _, _ in taints if key.startswith(LIFECYCLE))
         return bool(taints) and ours and self.tolerates(taints)
 
-    def without(self, keys: Collection[str]) -> "NodeConstraints":
+    def without(self, keys: Collection[str]) -> NodeConstraints:
         """Return a copy without the selector requirements on the label `keys`."""
         kept = tuple(requirement for requirement in self.selector if requirement.key not in keys)
         return self if len(kept) == len(self.selector) else replace(self, selector=kept)

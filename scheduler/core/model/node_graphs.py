@@ -41,7 +41,7 @@ MAX_DIRECT_NVLINKS = 18
 """No GPU has more direct NVLinks. If those to its peers add up to more, they go through switches, as in an NVL72 rack."""
 
 
-def graph(machine: nodes.NodeTopology) -> "nx.Graph[str]":
+def graph(machine: nodes.NodeTopology) -> nx.Graph[str]:
     """Return the wiring of a node as a graph.
 
     Returns
@@ -82,7 +82,7 @@ def graph(machine: nodes.NodeTopology) -> "nx.Graph[str]":
 class Routes:
     """The distances and bandwidths between the devices of a node's `graph`, which are given as its vertices."""
 
-    def __init__(self, wires: "nx.Graph[str]") -> None:
+    def __init__(self, wires: nx.Graph[str]) -> None:
         self.switched: bool = wires.graph["switched"]
         self._wires = wires
         edges = list(wires.edges(data=True))
@@ -155,7 +155,7 @@ def _devices(machine: nodes.NodeTopology) -> Iterator[tuple[str, str, distances.
         yield f"accelerator-{accelerator.index}", "accelerator", accelerator, 0
 
 
-def _plug(wires: "nx.Graph[str]", vertex: str, place: distances.Position, mb_s: int) -> None:
+def _plug(wires: nx.Graph[str], vertex: str, place: distances.Position, mb_s: int) -> None:
     """Add the edges from a device through its PCIe switches and host bridge to its NUMA node."""
     chain = [(vertex, "")]
     parts = place.pcie_switch.split("/") if place.pcie_switch else []
@@ -172,7 +172,7 @@ def _plug(wires: "nx.Graph[str]", vertex: str, place: distances.Position, mb_s: 
     wires.edges[vertex, chain[1][0]]["mb_s"] = mb_s
 
 
-def _link(wires: "nx.Graph[str]", a: str, b: str, links: int, gbps: float) -> None:
+def _link(wires: nx.Graph[str], a: str, b: str, links: int, gbps: float) -> None:
     wires.add_edge(a, b, kind="nvlink", links=links, gbps=gbps, mb_s=round(links * gbps * 1000))
 
 
@@ -185,7 +185,7 @@ def _switch_ports(machine: nodes.NodeTopology) -> dict[int, int]:
     return ports if all(counts[a][b] == min(ports[a], ports[b]) for a, b in combinations(ports, 2)) else {}
 
 
-def _join_switches(wires: "nx.Graph[str]", machine: nodes.NodeTopology, ports: dict[int, int]) -> None:
+def _join_switches(wires: nx.Graph[str], machine: nodes.NodeTopology, ports: dict[int, int]) -> None:
     """Add the NVSwitches to the graph, spreading each GPU's links evenly over its board, and connect the boards."""
     gbps = machine.nvlinks[0].gbps
     boards = max(1, machine.nvswitches // max(ports.values()))

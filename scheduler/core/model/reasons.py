@@ -237,29 +237,29 @@ class Rejection:
     causes: tuple[Cause, ...] = ()
     confined: bool = False
 
-    def of(self, gang: gangs.Gang, permanent: bool = False) -> "Rejection":
+    def of(self, gang: gangs.Gang, permanent: bool = False) -> Rejection:
         """Return a copy with the name of `gang` and the given `permanent` flag."""
         return Rejection(
             gang.name, self.reason, self.level, self.nearest, self.missing, self.resource, permanent, self.causes
         )
 
-    def lacking_as(self, other: "Rejection") -> "Rejection":
+    def lacking_as(self, other: Rejection) -> Rejection:
         """Return a copy of this rejection with the domain closest to fitting, and what it lacks, taken from `other`."""
         return replace(self, nearest=other.nearest, missing=other.missing, resource=other.resource)
 
-    def preceded_by(self, *causes: Cause) -> "Rejection":
+    def preceded_by(self, *causes: Cause) -> Rejection:
         """Return a copy with `causes` prepended."""
         return replace(self, causes=causes + self.causes) if causes else self
 
-    def followed_by(self, *causes: Cause) -> "Rejection":
+    def followed_by(self, *causes: Cause) -> Rejection:
         """Return a copy with `causes` appended."""
         return replace(self, causes=self.causes + causes) if causes else self
 
-    def replacing(self, old: Cause, *new: Cause) -> "Rejection":
+    def replacing(self, old: Cause, *new: Cause) -> Rejection:
         """Return a copy in which the cause `old`, if present, is replaced by `new`."""
         return replace(self, causes=tuple(each for own in self.causes for each in (new if own == old else (own,))))
 
-    def without(self, *causes: Cause) -> "Rejection":
+    def without(self, *causes: Cause) -> Rejection:
         """Return a copy with `causes` removed."""
         return replace(self, causes=tuple(own for own in self.causes if own not in causes))
 

@@ -277,7 +277,7 @@ class PodRequest:
     caps: tuple[tuple[str, int], ...] = ()
     device_constraints: tuple[DeviceConstraint, ...] = ()
     device_tolerations: tuple[node_constraints.Toleration, ...] = ()
-    alternatives: "tuple[PodRequest, ...]" = ()
+    alternatives: tuple[PodRequest, ...] = ()
     mixes: bool = False
     gpu_parts: tuple[GpuPart, ...] = ()
     sharing: str = ""
@@ -335,7 +335,7 @@ class PodRequest:
 
     def with_nodes(
         self, change: Callable[[node_constraints.NodeConstraints], node_constraints.NodeConstraints]
-    ) -> "PodRequest":
+    ) -> PodRequest:
         """Return a copy with `change` applied to the node constraints of this request and of all its alternatives."""
         alternatives = tuple(each.with_nodes(change) for each in self.alternatives)
         return replace(self, nodes=change(self.nodes), alternatives=alternatives)

@@ -41,7 +41,7 @@ class TimeLimits:
         if not all(0 <= (each or 0) <= MAX_S for each in astuple(self)):
             raise ValueError(f"time limits must be from 0 to {MAX_S} seconds, got {self}")
 
-    def over(self, parent: "TimeLimits") -> "TimeLimits":
+    def over(self, parent: TimeLimits) -> TimeLimits:
         """Return these limits with each unset (None) value taken from `parent`.
 
         >>> TimeLimits(limit_s=0).over(TimeLimits(60, None, 3600))

@@ -9,17 +9,16 @@ import heapq
 import sys
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import Generic, Self, TypeVar
-
-Domain = TypeVar("Domain", int, str)
-"""A vertex of the topology tree, or a value of a node label."""
+from typing import Self
 
 UNLIMITED = sys.maxsize // 2  # leaves space for sums in 64-bit arrays
 
 
 @dataclass(frozen=True, slots=True)
-class SpreadCounter(Generic[Domain]):
+class SpreadCounter[Domain: (int, str)]:
     """The number of matching pods in each eligible domain of a spread or anti-affinity constraint, with its limits.
+
+    A domain is a vertex of the topology tree, or a value of a node label.
 
     Attributes
     ----------

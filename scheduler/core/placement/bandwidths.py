@@ -18,7 +18,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import compress
-from typing import TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -38,7 +37,6 @@ from scheduler.core.snapshot import (
 )
 
 Ints = NDArray[np.int64]
-Number = TypeVar("Number", int, Ints)
 
 NO_LIMIT = np.iinfo(np.int64).max // 4
 """Unlimited bandwidth. The value is small enough that adding two does not overflow."""
@@ -239,7 +237,7 @@ def _between(fleet: topologies.Topology, table: Rates, tiers: Tiers, nodes: Ints
     return np.where(parts == 1, link, network)
 
 
-def across_fabrics(link_mb_s: Number, count: Number) -> Number:
+def across_fabrics[Number: (int, Ints)](link_mb_s: Number, count: Number) -> Number:
     """Return the most bus bandwidth that a collective over `count` multi-node NVLink fabrics reaches, for two or more.
 
     Each fabric reduces its own data first, and then sends only the other fabrics' part, ``(count - 1) / count``.

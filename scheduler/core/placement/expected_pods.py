@@ -43,7 +43,7 @@ class ExpectedPod(pydantic.BaseModel):
     )
 
     @pydantic.model_validator(mode="after")
-    def _consistent(self) -> "ExpectedPod":
+    def _consistent(self) -> ExpectedPod:
         if self.gpu_milli < devices.WHOLE_GPU_MILLI and (self.gpus != 1 or self.mig):
             raise ValueError(
                 "a GPU fraction applies to exactly one whole GPU; set gpus to 1 and remove mig, or remove gpuMilli"

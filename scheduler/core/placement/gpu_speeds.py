@@ -51,7 +51,7 @@ def of_nodes(fleet: topologies.Topology, stated: Stated = ()) -> Ints:
     models = [shape.machine.gpus[0].model if shape.gpus else None for shape in fleet.shapes]
     speed = of_models([model for model in models if model], dict(stated))
     each = np.array([speed[model.name] if model else 0.0 for model in models])[fleet.shape]
-    return np.maximum(np.rint(each / (each.max(initial=0) or 1) * 1000), each > 0).astype(np.int64)
+    return np.asarray(np.maximum(np.rint(each / (each.max(initial=0) or 1) * 1000), each > 0), dtype=np.int64)
 
 
 def of_models(models: list[devices.GpuModel], stated: dict[str, float]) -> dict[str, float]:

@@ -89,7 +89,7 @@ class Learner:
     _published: dict[Kind, int] = field(default_factory=dict)
 
     @classmethod
-    def restored(cls, past: History) -> "Learner":
+    def restored(cls, past: History) -> Learner:
         """Return a learner that continues a history."""
         return cls(past.submissions, Counter(dict(past.weights)), dict(past.published))
 

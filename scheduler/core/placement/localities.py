@@ -159,7 +159,7 @@ def _states(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods
     tables = [fleet.shapes[shape].tables for shape in fleet.shape[nodes].tolist()]
     free = snapshot.free_mask[nodes] & pod.eligible[nodes]
     free_nics = pod.suiting_nics(snapshot.nic_mask, nodes) if pod.nics else np.zeros_like(free)
-    return list(map(_Node, tables, pods.tolist(), free.tolist(), free_nics.tolist()))
+    return list(map(_Node, tables, pods.tolist(), free.tolist(), free_nics.tolist(), strict=False))
 
 
 def _choose_on(node: _Node, pod: demands.Demand) -> Choice:

@@ -33,20 +33,20 @@ class Pace(NamedTuple):
     speed: int = 0
     nic_percent: int = 0
 
-    def by_links(self, other: "Pace") -> float:
+    def by_links(self, other: Pace) -> float:
         """Return how many times as long the gang runs here as at the `other` pace, because of the bandwidth."""
         return _stretch(self.mb_s, other.mb_s)
 
-    def by_nics(self, other: "Pace") -> float:
+    def by_nics(self, other: Pace) -> float:
         return _stretch(self.nic_percent, other.nic_percent)
 
-    def by_crossing(self, other: "Pace") -> float:
+    def by_crossing(self, other: Pace) -> float:
         return (1000 + self.crossing) / (1000 + other.crossing)
 
-    def by_gpus(self, other: "Pace") -> float:
+    def by_gpus(self, other: Pace) -> float:
         return other.speed / self.speed if self.speed and other.speed else 1.0
 
-    def by_all(self, other: "Pace") -> float:
+    def by_all(self, other: Pace) -> float:
         return self.by_links(other) * self.by_crossing(other) * self.by_gpus(other) * self.by_nics(other)
 
 

@@ -68,7 +68,7 @@ class Placement:
     policy: str = field(default="", compare=False)
     crossing: int = field(default=0, compare=False)
 
-    def is_as_well_linked(self, other: "Placement") -> bool:
+    def is_as_well_linked(self, other: Placement) -> bool:
         """Return whether it has at least the bandwidth of `other`, and crosses no costlier level."""
         return self.bandwidth_mb_s >= other.bandwidth_mb_s and self.crossing <= other.crossing
 

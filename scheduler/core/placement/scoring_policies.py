@@ -198,7 +198,7 @@ class PodScoring(_Frozen):
     weights: dict[str, Weight] = _weights(POD_TERMS, POD_WEIGHTS["opportunity-cost"])
 
     @pydantic.model_validator(mode="after")
-    def _known_weights(self) -> "PodScoring":
+    def _known_weights(self) -> PodScoring:
         _check_weights(self.rule, POD_WEIGHTS.get(self.rule, {}), self.weights)
         return self
 
@@ -224,7 +224,7 @@ class GangScoring(_Frozen):
     weights: dict[str, Weight] = _weights(GANG_TERMS, GANG_WEIGHTS["opportunity-cost"])
 
     @pydantic.model_validator(mode="after")
-    def _known_weights(self) -> "GangScoring":
+    def _known_weights(self) -> GangScoring:
         _check_weights(self.domains, GANG_WEIGHTS.get(self.domains, {}), self.weights)
         return self
 
@@ -258,7 +258,7 @@ class RunTime(_Frozen):
     def speeds(self) -> tuple[tuple[str, float], ...]:
         return tuple(sorted(self.gpu_speeds.items()))
 
-    def over(self, other: "RunTime") -> "RunTime":
+    def over(self, other: RunTime) -> RunTime:
         """Fill the gaps from `other`. Speeds are not merged, because their units may differ."""
         crossing = other.crossing_percent | self.crossing_percent
         return self.model_copy(update={"crossing_percent": crossing, "gpu_speeds": self.gpu_speeds or other.gpu_speeds})

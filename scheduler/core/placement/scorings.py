@@ -97,13 +97,13 @@ class Scoring:
     compiled_with: scoring_policies.ScoringPolicy | None = field(default=None, kw_only=True)
     ancestors: Mapping[str, tuple[str, ...]] = field(default_factory=dict, kw_only=True)
     learned: bool = field(default=False, kw_only=True)
-    _others: dict[str, "Scoring"] = field(default_factory=dict, init=False)
+    _others: dict[str, Scoring] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
         self.slower = speed_prices.slower(self.topology, self.policy.spec.run_time.speeds)
         self.speeds_differ = bool(self.slower.any())
 
-    def for_gang(self, gang: gangs.Gang) -> "Scoring":
+    def for_gang(self, gang: gangs.Gang) -> Scoring:
         """Return the scoring under the policy that a gang names if that exists, else its tenant's, else the cluster's."""
         named = self.assignment.named
         if not named:
@@ -119,14 +119,14 @@ class Scoring:
             self._others[name] = self._under(scoring_policies.expecting(own, expected))
         return self._others[name]
 
-    def fresh(self) -> "Scoring":
+    def fresh(self) -> Scoring:
         """Return the same scoring with caches of its own, for another snapshot or thread."""
         same = self._under(self.policy)
         same.assignment, same.ancestors, same.compiled_with = self.assignment, self.ancestors, self.compiled_with
         same.learned = self.learned
         return same
 
-    def with_mix(self, mix: targets.TargetWorkload) -> "Scoring":
+    def with_mix(self, mix: targets.TargetWorkload) -> Scoring:
         """Return a scoring with a learned `target`. Policies that have `expectedPods` score as before."""
         other = self.fresh()
         other.target, other.learned, other._demands = mix, True, dict(self._demands)
@@ -134,7 +134,7 @@ class Scoring:
             other.tables = tables.compile_tables(self.topology, mix, self.tables.weights, self.seed)
         return other
 
-    def assigned(self, assignment: scoring_policies.Assignment, ancestors: Mapping[str, tuple[str, ...]]) -> "Scoring":
+    def assigned(self, assignment: scoring_policies.Assignment, ancestors: Mapping[str, tuple[str, ...]]) -> Scoring:
         """Return a scoring for the same topology with a new policy assignment and tenant tree, or `self` if unchanged."""
         if (assignment, ancestors) == (self.assignment, self.ancestors):
             return self
@@ -148,7 +148,7 @@ class Scoring:
         )
         return other
 
-    def _under(self, chosen: scoring_policies.ScoringPolicy) -> "Scoring":
+    def _under(self, chosen: scoring_policies.ScoringPolicy) -> Scoring:
         """Return a new scoring with the policy `chosen`, reusing the tables if possible.
 
         The tables depend only on the policy's expected pods and on whether it has any nonzero weight.

@@ -44,10 +44,10 @@ class Search:
         """Return the half-open range of node rows in the searched domain."""
         return int(self.tree.first_node[self.within]), int(self.tree.last_node[self.within])
 
-    def inside(self, domain: int) -> "Search":
+    def inside(self, domain: int) -> Search:
         """Return the same search in another domain."""
         return replace(self, within=domain)
 
-    def on(self, snapshot: snapshots.Snapshot) -> "Search":
+    def on(self, snapshot: snapshots.Snapshot) -> Search:
         """Return a copy of the search that uses another snapshot of the same topology."""
         return replace(self, snapshot=snapshot)

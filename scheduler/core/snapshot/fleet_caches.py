@@ -5,17 +5,15 @@ Every node change creates a new topology, so a plain LRU cache could keep one to
 
 from collections.abc import Callable
 from functools import lru_cache, partial, wraps
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from scheduler.core.snapshot import topologies
 
 FLEETS = 8
 """How many topologies are cached: enough for the decision machine's and for those of what-if queries."""
 
-Function = TypeVar("Function", bound=Callable[..., Any])
 
-
-def per_fleet(size: int) -> Callable[[Function], Function]:
+def per_fleet[Function: Callable[..., Any]](size: int) -> Callable[[Function], Function]:
     """Return a decorator that caches `size` results per topology, for a function whose first parameter is `fleet`."""
 
     def decorate(function: Function) -> Function:

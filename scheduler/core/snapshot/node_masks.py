@@ -6,7 +6,6 @@ Each label is read once per topology, and each requirement is evaluated once per
 from collections.abc import Hashable, Iterable
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Generic, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,11 +15,10 @@ from scheduler.core.model.nodes import IMEX
 from scheduler.core.snapshot import fleet_caches, topologies, trees
 
 Mask = NDArray[np.bool_]
-Value = TypeVar("Value", bound=Hashable)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Column(Generic[Value]):
+class Column[Value: Hashable]:
     """A dictionary-encoded node property: node `n` has the value `values[code[n]]`."""
 
     values: tuple[Value, ...]
@@ -177,7 +175,7 @@ def _taints(fleet: topologies.Topology) -> Column[tuple[node_constraints.Taint, 
     return _column(node.taints for node in fleet.nodes)
 
 
-def _column(values: Iterable[Value]) -> Column[Value]:
+def _column[Value: Hashable](values: Iterable[Value]) -> Column[Value]:
     known: dict[Value, int] = {}
     code = np.array([known.setdefault(value, len(known)) for value in values], dtype=np.intp)
     return Column(tuple(known), code)

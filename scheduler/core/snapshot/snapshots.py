@@ -70,7 +70,7 @@ class Grant:
         """Return the allocated milli-GPUs. Each memory slice of a MIG partition counts as an eighth of a GPU."""
         return self.milli * self.mask.bit_count() + 125 * sum(slices.bit_count() for _, slices in self.partitions)
 
-    def on(self, node: int) -> "Grant":
+    def on(self, node: int) -> Grant:
         """Return a copy of this pod allocation for another node.
 
         This bypasses the frozen constructor, which is six times slower and took a third of the time to place a large
@@ -146,7 +146,7 @@ class Snapshot:
     resources_used: dict[str, NDArray[np.int64]] = field(default_factory=dict)
     shared: dict[str, NDArray[np.int32]] = field(default_factory=dict)
 
-    def copy(self) -> "Snapshot":
+    def copy(self) -> Snapshot:
         """Return an independent copy; the topology is shared."""
         return Snapshot(
             self.topology,

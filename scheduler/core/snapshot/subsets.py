@@ -38,7 +38,7 @@ class Subsets:
         self._nics: dict[tuple[int, int, int], int] = {}
         self._nic_bandwidths: dict[int, int] = {}
 
-    def __reduce__(self) -> tuple[Callable[[wiring.Wiring], "Subsets"], tuple[wiring.Wiring]]:
+    def __reduce__(self) -> tuple[Callable[[wiring.Wiring], Subsets], tuple[wiring.Wiring]]:
         """Unpickle so that identically wired nodes still share one instance, because caches are keyed by its identity."""
         return subsets, (self.wires,)
 

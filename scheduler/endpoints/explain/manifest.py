@@ -6,7 +6,7 @@ from collections import ChainMap
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import yaml
 
@@ -23,8 +23,6 @@ from scheduler.inputs.objects import claims, pod_defaults, pods
 from scheduler.inputs.policies import scoring_documents
 from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines, recognition, roles, services
 from scheduler.inputs.workloads.groups import batch_pod_groups
-
-_Value = TypeVar("_Value")
 
 MAX_OBJECTS = 256
 MAX_GANGS = 64
@@ -294,7 +292,7 @@ class _Reader:
         return ManifestGang(seen, {role.request: self._specs(pod) for role, pod in own if pod is not None})
 
 
-def _guarded(where: str, job: Callable[[], _Value]) -> _Value:
+def _guarded[Value](where: str, job: Callable[[], Value]) -> Value:
     """Call `job`, and convert errors caused by invalid or missing objects into `BadInput` about `where`."""
     try:
         return job()

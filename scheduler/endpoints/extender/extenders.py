@@ -108,9 +108,7 @@ class Ranks:
         """Encode a JSON prioritize response, in which each node's score is its rank times `between`."""
         if self.rows is None or self.known is None:
             scores = (self.places * between).tolist()
-            return extender_messages.encode(
-                list(itertools.starmap(extender_messages.HostPriority, zip(self.names, scores, strict=True)))
-            )
+            return extender_messages.encode(list(map(extender_messages.HostPriority, self.names, scores, strict=True)))
         return self.known.priorities(self.names, self.rows, self.places, between)
 
 

@@ -49,7 +49,7 @@ class Webhook:
         registry: prometheus_client.CollectorRegistry,
         trace: admission.Trace = admission.untraced,
         admitted: Admitted = lambda *_: None,
-    ) -> "Webhook":
+    ) -> Webhook:
         """Create a webhook and register its metrics in `registry`."""
         seconds = prometheus_client.Histogram(
             "muster_admission_duration_seconds",

@@ -65,7 +65,7 @@ class PublishedDevice:
         offered = _offered(self.seen.capacity, driver, capacity)
         return amount / offered if offered else Fraction(0)
 
-    def serves(self, wanted: "DeviceFilter") -> bool:
+    def serves(self, wanted: DeviceFilter) -> bool:
         """Return whether the device has the wanted kind and MIG profile, and allows the wanted capacities."""
         if wanted.kind not in ("", self.kind):
             return False

@@ -51,7 +51,7 @@ def read(driver: str, entry: Mapping[str, Any]) -> Capacities:
     published = (body.get("capacity") or {}) if body.get("allowMultipleAllocations") else {}
     try:
         return {name.removeprefix(f"{driver}/"): _capacity(item) for name, item in published.items()}
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         return {}
 
 

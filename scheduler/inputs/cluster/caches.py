@@ -7,7 +7,7 @@ import functools
 from collections import Counter
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass, field, replace
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from scheduler.common.apiserver import client, paths
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
@@ -62,8 +62,6 @@ from scheduler.inputs.workloads import observed_gangs, operators, watched_kinds
 from scheduler.inputs.workloads.groups import batch_pod_groups
 
 RESOURCE = paths.RESOURCE
-
-Answer = TypeVar("Answer")
 
 
 def read_template(item: dict[str, Any]) -> claims.Spec:
@@ -303,7 +301,7 @@ class ClusterCache:
         """Remove all change listeners, because the leadership term that registered them has ended."""
         self.listeners = []
 
-    def for_question(self, readable: Container[str] | None = None) -> "ClusterCache":
+    def for_question(self, readable: Container[str] | None = None) -> ClusterCache:
         """Return a shallow copy for deriving hypothetical gangs, which has its own gang index and pending changes.
 
         Its selectors match only pods in the `readable` namespaces (None for all). The fleet is shared, so the caller
@@ -323,14 +321,14 @@ class ClusterCache:
         finally:
             self._answers = outer
 
-    def once(self, question: Hashable, find: Callable[[], Answer]) -> Answer:
+    def once[Answer](self, question: Hashable, find: Callable[[], Answer]) -> Answer:
         """Return `find()`, memoized under the key `question` while inside an `unchanged` block.
 
         This avoids repeating a gang-wide computation for each pod of the gang.
         """
         return find() if self._answers is None else _memoized(self._answers, question, find)
 
-    def cached(self, topic: subscriptions.Topic, question: Hashable, find: Callable[[], Answer]) -> Answer:
+    def cached[Answer](self, topic: subscriptions.Topic, question: Hashable, find: Callable[[], Answer]) -> Answer:
         """Return `find()`, cached under the key `question` until a change matches `topic`."""
         return _memoized(self.gangs.subscriptions.cache(topic), question, find)
 
@@ -548,7 +546,7 @@ class ClusterCache:
         self.zone_labels = +self.zone_labels
 
     def _index_images(self, change: mirror.Change) -> None:
-        had, has = (node.image_names if node else frozenset() for node in (change.before, change.after))
+        had, has = (node.image_names if node else frozenset[str]() for node in (change.before, change.after))
         for image in had ^ has:
             pod_sets.enter(self.with_image, image, change.key, image in has)
 
@@ -770,7 +768,7 @@ class ClusterCache:
         return namespace in allowed or "*" in allowed
 
 
-def _memoized(answers: dict[Hashable, Any], question: Hashable, find: Callable[[], Answer]) -> Answer:
+def _memoized[Answer](answers: dict[Hashable, Any], question: Hashable, find: Callable[[], Answer]) -> Answer:
     if question not in answers:
         answers[question] = find()
     return cast(Answer, answers[question])

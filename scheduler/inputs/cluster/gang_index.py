@@ -5,7 +5,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import KW_ONLY, dataclass, field, fields, replace
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names
@@ -23,9 +23,6 @@ from scheduler.inputs.workloads import (
     well_known,
 )
 from scheduler.inputs.workloads.groups import group_labels, group_rules
-
-Key = TypeVar("Key")
-Entry = TypeVar("Entry")
 
 
 @dataclass(slots=True, eq=False)
@@ -274,7 +271,7 @@ class GangIndex:
     def _waits(self, gang: str) -> bool:
         return any(not pod.node for pod in self._members.get(gang, {}).values())
 
-    def for_question(self) -> "GangIndex":
+    def for_question(self) -> GangIndex:
         """Return a shallow copy to which what-if queries can add hypothetical gangs. It must not be fed watch events."""
         identity, members = dict(self._identity), dict(self._members)
         pending = pending_changes.PendingChanges(self.pending.wake, fleet_changed=self.pending.fleet_changed)
@@ -612,7 +609,7 @@ def _policy(pool: Any) -> Any:
     )
 
 
-def _discard(index: dict[Key, set[Entry]], key: Key, entry: Entry) -> None:
+def _discard[Key, Entry](index: dict[Key, set[Entry]], key: Key, entry: Entry) -> None:
     """Remove `entry` from the set `index[key]`, and delete the key if the set becomes empty."""
     users = index.get(key, set())
     users.discard(entry)

@@ -43,8 +43,8 @@ class MirroredObjects(outlines.Objects):
         item: JsonObject | None = self._cache.store[store].get((namespace, name)) if store else None
         return self._adjust(kind, namespace, name, item) if self._adjust else item
 
-    def projected(self, kind: watched_kinds.WatchedKind[watched_kinds.Value], name: str) -> watched_kinds.Value | None:
-        value: watched_kinds.Value | None = self._cache.store[kind.store].get(("", name))
+    def projected[Value](self, kind: watched_kinds.WatchedKind[Value], name: str) -> Value | None:
+        value: Value | None = self._cache.store[kind.store].get(("", name))
         return value
 
     def labelled(self, kind: watched_kinds.WatchedKind[JsonObject], namespace: str, value: str) -> Sequence[JsonObject]:

@@ -93,7 +93,7 @@ class Candidates:
     owned: frozenset[str] = frozenset()
     unowned: frozenset[str] = frozenset()
 
-    def __or__(self, other: "Candidates") -> "Candidates":
+    def __or__(self, other: Candidates) -> Candidates:
         return Candidates(self.owned | other.owned, self.unowned | other.unowned)
 
     @property

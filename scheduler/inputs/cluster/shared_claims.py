@@ -133,7 +133,7 @@ def restated(refusal: reasons.Rejection, members: Sequence[pods.Pod], cache: cac
             whole = together(pod, beside)
             if oversized.fact("each") in (whole.cpu_milli, whole.memory_mib, *dict(whole.resources).values()):
                 return refusal.replacing(
-                    oversized, Cause.of("Oversized", **dict(oversized.facts, pods=len(beside) + 1))
+                    oversized, Cause.of("Oversized", oversized.source, **dict(oversized.facts, pods=len(beside) + 1))
                 )
     return refusal
 

@@ -36,7 +36,7 @@ class Request:
     capacity: tuple[tuple[str, str], ...] = ()
     admin: bool = False
     tolerations: tuple[JsonObject, ...] = ()
-    alternatives: tuple["Request", ...] = ()
+    alternatives: tuple[Request, ...] = ()
     derived: tuple[str, ...] = ()
 
 

@@ -1,16 +1,13 @@
 """The fields that Tenant and Reservation documents have around their spec."""
 
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Literal
 
 import pydantic
 
 from scheduler.common import document
 
-Kind = TypeVar("Kind", bound=str)
-Name = TypeVar("Name", bound=str)
 
-
-class _Metadata(pydantic.BaseModel, Generic[Name]):
+class _Metadata[Name: str](pydantic.BaseModel):
     """A document's metadata, without the fields that the API server adds."""
 
     model_config = document.STRICT
@@ -23,7 +20,7 @@ class _Metadata(pydantic.BaseModel, Generic[Name]):
         return cls.__name__
 
 
-class Envelope(pydantic.BaseModel, Generic[Kind, Name]):
+class Envelope[Kind: str, Name: str](pydantic.BaseModel):
     """A muster.dev document of one kind, whose name has the type `Name`. Subclasses add `spec`."""
 
     model_config = document.STRICT

@@ -50,7 +50,7 @@ class Proposal:
     proposed: tuple[Scoped, ...]
 
     @classmethod
-    def of(cls, proposed: Sequence[Scoped], existing: Container[str]) -> "Proposal":
+    def of(cls, proposed: Sequence[Scoped], existing: Container[str]) -> Proposal:
         """Prepare scoring policies for a dry run. A single new one that names no tenants becomes the cluster's default."""
         if len(proposed) == 1 and not proposed[0].tenants and proposed[0].name not in existing:
             return cls((replace(proposed[0], cluster=True),))

@@ -135,7 +135,7 @@ def checked(source: document.Document) -> advance_reservations.AdvanceReservatio
 def _times(source: document.Document, spec: Spec) -> tuple[float, float]:
     try:
         zone = zoneinfo.ZoneInfo(spec.time_zone) if spec.time_zone else None
-    except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
+    except zoneinfo.ZoneInfoNotFoundError, ValueError, OSError:
         remedy = "write a name such as Europe/Berlin, or an offset in each time"
         raise source.fault(("spec", "timeZone"), "unknown time zone", spec.time_zone, remedy) from None
 

@@ -6,15 +6,13 @@ They correspond to kube-scheduler's PreEnqueue plugins. A hold reads the cluster
 import math
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from scheduler.core.gang import decision_machine
 from scheduler.core.model import node_constraints
 from scheduler.core.model.causes import Cause
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs, outlines
-
-Answer = TypeVar("Answer")
 
 
 class ClusterView(Protocol):
@@ -49,7 +47,7 @@ class ClusterView(Protocol):
     def awaits_labels(self, nodes: node_constraints.NodeConstraints) -> bool:
         """Return whether the node labels that these constraints use will only be available in the next loop iteration."""
 
-    def once(self, question: Hashable, now: float, find: Callable[[], Answer]) -> Answer:
+    def once[Answer](self, question: Hashable, now: float, find: Callable[[], Answer]) -> Answer:
         """Return `find()`, memoized under the key `question` for as long as `now` stays the same."""
 
     def seconds_until(self, stamp: str, after_s: float = 0.0) -> float:

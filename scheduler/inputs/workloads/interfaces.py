@@ -230,7 +230,7 @@ class GangOperator(Operator, ABC):
         """Return whether the owner has pod templates that request devices, even if those pods come later or join another gang."""
         return False
 
-    def adopt(self, own: "GangOperator", pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity | None:
+    def adopt(self, own: GangOperator, pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity | None:
         """Take over a pod that the operator `own` identified: return this operator's gang if the pod belongs there, or None."""
         return None
 

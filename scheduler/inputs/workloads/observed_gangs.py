@@ -206,7 +206,7 @@ class ObservedGang:
         """Return whether the gang can be planned: nothing is missing, no PreEnqueue-style check blocks it, and it is valid."""
         return self.gang is not None and not (self.missing or self.waiting_for or self.held or self.problem)
 
-    def with_progress(self, newer: Mapping[str, pods.Pod]) -> "ObservedGang":
+    def with_progress(self, newer: Mapping[str, pods.Pod]) -> ObservedGang:
         """Return a copy in which the members' status and placement fields are updated from `newer`, which is keyed by UID."""
 
         def renewed(member: Member) -> Member:

@@ -32,7 +32,7 @@ class Objects:
         """Return an object of a `WatchedKind.kind`, a PriorityClass, or a Workload of Kueue; None if there is none."""
         return None
 
-    def projected(self, kind: watched_kinds.WatchedKind[watched_kinds.Value], name: str) -> watched_kinds.Value | None:
+    def projected[Value](self, kind: watched_kinds.WatchedKind[Value], name: str) -> Value | None:
         """Return a cluster-scoped object in its cached form, as produced by `WatchedKind.read`, or None."""
         return None
 
@@ -240,7 +240,7 @@ class RoleOutline:
     required: str = ""
     least: int = 0
     together: str = ""
-    followed_by: "RoleOutline | None" = None
+    followed_by: RoleOutline | None = None
     optional: bool = False
     task_minimums: Mapping[str, int] = field(default_factory=dict)
     optional_tasks: frozenset[str] = frozenset()
@@ -315,7 +315,7 @@ class GangOutline:
     ranked_with: str = ""
     lacks: str = ""
     movable: bool = True
-    later: "tuple[GangOutline, ...]" = ()
+    later: tuple[GangOutline, ...] = ()
     leader: observed_gangs.Identity | None = None
     cohesion: Cohesion = Cohesion.DECLARED
     communicates: bool = True

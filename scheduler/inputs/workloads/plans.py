@@ -72,7 +72,7 @@ class Plan:
     policy: str = ""
     displaces: frozenset[str] = field(default=frozenset(), compare=False)
 
-    def started(self, start: str, hosts: str = "", first_start: str = "") -> "Plan":
+    def started(self, start: str, hosts: str = "", first_start: str = "") -> Plan:
         return replace(
             self, pods=tuple(replace(pod, start=start, hosts=hosts, first_start=first_start) for pod in self.pods)
         )

@@ -10,7 +10,6 @@ import json
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from scheduler.common import bad_input
 from scheduler.core.model import annotations, gangs, names, reasons
@@ -53,7 +52,6 @@ KEYS = (names.REQUIRED_LEVEL, names.PREFERRED_LEVEL, names.SEGMENT_LEVEL, names.
 SHARED = (*(key for key in annotations.READ if key not in OWN), *KUEUE)
 
 Notes = Mapping[str, str]
-_Value = TypeVar("_Value")
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +146,7 @@ def same(first: tuple[str, str], other: tuple[str, str], where: str) -> str:
     return first[0] or other[0]
 
 
-def agreed(values: Iterable[_Value], where: str, key: str, updated: bool = False) -> _Value | None:
+def agreed[Value](values: Iterable[Value], where: str, key: str, updated: bool = False) -> Value | None:
     """Return the single distinct value in `values`, or None if there is none.
 
     Differing values raise `BadInput`, unless the gang is being `updated`, in which case the first value wins.
@@ -287,7 +285,7 @@ def _layers(text: str, where: str, beside: bool) -> gangs.Segment | None:
     remedy = 'write [{"topology": LABEL, "size": PODS}] with one to three layers, the coarsest first'
     try:
         layers = [(layer["topology"], layer["size"]) for layer in json.loads(text[:4096])]
-    except (ValueError, TypeError, KeyError, RecursionError):
+    except ValueError, TypeError, KeyError, RecursionError:
         raise bad_input.BadInput("is not a list of layers", file=where, field=key, value=text, remedy=remedy) from None
     slices = [(_label(level, where, key), outlines.amount(size, 0, where, key)) for level, size in layers]
     sizes = [size for _, size in slices]

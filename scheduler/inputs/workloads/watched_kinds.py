@@ -3,11 +3,9 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
-
-Value = TypeVar("Value")
 
 
 class Affects(Enum):
@@ -49,7 +47,7 @@ def _whole(item: JsonDict) -> Any:
 
 
 @dataclass(frozen=True)
-class WatchedKind(Generic[Value]):
+class WatchedKind[Value]:
     """A kind of API object that an operator needs watched.
 
     If the cluster lacks it, the watch starts once it is installed.

@@ -137,7 +137,7 @@ def _age(since: str, now: str) -> str:
     """Format the time between two timestamps like kubectl's AGE column, or "-" if either is invalid."""
     try:
         age_s = max(0, int(timestamps.seconds(now) - timestamps.seconds(since)))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return "-"
     units = ((86_400, "d"), (3600, "h"), (60, "m"))
     return next((f"{age_s // unit_s}{unit}" for unit_s, unit in units if age_s >= 2 * unit_s), f"{age_s}s")

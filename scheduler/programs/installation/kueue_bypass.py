@@ -37,7 +37,7 @@ def bypassed(queue: JsonObject) -> list[JsonObject]:
     try:
         entries = orjson.loads((queue["metadata"].get("annotations") or {}).get(names.BYPASSED_CHECKS, "[]"))
         return [entry for entry in entries if isinstance(entry["name"], str)]
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return []
 
 

@@ -49,7 +49,7 @@ def _run(program: str, module: str, extra: str) -> int | None:
             raise
         print(
             f"{program}: the package {error.name.partition('.')[0]} is not installed; "
-            f"in a clone of Muster, run: pip install '.[{extra}]', or pipx install --force '.[{extra}]'",
+            f"in a clone of Muster, run: pip install '.[{extra}]', or pipx install --python 3.14 --force '.[{extra}]'",
             file=sys.stderr,
         )
         return 3

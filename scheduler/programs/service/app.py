@@ -86,7 +86,7 @@ class Scheduler:
     leading: bool = False
     ready: asyncio.Event = field(default_factory=asyncio.Event)
     meters: metering.Meters = field(init=False)
-    tracing: "exporter.Tracing | None" = field(init=False)
+    tracing: exporter.Tracing | None = field(init=False)
     past: history.History = field(default_factory=history.History)
     connect: side_threads.Connect | None = field(default=None, kw_only=True)
     _answers: extender_answers.ExtenderAnswers = field(init=False)

@@ -73,7 +73,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except click.ClickException as error:
         error.show()
         return 2
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         return 130
     except ExceptionGroup as raised:
         known, defects = raised.split(exit_errors.EXPECTED)

@@ -386,7 +386,7 @@ class Config(pydantic.BaseModel):
         return tuple(way for way in ways if getattr(self, way) == "offer")
 
     @pydantic.model_validator(mode="after")
-    def _pairs(self) -> "Config":
+    def _pairs(self) -> Config:
         if bool(self.tls_certificate) != bool(self.tls_key):
             raise ValueError("tls_certificate and tls_key must be set together")
         if self.tls_secret and self.tls_certificate:

@@ -26,9 +26,9 @@ class Node:
     quotas: dict[objects.Pair, objects.Quota]
     weight: float = 1.0
     queue: objects.ClusterQueue | None = None
-    parent: "Node | None" = None
-    cohorts: list["Node"] = field(default_factory=list)
-    queues: list["Node"] = field(default_factory=list)
+    parent: Node | None = None
+    cohorts: list[Node] = field(default_factory=list)
+    queues: list[Node] = field(default_factory=list)
     subtree: dict[objects.Pair, int] = field(default_factory=dict)
     usage: dict[objects.Pair, int] = field(default_factory=dict)
     holds: dict[str, objects.Admitted] = field(default_factory=dict)
@@ -40,7 +40,7 @@ class Node:
         assert self.queue is not None
         return self.queue
 
-    def above(self) -> Iterator["Node"]:
+    def above(self) -> Iterator[Node]:
         """Yield the Cohorts from its parent to the root."""
         node = self.parent
         while node is not None:
@@ -48,11 +48,11 @@ class Node:
             node = node.parent
 
     @property
-    def root(self) -> "Node":
+    def root(self) -> Node:
         """Return the Cohort at the top, or itself."""
         return list(self.above())[-1] if self.parent else self
 
-    def all_queues(self) -> Iterator["Node"]:
+    def all_queues(self) -> Iterator[Node]:
         """Yield the ClusterQueues of its subtree."""
         if self.queue is not None:
             yield self
@@ -60,7 +60,7 @@ class Node:
         for cohort in self.cohorts:
             yield from cohort.all_queues()
 
-    def everybody(self) -> Iterator["Node"]:
+    def everybody(self) -> Iterator[Node]:
         """Yield itself and all nodes below."""
         yield self
         yield from self.queues

@@ -31,7 +31,7 @@ class Share:
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Share) and self.order == other.order
 
-    def __lt__(self, other: "Share") -> bool:
+    def __lt__(self, other: Share) -> bool:
         return self.order < other.order
 
     def __hash__(self) -> int:

@@ -176,7 +176,7 @@ def _texts(source: tables.Table, field: str) -> list[str]:
 
 def _rows(source: tables.Table) -> list[requeues.Row]:
     times = (_times(source, field).tolist() for field in ("submit_s", "end_s"))
-    return list(map(requeues.Row, _texts(source, "name"), _texts(source, "outcome"), *times))
+    return list(map(requeues.Row, _texts(source, "name"), _texts(source, "outcome"), *times, strict=False))
 
 
 def _kinds(source: tables.Table) -> list[tuple[int, int, int, str]]:

@@ -106,7 +106,7 @@ def _after_preceding(numbers: dict[str, jobs.Floats], start: jobs.Floats) -> job
     """Return when the job that each job depends on had ended, with the think time; NaN without such a job."""
     ends = dict(zip(numbers["job number"].tolist(), (start + np.maximum(numbers["run time"], 0)).tolist(), strict=True))
     preceding = np.array([ends.get(number, np.nan) for number in numbers["preceding job"].tolist()])
-    return preceding + np.maximum(numbers["think time"], 0)
+    return np.asarray(preceding + np.maximum(numbers["think time"], 0))
 
 
 def split(file: str, data: bytes) -> tables.Table:

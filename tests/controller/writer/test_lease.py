@@ -31,7 +31,7 @@ def candidate(api: client.Client, name: str, time: sleepers.VirtualTime) -> leas
     return lease.Lease(api, "default", "muster", name, clock=time.clock, sleep=time.sleep)
 
 
-async def end(*tasks: "asyncio.Task[Any]") -> None:
+async def end(*tasks: asyncio.Task[Any]) -> None:
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)

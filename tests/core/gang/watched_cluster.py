@@ -38,7 +38,7 @@ class Cluster:
     late: tuple[type, ...] = ()
     """The kinds of `installed.reports` that the test sends itself. The others follow each event at once."""
 
-    def copy(self) -> "Cluster":
+    def copy(self) -> Cluster:
         frozen = {id(each): each for each in (*self.book.known.values(), *self.book.nodes.values())}
         return replace(self, core=self.core.copy(), book=copy.deepcopy(self.book, frozen), lasts_s=dict(self.lasts_s))
 

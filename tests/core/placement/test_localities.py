@@ -77,7 +77,7 @@ def speed_by_brute_force(shape, gpus, nics):
     if nics:
         places = gpus * -(-len(nics) // len(gpus))
         pairings = set(itertools.permutations(places, len(nics)))
-        loss += min(sum(map(nic_loss, served, nics)) for served in pairings) // len(nics)
+        loss += min(sum(map(nic_loss, served, nics, strict=False)) for served in pairings) // len(nics)
     pace = int(rings.pace(shape.bandwidth(mask_of(gpus)))) if len(gpus) > 1 else 1_000_000
     return pace * (1000 - loss) // 1000
 

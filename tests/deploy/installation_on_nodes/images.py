@@ -1,4 +1,4 @@
-"""What `deploy/images.sh` needs to build images here: a base of Debian packages, and a store of layers.
+"""What `deploy/images.sh` needs to build images here: a base of Debian packages with conda-forge's Python, and a store of layers.
 
 Both stay in the user's cache folder, so equal recipes are built once. There is no daemon, and no registry beyond this
 machine.
@@ -21,16 +21,22 @@ from tests.testbed import build, clusters, versions
 from tests.testbed.parts import image, node
 
 PROJECT = manuals.ROOT
-BASE = "localhost/debian-python:trixie"
-BASE_OF_THE_RECIPE = "localhost/python:3.13-slim"
-"""Found here before any registry is asked for `python:3.13-slim`."""
-GO_OF_THE_RECIPE = "localhost/golang:1.26"
+BASE = "localhost/debian-python:trixie-3.14"
+BASE_OF_THE_RECIPE = "localhost/python:3.14-slim"
+"""Found here before any registry is asked for `python:3.14-slim`."""
+BASE_RECIPE = """FROM scratch
+ADD debian.tar /
+COPY python /usr/local
+ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8
+"""
+"""As in the official image, Python is in /usr/local. Debian's own is older."""
+GO_OF_THE_RECIPE = "localhost/golang:1.27"
 GO_RECIPE = f"""FROM {BASE}
 RUN apt-get update -qq && apt-get install -qq --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*
 COPY . /usr/local/go
 ENV PATH=/usr/local/go/bin:/usr/sbin:/usr/bin:/sbin:/bin GOTOOLCHAIN=local
 """
-"""Stands in for `golang:1.26`, with the testbed's Go."""
+"""Stands in for `golang:1.27`, with the testbed's Go."""
 ROOM = 6 << 30
 """Bytes that the layers of all builds may take; a build whose requirements changed adds 800 MB."""
 
@@ -63,6 +69,8 @@ def require() -> None:
     """Skip where this machine can't build images, with the remedy as reason; where that is required, fail."""
     if os.geteuid():
         _end("images are built as root")
+    if shutil.which("micromamba") is None:
+        _end("no images can be built here: install micromamba, which provides the base image's Python")
     if missing := [name for name in ("buildah", "mmdebstrap") if shutil.which(name) is None]:
         _end(f"no images can be built here: apt-get install --no-install-recommends {' '.join(missing)}")
 
@@ -143,14 +151,17 @@ def _base(kept: Path, variables: dict[str, str], report: build.Report) -> None:
     """Make the base image where the store lacks it."""
     if not has(BASE, variables):
         report("building the base image from Debian packages")
-        archive = kept / "base.tar"
+        archive = kept / "debian.tar"
         if not archive.exists():
-            packages = "--include=python3,python3-venv,ca-certificates"
+            packages = "--include=ca-certificates"
             new = kept / "new.tar"
             run(["mmdebstrap", "--variant=minbase", "--mode=root", packages, "trixie", str(new)], variables)
             new.replace(archive)
+        shutil.rmtree(kept / "python", ignore_errors=True)
+        create = ["micromamba", "create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]
+        run([*create, "--prefix", str(kept / "python"), "--relocate-prefix", "/usr/local", "python=3.14"], variables)
         recipe = kept / "Containerfile"
-        recipe.write_text("FROM scratch\nADD base.tar /\nENV PATH=/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8\n")
+        recipe.write_text(BASE_RECIPE)
         run(["buildah", "bud", "--isolation", "chroot", "-t", BASE, "-f", str(recipe), str(kept)], variables)
     run(["buildah", "tag", BASE, BASE_OF_THE_RECIPE], variables)
 

@@ -82,7 +82,7 @@ def mesa() -> Path:
 
 def triton() -> Path:
     """Return the folder in which Triton is installed for the image's Python."""
-    install = ("pip", "install", "--quiet", "--no-deps", "--python-version=3.13", "--python", sys.executable, TRITON)
+    install = ("pip", "install", "--quiet", "--no-deps", "--python-version=3.14", "--python", sys.executable, TRITON)
     return cached(TRITON, lambda folder: run(build.uv(), *install, "--target", folder))
 
 

@@ -52,7 +52,7 @@ async def answered(streams: Streams) -> bool:
     try:
         writer.write(ASK)
         return b"driver: ok" in await asyncio.wait_for(reader.readuntil(b"ok\n"), WORKS_S)
-    except (ConnectionError, asyncio.IncompleteReadError):
+    except ConnectionError, asyncio.IncompleteReadError:
         return False
 
 

@@ -52,7 +52,7 @@ class Page:
 
     socket: aiohttp.ClientWebSocketResponse
     problems: list[str] = field(default_factory=list)
-    _answers: dict[int, "asyncio.Future[dict[str, Any]]"] = field(default_factory=dict)
+    _answers: dict[int, asyncio.Future[dict[str, Any]]] = field(default_factory=dict)
 
     async def call(self, method: str, **parameters: Any) -> dict[str, Any]:
         """Call a method of the protocol."""

@@ -1,4 +1,4 @@
-"""Each extra installs beside the packages that its users have, of today and of two years ago."""
+"""Each extra installs beside the packages that its users have."""
 
 from __future__ import annotations
 
@@ -9,15 +9,6 @@ import pytest
 from tests.programs.installation.project_extras import EXTRAS, ROOT, uv
 
 OTHERS = ["google-cloud-monitoring", "kubernetes", "opentelemetry-exporter-otlp", "opentelemetry-sdk"]
-FORMER = [
-    "google-cloud-monitoring<2.22",
-    "kubernetes<31",
-    "opentelemetry-exporter-otlp<1.28",
-    "opentelemetry-sdk<1.28",
-    "numpy<2.2",
-    "starlette<0.42",
-]
-"""Versions of 2024."""
 
 
 def resolved(extra: str, others: list[str], folder: Path) -> str:
@@ -25,19 +16,13 @@ def resolved(extra: str, others: list[str], folder: Path) -> str:
     wanted = folder / "others.txt"
     wanted.write_text("\n".join(others))
     sources = (str(ROOT / "pyproject.toml"), str(wanted), "-o", str(folder / "lock.txt"))
-    return uv("pip", "compile", "--quiet", "--python-version", "3.11", "--extra", extra, *sources)
+    return uv("pip", "compile", "--quiet", "--extra", extra, *sources)
 
 
 @pytest.mark.external
 @pytest.mark.parametrize("extra", EXTRAS)
 def test_each_extra_goes_together_with_client_libraries(extra: str, tmp_path: Path) -> None:
     assert resolved(extra, OTHERS, tmp_path) == ""
-
-
-@pytest.mark.external
-@pytest.mark.parametrize("extra", EXTRAS)
-def test_each_extra_goes_together_with_older_ones(extra: str, tmp_path: Path) -> None:
-    assert resolved(extra, FORMER, tmp_path) == ""
 
 
 @pytest.mark.parametrize(

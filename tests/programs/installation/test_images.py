@@ -103,7 +103,7 @@ def test_one_recipe_makes_all_environments() -> None:
 @pytest.mark.parametrize("lock", ["scheduler", "driver", "gateway", "sim", "build"])
 def test_every_locked_package_has_a_wheel_for_arm64(lock: str, tmp_path: Path) -> None:
     """The recipe compiles nothing, so that one platform's images can be built on the other."""
-    options = "--dry-run --quiet --no-deps --require-hashes --only-binary :all: --python-version 3.13"
+    options = "--dry-run --quiet --no-deps --require-hashes --only-binary :all: --python-version 3.14"
     platform = ("--python-platform", "aarch64-manylinux_2_36", "--target", str(tmp_path))
     locked = ("--requirement", str(ROOT / f"requirements/{lock}.txt"))
     assert project_extras.uv("pip", "install", *options.split(), *platform, *locked) == ""

@@ -61,7 +61,7 @@ def test_a_command_without_its_extra_reports_which_one_to_install(function, call
     assert done.returncode == 3
     assert done.stderr == (
         f"{program}: the package {package} is not installed; "
-        f"in a clone of Muster, run: pip install '.[{extra}]', or pipx install --force '.[{extra}]'\n"
+        f"in a clone of Muster, run: pip install '.[{extra}]', or pipx install --python 3.14 --force '.[{extra}]'\n"
     )
 
 

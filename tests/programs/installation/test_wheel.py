@@ -91,5 +91,5 @@ def test_each_command_of_a_plain_install_names_its_extra(built: Path, tmp_path: 
         done = subprocess.run([home / "bin" / program, "--help"], capture_output=True, text=True, check=False)
         assert done.returncode == 3 and done.stderr.startswith(f"{program}: the package "), done.stderr
         assert done.stderr.endswith(
-            f"in a clone of Muster, run: pip install '.[{extra}]', or pipx install --force '.[{extra}]'\n"
+            f"in a clone of Muster, run: pip install '.[{extra}]', or pipx install --python 3.14 --force '.[{extra}]'\n"
         )

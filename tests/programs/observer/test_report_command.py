@@ -87,7 +87,7 @@ async def test_without_the_simulator_s_packages_the_record_is_saved_and_the_extr
     lacking = "import sys; sys.modules.update(polars=None, pydantic=None, scipy=None)"
     program = sys.executable, "-c", f"{lacking}; from scheduler.kubectl import cli; sys.exit(cli.main())"
     said = await plugin.call("report", "--from", saved, "--save", tmp_path / "copy", program=program)
-    assert said.code == 1 and said.err.endswith(", run: pipx install --force '.[kubectl,sim]'\n"), said
+    assert said.code == 1 and said.err.endswith(", run: pipx install --python 3.14 --force '.[kubectl,sim]'\n"), said
     assert record_files.load(tmp_path / "copy") == record_files.load(saved)
 
 

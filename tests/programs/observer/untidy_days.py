@@ -37,7 +37,7 @@ class Day:
         self._waiting: list[tuple[str, int]] = []
         self._running: dict[str, tuple[str, int]] = {}
 
-    def at(self, step: int, event: Callable[..., object], *arguments: object) -> "Day":
+    def at(self, step: int, event: Callable[..., object], *arguments: object) -> Day:
         self.events.append((step, lambda: event(*arguments)))
         return self
 

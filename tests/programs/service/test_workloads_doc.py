@@ -160,7 +160,7 @@ async def said(port: int, folder: Path, name: str, host: str = "muster-scheduler
     try:
         async with asyncio.timeout(patient(10)):
             return await reader.read(10)
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return b""  # with TLS 1.3 the refusal comes after the client's part of the handshake
     finally:
         writer.close()

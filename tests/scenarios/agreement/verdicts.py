@@ -47,7 +47,7 @@ async def of(case: Case, folder: Path) -> dict[str, Verdict]:
 
 
 @contextlib.asynccontextmanager
-async def built(case: Case, folder: Path) -> AsyncIterator["Site"]:
+async def built(case: Case, folder: Path) -> AsyncIterator[Site]:
     async with live.cluster(folder, f"hgx-h100={cases.NODES}") as home:
         hosts, asker = await nodes(home), questions.Asker(questions.free_port())
         await _install(home, case)

@@ -131,7 +131,7 @@ class Costs:
     waited_s: int = 0
     node_s: int = 0
 
-    def __add__(self, other: "Costs") -> "Costs":
+    def __add__(self, other: Costs) -> Costs:
         return Costs(*(own + vars(other)[name] for name, own in vars(self).items()))
 
 

@@ -5,7 +5,7 @@ import tempfile
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -14,8 +14,6 @@ from tests.scenarios.differential import cases, job_controllers, node_pools, ser
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import clocks, live, mock_clusters
 from tests.support.mock_clusters import Item
-
-Result = TypeVar("Result")
 
 STEP_S = 2
 END_S = 12
@@ -116,7 +114,7 @@ def zones(service: service_controllers.Controller) -> Counter[str]:
     return Counter(node[0] for node in service.nodes().elements())
 
 
-def run(play: Callable[[Site], Awaitable[Result]], nodes: str, managed: bool = True, **settings: Any) -> Result:
+def run[Result](play: Callable[[Site], Awaitable[Result]], nodes: str, managed: bool = True, **settings: Any) -> Result:
     """Play something in virtual time, on one node of 8 GPUs for each letter of `nodes`, which is its zone."""
 
     async def lived(folder: Path) -> Result:

@@ -59,7 +59,7 @@ def table(items, columns):
     rows = ([f"{SETTLE_S}s" if name == "AGE" else cell(item, path) for name, path in columns.items()] for item in items)
     lines = [list(columns), *sorted(rows)]
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    return "".join("   ".join(map(str.ljust, line, widths)).rstrip() + "\n" for line in lines)
+    return "".join("   ".join(map(str.ljust, line, widths, strict=False)).rstrip() + "\n" for line in lines)
 
 
 def owned_by(item):

@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -22,8 +22,6 @@ from tests.support import clocks, live, mock_clusters
 from tests.support.mock_clusters import Item
 from tests.testbed.embedded import owners, store
 
-Result = TypeVar("Result")
-
 HOUR = 3600
 UNREADY_S, TAINT_GAP_S, TOLERATED_S = 50, 10, 300
 """A silent node is not ready after 50 s, one node is tainted every 10 s, and a pod tolerates the taint for 300 s."""
@@ -34,7 +32,7 @@ RACK_NODES = 4
 class Job(workloads.Training):
     """An Indexed Job with a failure policy that saves every hour. It notes when all its pods begin and cease to run."""
 
-    def __init__(self, site: "Site", job: demand.Job, consents: bool) -> None:
+    def __init__(self, site: Site, job: demand.Job, consents: bool) -> None:
         self.starts, self.stops, self.ended_s, self._consents = list[float](), list[float](), 0.0, consents
         super().__init__(site, job)
 
@@ -181,7 +179,7 @@ class Site(sites.Site):
             self.later(5, self._terminate, pod)
 
 
-def run(play: Callable[[Site], Awaitable[Result]], fresh_messages: bool = False) -> Result:
+def run[Result](play: Callable[[Site], Awaitable[Result]], fresh_messages: bool = False) -> Result:
     """Play something on an empty site, and check that the site has seen no violation.
 
     To save time, the messages of waiting gangs are refreshed only rarely, unless `fresh_messages` is set.

@@ -156,7 +156,7 @@ async def served(api: client.Client, obj: JsonDict, deadline_s: float = 15.0) ->
                     path = await Paths(api).collection(obj)
                     await api.get(path, limit="1")
                     return path
-                except (errors.ApiError, LookupError):
+                except errors.ApiError, LookupError:
                     await asyncio.sleep(0.1)
     except TimeoutError:
         raise TimeoutError(f"{obj['kind']} of {obj['apiVersion']} is not served after {deadline_s:.0f} s") from None

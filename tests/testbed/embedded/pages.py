@@ -52,7 +52,7 @@ def _from(store: Store, params: Mapping[str, str]) -> tuple[int, tuple[str, str]
         try:
             content = orjson.loads(base64.urlsafe_b64decode(token))
             return int(content["v"]), (content["after"][0], content["after"][1])
-        except (binascii.Error, ValueError, KeyError, TypeError, IndexError):
+        except binascii.Error, ValueError, KeyError, TypeError, IndexError:
             raise failure.bad_request(f"continue key is not valid: {token[:80]}") from None
     asked = version_of(params.get("resourceVersion", ""))
     if asked > store.version:

@@ -5,14 +5,12 @@ import contextlib
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import orjson
 
 from scheduler.common.apiserver import client, errors, watch
 from tests.testbed.fleet import nodes, presets
-
-T = TypeVar("T")
 
 AT_ONCE = 48
 """Requests under way; more only queue in the API server, whose default is 400 for all clients."""
@@ -152,7 +150,7 @@ async def _delete(api: client.Client, path: str) -> None:
             raise
 
 
-async def _each(items: Iterable[T], act: Callable[[T], Awaitable[None]], what: str, progress: Progress) -> None:
+async def _each[T](items: Iterable[T], act: Callable[[T], Awaitable[None]], what: str, progress: Progress) -> None:
     """Act on all items, `AT_ONCE` of them at a time; the first failure ends it."""
     left = list(items)
     meter, rest, done = _Meter(what, len(left), progress), iter(left), 0

@@ -136,7 +136,7 @@ class ControlPlane:
     def says_ok(self, path: str) -> bool:
         try:
             self.get(path, timeout_s=2)
-        except (urllib.error.HTTPError, TimeoutError):
+        except urllib.error.HTTPError, TimeoutError:
             return False
         return True
 
@@ -182,5 +182,5 @@ def _says_ok(url: str, tls: ssl.SSLContext | None = None) -> bool:
     try:
         with urllib.request.urlopen(url, timeout=2, context=tls) as answer:
             return bool(answer.status == 200)
-    except (urllib.error.HTTPError, TimeoutError):
+    except urllib.error.HTTPError, TimeoutError:
         return False

@@ -74,7 +74,7 @@ def _recorded(loop: interfaces.Loop, name: str) -> Booking | None:
     try:
         start, end = timestamps.seconds(written["start"]), timestamps.seconds(written["end"])
         return Booking(start, end, written.get("tenant", ""), tuple(written["nodes"]))
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

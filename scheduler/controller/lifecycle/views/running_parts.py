@@ -72,7 +72,7 @@ def _part(
         owner = view.owner(workload.identity)
         part = replace(part, gang=gang_builder.with_standing(part.gang, owner, members, view.objects))
         return workload_priorities.WorkloadPriorities(view.cache).apply(part)
-    except (outlines.NotYet, ValueError):
+    except outlines.NotYet, ValueError:
         return None
 
 

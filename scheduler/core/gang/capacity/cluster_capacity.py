@@ -26,7 +26,7 @@ class ClusterCapacity:
     health: node_health.NodeHealth = field(default_factory=node_health.NodeHealth)
     ignored: frozenset[str] = frozenset()
 
-    def copy(self) -> "ClusterCapacity":
+    def copy(self) -> ClusterCapacity:
         return ClusterCapacity(self.snapshot.copy(), self.foreign.copy(), self.health.copy(), self.ignored)
 
     # The capacity that a gang may use.

@@ -48,7 +48,7 @@ class ForeignPod:
     waits: int | None = None
     yields: int | None = None
 
-    def having(self, taken: snapshots.Grant | None, yields: int | None) -> "ForeignPod":
+    def having(self, taken: snapshots.Grant | None, yields: int | None) -> ForeignPod:
         """Return a copy with new charged resources (`taken`) and a new preemption priority (`yields`).
 
         `dataclasses.replace` is too slow to call for every pod in the cluster.
@@ -97,7 +97,7 @@ class ForeignPods:
     def __len__(self) -> int:
         return len(self._by_holder)
 
-    def copy(self) -> "ForeignPods":
+    def copy(self) -> ForeignPods:
         by_node = {node: dict(holders) for node, holders in self._by_node.items()}
         marks = set(self.short), dict(self._by_holder), by_node, set(self.ending), set(self.waiting)
         more = self._yields.copy(), dict(self.profiles), set(self._tainted), self._rows, dict(self.members)

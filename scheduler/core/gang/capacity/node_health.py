@@ -33,7 +33,7 @@ class NodeHealth:
     failed_gpus: set[Gpu] = field(default_factory=set)
     tainted_gpus: set[Gpu] = field(default_factory=set)
 
-    def copy(self) -> "NodeHealth":
+    def copy(self) -> NodeHealth:
         return NodeHealth(dict(self.down), dict(self.entrances), set(self.failed_gpus), set(self.tainted_gpus))
 
     def is_down(self, node: str, why: Outage) -> bool:

@@ -61,7 +61,7 @@ def place(search: searches.Search, gang: gangs.Gang, ask: Ask = _ask_engine, run
 
 
 def _search(
-    search: searches.Search, rules: "_Rules", ask: Ask, first: placements.Placement, broken: gangs.LabelRule
+    search: searches.Search, rules: _Rules, ask: Ask, first: placements.Placement, broken: gangs.LabelRule
 ) -> placements.Placement | None:
     """Retry with tighter restrictions after `first` violated `broken`; return the largest valid placement found, or None."""
     gang = rules.gang
@@ -99,7 +99,7 @@ def on_each_value(fleet: topologies.Topology, gang: gangs.Gang) -> list[gangs.Ga
     return [rules.confined(_Way(gang), rule, value).gang for value in values[:TRIES]]
 
 
-def _next(open_ways: list[Iterator["_Way"]]) -> "_Way | None":
+def _next(open_ways: list[Iterator[_Way]]) -> _Way | None:
     """Take the next attempt from a stack of iterators, depth first, or return None when all are exhausted."""
     while open_ways:
         if (way := next(open_ways[-1], None)) is not None:

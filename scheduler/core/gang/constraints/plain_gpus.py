@@ -42,7 +42,7 @@ def is_as_good(
         {fleet.nodes[grant.node].gpus[gpu].model.name for grant in each.grants for gpu in grant.gpus}
         for each in (other, answer)
     )
-    near = all(map(operator.ge, _levels(fleet, answer.gang, other), _levels(fleet, answer.gang, answer)))
+    near = all(map(operator.ge, _levels(fleet, answer.gang, other), _levels(fleet, answer.gang, answer), strict=False))
     return own == before and near and other.is_as_well_linked(answer)
 
 

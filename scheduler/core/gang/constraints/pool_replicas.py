@@ -75,7 +75,7 @@ class PastReplicas:
 
     _places: dict[tuple[str, str], tuple[Place, ...]] = field(default_factory=dict)
 
-    def copy(self) -> "PastReplicas":
+    def copy(self) -> PastReplicas:
         return PastReplicas(dict(self._places))
 
     def add(self, holding: holdings.Holding, fleet: topologies.Topology, now: float) -> None:

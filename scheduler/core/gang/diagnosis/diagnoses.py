@@ -5,7 +5,6 @@ This runs outside `Machine.handle`, when a rejection is reported, so it does not
 
 from collections.abc import Callable, Container, Iterable
 from dataclasses import replace
-from typing import TypeVar
 
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.gang.capacity import foreign_pods
@@ -16,9 +15,7 @@ from scheduler.core.model import causes, gangs
 from scheduler.core.model.causes import Cause, Source
 from scheduler.core.model.reasons import SHORTAGES, Reason, Rejection
 
-P = TypeVar("P", bound=probes.Probe)
-
-Step = tuple[Container[Reason], Callable[[P, Rejection], Rejection]]
+type Step[P: probes.Probe] = tuple[Container[Reason], Callable[[P, Rejection], Rejection]]
 """A set of reasons, and a function that refines a rejection whose current reason is in that set."""
 
 ANY = frozenset(Reason)
@@ -158,7 +155,7 @@ def _lacks_disks(refusal: Rejection) -> bool:
     return refusal.reason is Reason.SPREAD and refusal.comes_from(Source.LOCAL_DISKS)
 
 
-def _run(probe: P, refusal: Rejection, steps: Iterable[Step[P]]) -> Rejection:
+def _run[P: probes.Probe](probe: P, refusal: Rejection, steps: Iterable[Step[P]]) -> Rejection:
     if refusal.fact("NotLentBy", "tenants"):  # The steps look at the nodes, where the gang fits.
         return refusal
     for among, step in steps:

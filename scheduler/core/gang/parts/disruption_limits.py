@@ -50,7 +50,7 @@ class DisruptionLimits:
     vacated: dict[gangs.ServiceName, tuple[str, ...]] = field(default_factory=dict)
     competitors: tuple[Competitor, ...] = ()
 
-    def copy(self) -> "DisruptionLimits":
+    def copy(self) -> DisruptionLimits:
         return DisruptionLimits(
             dict(self.allowed),
             dict(self.overran),

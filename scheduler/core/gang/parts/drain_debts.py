@@ -55,7 +55,7 @@ class Drain:
     def key(self) -> Key:
         return self.number, self.tenant
 
-    def settled(self, idle_gpus: int, percent: float, now: float) -> "Drain":
+    def settled(self, idle_gpus: int, percent: float, now: float) -> Drain:
         """Return the record at `now`, if that many GPUs have been idle for it since `at`."""
         growth = idle_gpus - percent / 100 * self.gpus
         return replace(self, debt_gpu_s=max(0.0, self.debt_gpu_s + growth * max(0.0, now - self.at)), at=now)
@@ -64,7 +64,7 @@ class Drain:
         """Return when the debt is paid. That is sooner for a gang that can use more `gpus` than this one."""
         return self.at + self.debt_gpu_s / (percent / 100 * max(1, self.gpus, gpus))
 
-    def shifted(self, by_s: float) -> "Drain":
+    def shifted(self, by_s: float) -> Drain:
         """Return the record on a clock that is `by_s` ahead."""
         until = None if self.backfill_until is None else self.backfill_until + by_s
         return replace(self, backfill_until=until, at=self.at + by_s)
@@ -79,7 +79,7 @@ class DrainDebts:
     def __iter__(self) -> Iterator[Drain]:
         return iter(self._drains.values())
 
-    def copy(self) -> "DrainDebts":
+    def copy(self) -> DrainDebts:
         return DrainDebts(dict(self._drains))
 
     def restore(self, known: Iterable[Drain]) -> None:

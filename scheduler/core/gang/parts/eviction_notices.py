@@ -84,7 +84,7 @@ class Notices:
     gets_readings: bool = True
     takes_ending_until: float = -math.inf
 
-    def copy(self) -> "Notices":
+    def copy(self) -> Notices:
         return replace(
             self,
             given=dict(self.given),

@@ -28,7 +28,7 @@ class GangEndings:
     _expected: dict[str, float] = field(default_factory=dict)
     _waits: dict[tuple[queues.ShapeKey, bool], float] = field(default_factory=dict)
 
-    def copy(self) -> "GangEndings":
+    def copy(self) -> GangEndings:
         return GangEndings(dict(self._expected), dict(self._waits))
 
     def expect(self, name: str, now: float) -> None:

@@ -100,7 +100,7 @@ class GangMemory:
     def __iter__(self) -> Iterator[str]:
         return iter(self._records)
 
-    def copy(self) -> "GangMemory":
+    def copy(self) -> GangMemory:
         indexes = {key: dict(index) for key, index in self._indexes.items()}
         return GangMemory(dict(self._records), indexes, self._last_number)
 

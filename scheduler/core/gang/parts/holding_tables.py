@@ -41,7 +41,7 @@ class Table:
         """Return the row of each running gang, -1 for those that the table lacks."""
         return np.fromiter(map(self.rows.get, held, itertools.repeat(-1)), np.int64, len(held))
 
-    def with_all(self, new: Sequence[holdings.Holding]) -> "Table":
+    def with_all(self, new: Sequence[holdings.Holding]) -> Table:
         """Return a new table with rows appended for the running gangs in `new`."""
         own = [_asks(holding.gang) for holding in new]
         asks = {
@@ -57,7 +57,7 @@ class Table:
             asks,
         )
 
-    def only(self, held: Sequence[holdings.Holding], rows: Ints) -> "Table":
+    def only(self, held: Sequence[holdings.Holding], rows: Ints) -> Table:
         """Return a compacted table with only the running gangs in `held`, whose current rows are `rows`."""
         numbers, alike = np.unique(self.alike[rows], return_inverse=True)
         every = list(self.asks.items())

@@ -259,7 +259,7 @@ class Holdings:
     def __getitem__(self, name: str) -> Holding:
         return self._by_name[name]
 
-    def copy(self) -> "Holdings":
+    def copy(self) -> Holdings:
         timers = set(self._expiring), list(self._checks), set(self.past_soft_or_idle_limit)
         tenants = {tenant: dict(own) for tenant, own in self._by_tenant.items()}, dict(self._preemptible)
         return Holdings(

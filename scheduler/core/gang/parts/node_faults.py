@@ -40,7 +40,7 @@ class NodeFaults:
     def __bool__(self) -> bool:
         return bool(self.signals or self.repaired_at)
 
-    def copy(self) -> "NodeFaults":
+    def copy(self) -> NodeFaults:
         firing = {signal: dict(nodes) for signal, nodes in self._firing.items()}
         return NodeFaults(dict(self.signals), dict(self.repaired_at), firing)
 

@@ -26,7 +26,7 @@ class NodeGroup:
     fits: bool = False
 
     @classmethod
-    def of(cls, pod: requests.PodRequest) -> "NodeGroup":
+    def of(cls, pod: requests.PodRequest) -> NodeGroup:
         nodes = replace(pod.nodes.written, tolerations=pod.nodes.tolerations)
         resources = tuple(sorted(set(filter(None, map(plugin_resources.resource_of, pod.gpu_models)))))
         return cls(nodes, () if resources else pod.gpu_models, resources, tuple(kind for kind, _ in pod.accelerators))
@@ -36,7 +36,7 @@ class NodeGroup:
             return plugin_resources.resource_of(gpu_model) in self.resources
         return not self.gpu_models or gpu_model in self.gpu_models
 
-    def includes(self, other: "NodeGroup") -> bool:
+    def includes(self, other: NodeGroup) -> bool:
         """Return True if every node that could be added to `other` would belong to this group too."""
         own, theirs = self.nodes, other.nodes
         return (

@@ -28,7 +28,7 @@ class Outbox:
     started: dict[str, Waited] = field(default_factory=dict)
     victims: dict[str, tuple[holdings.Holding, gang_memory.Record]] = field(default_factory=dict)
 
-    def copy(self) -> "Outbox":
+    def copy(self) -> Outbox:
         return Outbox(self.because, list(self.emitted), list(self.queued), dict(self.started), dict(self.victims))
 
     def emit(self, effect: effects.Effect) -> None:

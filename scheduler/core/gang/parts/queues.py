@@ -112,7 +112,7 @@ class Waiting:
     key: Key
     turn: int
     since: float
-    shape: "Shape"
+    shape: Shape
     reported_reason: reasons.Reason | None = None
     furthest: int = -1
     search_after: float = 0.0
@@ -343,7 +343,7 @@ class Queue:
     equals: dict[Equals, list[tuple[Rank, int, Waiting]]] = field(default_factory=dict, init=False)
     sweeps: Sweeps = field(default_factory=Sweeps, init=False)
 
-    def copy(self) -> "Queue":
+    def copy(self) -> Queue:
         """Return an independent copy, including the cached rejections."""
         other = Queue(self.by_tenant, added=self.added, by_run_time=self.by_run_time)
         other.sweeps = self.sweeps.copy()

@@ -52,7 +52,7 @@ class Policy(NamedTuple):
     """
 
     is_for: Callable[[gangs.Gang, gangs.Gang], bool]
-    cause: Callable[[Sequence["Reservation"]], Cause] | None
+    cause: Callable[[Sequence[Reservation]], Cause] | None
     stops_growth: bool
     by_position: bool = True
 
@@ -65,11 +65,11 @@ def _shares_tenant(owner: gangs.Gang, gang: gangs.Gang) -> bool:
     return gang.tenant == owner.tenant
 
 
-def _owners(found: Iterable["Reservation"]) -> tuple[str, ...]:
+def _owners(found: Iterable[Reservation]) -> tuple[str, ...]:
     return tuple(sorted(each.owner.name for each in found))
 
 
-def _reserved_for_gang(found: "Reservation") -> Cause:
+def _reserved_for_gang(found: Reservation) -> Cause:
     return Cause.of("ReservedForGang", Source.NONE, gang=found.owner.name, nodes=tuple(sorted(found.nodes)))
 
 
@@ -250,7 +250,7 @@ class Reservations:
     def __bool__(self) -> bool:
         return any(self._by_purpose.values())
 
-    def copy(self) -> "Reservations":
+    def copy(self) -> Reservations:
         return Reservations({purpose: dict(by_owner) for purpose, by_owner in self._by_purpose.items()})
 
     def of(self, purpose: Purpose) -> Mapping[str, Reservation]:
@@ -318,7 +318,7 @@ class Reservations:
             self.remove(each.purpose, each.owner.name)
         return bool(expired)
 
-    def has_opened(self, before: "Reservations") -> bool:
+    def has_opened(self, before: Reservations) -> bool:
         """Return whether the reservations have changed since `before` in a way that may let a running gang add pods."""
         short = before.of(Purpose.MISSING_PODS)
         compared = Purpose.CALENDAR, Purpose.NOMINAL, Purpose.NOTICE, Purpose.RECOVERY

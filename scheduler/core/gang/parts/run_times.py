@@ -64,7 +64,7 @@ class RunTimes:
     _runs: OrderedDict[Kind, deque[int]] = field(default_factory=OrderedDict)
     _tenants: Counter[str] = field(default_factory=Counter, kw_only=True)
 
-    def copy(self) -> "RunTimes":
+    def copy(self) -> RunTimes:
         runs = OrderedDict((kind, runs.copy()) for kind, runs in self._runs.items())
         return RunTimes(self.learned, runs, _tenants=self._tenants.copy())
 

@@ -31,7 +31,7 @@ class Sweeps:
     _waiting: dict[Key, tuple[int, int]] = field(default_factory=dict)
     _numerous: set[Key] = field(default_factory=set)
 
-    def copy(self) -> "Sweeps":
+    def copy(self) -> Sweeps:
         return Sweeps(dict(self._waiting), set(self._numerous))
 
     def count(self, gang: gangs.Gang, change: int) -> None:

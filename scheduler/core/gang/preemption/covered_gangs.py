@@ -127,5 +127,7 @@ def _sizes(gang: gangs.Gang) -> list[tuple[int, int]]:
     if least == gang.size or any(role.followers for role in gang.roles):
         return [(gang.size, quotas.gpu_milli(gang))]
     requests = [role.request for role in gang.roles]
-    sizes = ((sum(counts), sum(map(quotas.pods_milli, counts, requests))) for counts in refusals.parts(gang))
+    sizes = (
+        (sum(counts), sum(map(quotas.pods_milli, counts, requests, strict=False))) for counts in refusals.parts(gang)
+    )
     return sorted((each for each in sizes if each[0] >= least), key=lambda each: each[0] < gang.minimum)

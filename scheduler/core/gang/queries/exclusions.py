@@ -98,7 +98,7 @@ def _booked(state: state_views.StateView, gang: gangs.Gang, at: float) -> list[R
     """
     if not state.reservations.of(Purpose.CALENDAR):
         return []
-    holding = state.held[gang.name] if gang.name in state.held else None  # noqa: SIM401
+    holding = state.held[gang.name] if gang.name in state.held else None
     ran_s, own = (holding.ran_s(state.now), state.capacity.nodes_of(holding.placement.grants)) if holding else (0.0, [])
     run_s, limits = gang_times.known_run_s(state, gang), gang_times.limits(state, gang)
     # A gang that overruns its estimate could not be evicted during its minimum runtime.

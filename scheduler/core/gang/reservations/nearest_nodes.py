@@ -47,7 +47,7 @@ class Slots(NamedTuple):
     pods: Ints
     cost: Ints
 
-    def among(self, which: Mask) -> "Slots":
+    def among(self, which: Mask) -> Slots:
         return Slots(self.rows[which], self.pods[which], self.cost[which])
 
     def cheapest(self, count: int, domains: Ints, taken: Mask) -> Ints:

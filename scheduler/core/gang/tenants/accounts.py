@@ -3,20 +3,17 @@
 from collections import ChainMap
 from collections.abc import Iterable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, Self, TypeVar
+from typing import Any, NamedTuple, Self
 
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import tenant_trees
 from scheduler.core.gang.tenants.tenant_trees import FILE, ROOT
 
-K = TypeVar("K")
-V = TypeVar("V")
-
 Table = MutableMapping[tuple[str, str], int]
 """Milli-GPUs by tenant and GPU model."""
 
 
-class Overlay(ChainMap[K, V]):
+class Overlay[K, V](ChainMap[K, V]):
     """A copy-on-write layer over a mapping, with a fast `get`. `ChainMap.get` would dominate a victim search."""
 
     def get(self, key: K, default: Any = None) -> Any:
@@ -61,10 +58,10 @@ class Accounts:
     blocked: Table = field(default_factory=dict)
     _borrowed: dict[str, dict[tuple[str, int], int]] = field(default_factory=dict, init=False)
 
-    def copy(self) -> "Accounts":
+    def copy(self) -> Accounts:
         return Accounts(self.tree, dict(self.used), dict(self.load), dict(self.within), self.booked, dict(self.blocked))
 
-    def trial(self) -> "Accounts":
+    def trial(self) -> Accounts:
         """Return a cheap copy-on-write view for what-if changes. It is valid until these accounts change."""
         tables = Overlay({}, self.used), Overlay({}, self.load), Overlay({}, self.within)
         return Accounts(self.tree, *tables, self.booked, Overlay({}, self.blocked))

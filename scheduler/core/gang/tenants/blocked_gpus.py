@@ -184,4 +184,4 @@ def _node_sizes(
     if (suits & eligible.tolerated).any():  # Otherwise its nodes were tainted after it had started.
         suits &= eligible.tolerated
     columns = (each[suits].tolist() for each in (_gpu_milli(fleet), fleet.cpu_milli, fleet.memory_mib))
-    return tuple(Counter(map(NodeSize, *columns)).items())
+    return tuple(Counter(map(NodeSize, *columns, strict=False)).items())

@@ -9,12 +9,10 @@ import heapq
 import math
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import accounts
-
-T = TypeVar("T")
 
 LN_2 = 0.6931471805599453
 
@@ -61,7 +59,7 @@ class Shares:
     past: dict[str, Past] = field(default_factory=dict)
     recent_s: float = 0.0
 
-    def copy(self) -> "Shares":
+    def copy(self) -> Shares:
         return Shares(dict(self.past), self.recent_s)
 
     def update(self, use: accounts.Accounts, name: str, now: float) -> None:
@@ -133,7 +131,7 @@ class Shares:
         left, right = use.tree.sides(one, other)
         return bool(left and right) and self.rank(use, left[-1], now) < self.rank(use, right[-1], now)
 
-    def in_turn(
+    def in_turn[T](
         self, use: accounts.Accounts, lines: Mapping[str, tuple[Position, Iterator[T]]], now: float, depth: int = 1
     ) -> Iterator[T]:
         """Merge per-tenant iterators of waiting gangs in fair-share order, re-ranking a tenant whenever a gang of it starts.

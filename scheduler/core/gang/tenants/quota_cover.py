@@ -6,12 +6,10 @@ cover from small jobs, which borrow instead. Only facts of the cluster's objects
 
 from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.model import gangs
-
-T = TypeVar("T")
 
 Amounts = Mapping[str, int]
 """Milli-GPUs by GPU model, with their total under `ANY`."""
@@ -94,7 +92,7 @@ def may_cover(need: int, unused: int) -> bool:
     return need - most_displaced(need) <= unused
 
 
-def displaced(jobs: Sequence[tuple[T, int, bool]], lacking: int, need: int, pod_milli: int) -> tuple[T, ...]:
+def displaced[T](jobs: Sequence[tuple[T, int, bool]], lacking: int, need: int, pod_milli: int) -> tuple[T, ...]:
     """Return small jobs that free the `lacking` part of a gang's `need`, or none. No job of the result can be spared.
 
     `jobs` has each with its milli-GPUs and whether it outranks the gang, the last in the order of the cover first.
@@ -109,7 +107,7 @@ def displaced(jobs: Sequence[tuple[T, int, bool]], lacking: int, need: int, pod_
     return equals or _adding_up(((job, milli) for job, milli, _ in jobs), lacking, min(most, pod_milli - 1))
 
 
-def _adding_up(jobs: Iterable[tuple[T, int]], least: int, most: int) -> tuple[T, ...]:
+def _adding_up[T](jobs: Iterable[tuple[T, int]], least: int, most: int) -> tuple[T, ...]:
     """Return the smallest set whose sum is between two bounds, from the shortest prefix of `jobs` that has one."""
     by_sum: dict[int, tuple[T, ...]] = {0: ()}
     for job, milli in jobs if least <= most else ():

@@ -154,7 +154,7 @@ class Ledger:
     def tree(self) -> tenant_trees.Tree:
         return self.use.tree
 
-    def copy(self) -> "Ledger":
+    def copy(self) -> Ledger:
         used, guaranteed, on_models = dict(self.used), dict(self.guaranteed), dict(self.on_models)
         use, shares = self.use.copy(), self.shares.copy()
         return Ledger(
@@ -170,7 +170,7 @@ class Ledger:
             reclaims=self.reclaims,
         )
 
-    def trial(self) -> "Ledger":
+    def trial(self) -> Ledger:
         """Return a cheap copy-on-write ledger for what-if calls to `charge`. It is valid until this ledger changes."""
         used, guaranteed, use = accounts.Overlay({}, self.used), accounts.Overlay({}, self.guaranteed), self.use.trial()
         sizes = accounts.Overlay({}, self.job_sizes)
@@ -187,7 +187,7 @@ class Ledger:
             reclaims=self.reclaims,
         )
 
-    def idle(self) -> "Ledger":
+    def idle(self) -> Ledger:
         """Return a ledger with the same quotas and zero usage."""
         return Ledger(self.quotas, use=accounts.Accounts(self.tree), reclaims=self.reclaims)
 

@@ -134,7 +134,7 @@ class Tree:
         """Return the (tenant or ancestor, GPU model) pairs whose ceilings can block a tenant."""
         return [(name, model) for name in self[tenant].path for model in self[name].bounded]
 
-    def is_same_for(self, tenants: Iterable[str], other: "Tree") -> bool:
+    def is_same_for(self, tenants: Iterable[str], other: Tree) -> bool:
         """Return whether two trees of Tenant objects differ only in tenants without quota, apart from these and their parents."""
         limited = (
             name for tree in (self, other) for name, node in tree.nodes.items() if {*node.limits.values()} - {OPEN}

@@ -5,7 +5,6 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate, combinations
-from typing import TypeVar
 
 import numpy as np
 
@@ -16,8 +15,6 @@ from scheduler.core.placement.feasibility import domain_capacity, node_capacity,
 from scheduler.core.snapshot import bulk, snapshots
 
 Ints = domain_capacity.Ints
-T = TypeVar("T")
-R = TypeVar("R")
 
 DOMAINS = 16
 """The maximum number of domains to try at each level."""
@@ -313,7 +310,7 @@ def prune(snapshot: snapshots.Snapshot, chosen: Sequence[Running], fits: Fits) -
     return tuple(kept)
 
 
-def spare_by_halves(
+def spare_by_halves[T, R](
     chosen: Sequence[T],
     groups: Iterable[Sequence[T]],
     answer: R,

@@ -75,7 +75,7 @@ class Bounds:
         """
         return max((size for own, size in self.segments if own >= level), default=1)
 
-    def with_segments(self, segments: Sequence[tuple[int, int]]) -> "Bounds":
+    def with_segments(self, segments: Sequence[tuple[int, int]]) -> Bounds:
         """Return a copy with the given ``(level, size)`` segments, largest first. An empty sequence removes them.
 
         A segment is a group of consecutive pods of a role that must share one domain.
@@ -83,7 +83,7 @@ class Bounds:
         (level, size), *inner = segments or ((NO_LEVEL, 1),)
         return replace(self, segment=level, segment_size=size, inner=tuple(inner))
 
-    def without_spreads(self) -> "Bounds":
+    def without_spreads(self) -> Bounds:
         """Return a copy without any limit on the pods per domain."""
         return replace(self, spread=NO_LEVEL, max_pods=node_capacity.UNLIMITED, caps=())
 

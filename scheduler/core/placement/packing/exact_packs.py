@@ -86,7 +86,7 @@ class _Packer:
             if first == len(nodes) or gpus > later[first] or (first, left) in self._failed:
                 return None
             most, free = nodes[first]
-            for filling in self._fillings(tuple(map(min, most, left)), free, ()):
+            for filling in self._fillings(tuple(map(min, most, left, strict=False)), free, ()):
                 others = rest(first + 1, tuple(had - now for had, now in zip(left, filling, strict=True)))
                 if others is not None:
                     return [filling, *others]

@@ -31,7 +31,7 @@ class Part:
     limit: domain_capacity.Bounds
     count: int
     shared: gangs.TopologyConstraint | None = None
-    members: "tuple[Part, ...]" = ()
+    members: tuple[Part, ...] = ()
 
     @property
     def unit(self) -> gangs.TopologyConstraint | int:

@@ -82,7 +82,7 @@ def _candidates(search: searches.Search, limit: domain_capacity.Bounds, parts: S
             return
     yield from _in_tightest(search, limit, parts, default_rule.BEAM)
     if any(any(model_prices.weights(search, part.pod)) for part in main):
-        usable = np.all([part.pod.eligible for part in main], axis=0) * search.snapshot.topology.gpus.astype(np.int64)
+        usable = search.snapshot.topology.gpus.astype(np.int64) * np.all([part.pod.eligible for part in main], axis=0)
         for gpus in model_prices.alone(search.snapshot.topology, usable):
             own = {part: replace(part, pod=replace(part.pod, eligible=part.pod.eligible * (gpus > 0))) for part in main}
             yield from _in_tightest(search, limit, [own.get(part, part) for part in parts], default_rule.BEAM)

@@ -38,7 +38,7 @@ class TargetWorkload:
         """Return the number of pods."""
         return sum(item.count for item in self.items)
 
-    def popular(self, share_milli: int = 950) -> "TargetWorkload":
+    def popular(self, share_milli: int = 950) -> TargetWorkload:
         """Return the expected workload reduced to its most frequent requests, which cover `share_milli` thousandths of pods.
 
         Notes
@@ -54,7 +54,7 @@ class TargetWorkload:
                 break
         return TargetWorkload(tuple(kept))
 
-    def condensed(self) -> "TargetWorkload":
+    def condensed(self) -> TargetWorkload:
         """Return the mix with at most `MAX_KINDS` kinds, in which each rare kind counts as the most similar other one.
 
         Every set of GPU models and every size keeps a kind if possible, because dropping one would hide its demand.

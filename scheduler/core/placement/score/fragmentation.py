@@ -45,7 +45,7 @@ class Fragmentation:
     def __post_init__(self) -> None:
         object.__setattr__(self, "_sizes", np.unique(self.milli, return_inverse=True))
 
-    def per_gpu(self) -> "Fragmentation":
+    def per_gpu(self) -> Fragmentation:
         """Return the measure for a workload in which each pod of several GPUs requests one, with its share of the CPU."""
         return replace(self, cpu=self.cpu // np.maximum(self.gpus, 1), gpus=np.minimum(self.gpus, 1))
 

@@ -9,7 +9,7 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -31,8 +31,6 @@ SWEEP = 10
 """From this number on, equal workloads whose names differ only in a counter or a generated suffix share a row."""
 
 STARTED = (State.RUNNING.value, State.WRITING.value)
-
-T = TypeVar("T")
 
 
 class Row(answer_types.Value, frozen=True):
@@ -282,7 +280,7 @@ def _item(
     return _Item((order, workload.identity.key), owner, alike, position, row)
 
 
-async def _paced(items: Iterable[T]) -> AsyncIterator[T]:
+async def _paced[T](items: Iterable[T]) -> AsyncIterator[T]:
     resumed = time.perf_counter()
     for item in items:
         yield item

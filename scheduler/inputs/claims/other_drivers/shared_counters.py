@@ -70,5 +70,5 @@ def _amounts(sets: Iterable[Mapping[str, Any]], named_by: str) -> Amounts:
             for each in sets
             for name, counter in (each.get("counters") or {}).items()
         }
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         return {}

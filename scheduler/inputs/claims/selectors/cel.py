@@ -16,7 +16,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import TypeVar
 
 from scheduler.inputs.claims.selectors import cel_macros, cel_methods, cel_terms
 from scheduler.inputs.claims.selectors.cel_device import CelError, Device
@@ -48,8 +47,6 @@ TOKEN = re.compile(
 
 TYPES = frozenset(conversions.TYPES.values())
 _DOTTED = frozenset(name for name in ("cel.bind", "google.protobuf", *cel_methods.FUNCTIONS, *TYPES) if "." in name)
-
-Item = TypeVar("Item")
 
 
 @dataclass(frozen=True, slots=True)
@@ -348,7 +345,7 @@ class _Parser:
     def arguments(self, end: str) -> list[Run]:
         return self.several(self.choice, end)
 
-    def several(self, read: Callable[[], Item], end: str) -> list[Item]:
+    def several[Item](self, read: Callable[[], Item], end: str) -> list[Item]:
         """Parse a comma-separated list of items with `read`, up to and including the token `end`."""
         parts: list[Item] = []
         self.at += self.ahead(2) == [",", end]  # Even an empty list may have a trailing comma.

@@ -196,14 +196,14 @@ def _value(key: str, value: Mapping[str, Any]) -> Any:
         if kind == "version":
             return to_version(content)
         return [to_version(text) for text in content] if kind == "versions" else content
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return BROKEN
 
 
 def _capacity(value: Mapping[str, Any]) -> Any:
     try:
         return to_quantity(value["value"])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return BROKEN
 
 
@@ -274,7 +274,7 @@ def same(a: Any, b: Any) -> bool:
     if isinstance(a, Optional) and isinstance(b, Optional):
         return same(list(a.content), list(b.content))
     if isinstance(a, list) and isinstance(b, list):
-        return len(a) == len(b) and all(map(same, a, b))
+        return len(a) == len(b) and all(map(same, a, b, strict=False))
     if isinstance(a, dict) and isinstance(b, dict):
         return a.keys() == b.keys() and all(same(a[key], b[key]) for key in a)
     return (type(a) is type(readable(b)) or (isinstance(a, Quantity) and isinstance(b, Quantity))) and a == b

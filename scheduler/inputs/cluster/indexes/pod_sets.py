@@ -3,12 +3,10 @@
 import bisect
 from collections.abc import Container, Iterator, Sequence, Set
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
 
 from scheduler.inputs.cluster import mirror
 from scheduler.inputs.objects import pod_spreading, pods
 
-Name = TypeVar("Name")
 Sets = dict[str, set[mirror.Key]]
 
 NONE: Set[mirror.Key] = frozenset()
@@ -42,7 +40,7 @@ class PodSets:
     _readable: Container[str] | None = None
     queued: set[mirror.Key] = field(default_factory=set)
 
-    def for_question(self, readable: Container[str] | None) -> "PodSets":
+    def for_question(self, readable: Container[str] | None) -> PodSets:
         """Return a copy for what-if queries whose selectors match only pods in the `readable` namespaces (None for all).
 
         The copy must not be fed watch events.
@@ -132,7 +130,7 @@ class PodSets:
         return self._by_label[label]
 
 
-def enter(sets: dict[Name, set[mirror.Key]], name: Name, key: mirror.Key, there: bool) -> None:
+def enter[Name](sets: dict[Name, set[mirror.Key]], name: Name, key: mirror.Key, there: bool) -> None:
     """Add `key` to `sets[name]` if `there` is true, and remove it otherwise. Empty sets are deleted."""
     if there:
         sets.setdefault(name, set()).add(key)

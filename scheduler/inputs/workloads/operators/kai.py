@@ -55,16 +55,16 @@ class Subgroup:
 
     name: str
     least: int
-    children: tuple["Subgroup", ...] = ()
+    children: tuple[Subgroup, ...] = ()
 
-    def innermost(self) -> Iterator["Subgroup"]:
+    def innermost(self) -> Iterator[Subgroup]:
         """Yield the leaf subgroups, which contain the pods."""
         if not self.children:
             yield self
         for child in self.children:
             yield from child.innermost()
 
-    def below(self) -> Iterator["Subgroup"]:
+    def below(self) -> Iterator[Subgroup]:
         """Yield all descendants in pre-order."""
         for child in self.children:
             yield child

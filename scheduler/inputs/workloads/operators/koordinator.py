@@ -227,7 +227,7 @@ def gathered(members: Sequence[pods.Pod], objects: outlines.Objects) -> tuple[st
         return "", False
     try:
         rules = [rule for text in texts for rule in msgspec.json.decode(text, type=_Gathering).gather_strategy]
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return "", False
     labels = objects.projected(NETWORKS, "default") or ()  # Koordinator reads only this object
     layers = {layer: label if objects.is_level(label) else "" for layer, label in labels}

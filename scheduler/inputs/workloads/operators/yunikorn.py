@@ -94,7 +94,7 @@ def task_groups(pod: pods.Pod) -> dict[str, int]:
     where, place = f"pod {pod.key}", group_labels.field(pod, TASK_GROUPS)
     try:
         listed = [(each["name"], each["minMember"]) for each in orjson.loads(pod.annotations.get(TASK_GROUPS) or "[]")]
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         remedy = "write a JSON list of objects, each with name and minMember"
         raise bad_input.BadInput("is not a list of task groups", file=where, field=place, remedy=remedy) from None
     if pod.has_devices and applications.is_driver(pod):

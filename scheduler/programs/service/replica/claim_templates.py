@@ -86,7 +86,7 @@ async def _made(api: client.Client, cache: caches.ClusterCache, namespace: str, 
     path = paths.of(paths.RESOURCE, "resourceclaimtemplates", namespace)
     try:
         await api.create(path, extended_claims.template(name) or {})
-    except (errors.AlreadyExists, errors.NotFound):
+    except errors.AlreadyExists, errors.NotFound:
         return True
     except errors.FAILED as error:
         log.warning("claim template not made", template=f"{namespace}/{name}", problem=str(error))

@@ -51,7 +51,7 @@ class Console:
     memory: memory_uses.MemoryUses = field(default_factory=memory_uses.MemoryUses)
     predictions: podless_gangs.Predictions = field(default_factory=podless_gangs.Predictions)
     _map: fleet_maps.FleetMap = field(default_factory=fleet_maps.FleetMap)
-    _reading: "asyncio.Task[None] | None" = None
+    _reading: asyncio.Task[None] | None = None
     _recorded: list[tuple[float, str]] = field(default_factory=list)
     _overviews: dict[tuple[object, ...], tuple[float, console_types.Overview]] = field(default_factory=dict)
 

@@ -39,7 +39,7 @@ class ThreadedLease:
     thread: side_threads.SideThread
     stuck_s: float = STUCK_S
     _awake_at: float = 0.0
-    _renewing: "asyncio.Task[None]" = field(init=False)
+    _renewing: asyncio.Task[None] = field(init=False)
 
     async def acquire(self) -> int:
         """Wait until this process leads. Renewals begin at once: the caller's event loop may be busy just then."""
@@ -140,6 +140,6 @@ def _causes(error: BaseException) -> Iterator[str]:
         yield str(error)
 
 
-async def _stop(task: "asyncio.Task[Any]") -> None:
+async def _stop(task: asyncio.Task[Any]) -> None:
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)

@@ -101,7 +101,7 @@ def _read_secret(folder: Path) -> dict[str, str]:
                 found[key] = text
         except FileNotFoundError:
             continue
-        except (OSError, bad_input.BadInput):
+        except OSError, bad_input.BadInput:
             raise QueryError(f"{key} of {SECRET} cannot be read as UTF-8 text; check {folder / key}") from None
     if not found:
         raise QueryError(f"{SECRET} in {folder} is missing or empty; give it one of the keys {', '.join(KEYS)}")

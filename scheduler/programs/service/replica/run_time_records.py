@@ -5,7 +5,7 @@ while there is no leader.
 """
 
 import asyncio
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import structlog
@@ -25,7 +25,6 @@ REST_S = 60.0
 
 Runs = tuple[run_times.KnownRuns, ...]
 PastUse = tuple[fair_shares.PastUse, ...]
-Entry = TypeVar("Entry")
 UNANSWERED = (*errors.FAILED, fenced_client.Fenced)
 
 log = structlog.get_logger()
@@ -53,7 +52,9 @@ async def restore(api: fenced_client.FencedClient, namespace: str) -> tuple[Runs
     return decoded(KEY, Runs), decoded(PAST_USE_KEY, PastUse)
 
 
-async def read_entry(api: fenced_client.FencedClient, namespace: str, key: str, kind: type[Entry]) -> Entry | None:
+async def read_entry[Entry](
+    api: fenced_client.FencedClient, namespace: str, key: str, kind: type[Entry]
+) -> Entry | None:
     """Read another entry of the ConfigMap, or return None if it is absent or unreadable."""
     try:
         text = ((await api.get(path(namespace))).get("data") or {}).get(key)

@@ -51,7 +51,7 @@ class Served:
 
     decisions: Callable[[], extenders.Decisions | None]
     cache: Callable[[], caches.ClusterCache | None]
-    explanations: "Iterable[routing.Route]"
+    explanations: Iterable[routing.Route]
     catch_up: Callable[[], Awaitable[None]] | None = None
     loop: Callable[[], control_loop.ControlLoop | None] = lambda: None
     changes_role: Callable[[], bool] = lambda: False
@@ -80,7 +80,7 @@ def new(
     api: client.Client,
     served: Served,
     registry: prometheus_client.CollectorRegistry,
-    tracing: "exporter.Tracing | None",
+    tracing: exporter.Tracing | None,
 ) -> list[uvicorn.Server]:
     """Create the replica's HTTP servers: one without TLS, or two with TLS.
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 def begin(
     endpoint: str, identity: str, registry: prometheus_client.CollectorRegistry, environment: Mapping[str, str]
-) -> "exporter.Tracing | None":
+) -> exporter.Tracing | None:
     """Start exporting OpenTelemetry traces and return the exporter, or None if no endpoint is set.
 
     Raises

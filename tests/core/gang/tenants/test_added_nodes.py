@@ -22,7 +22,7 @@ STEPS = strategies.lists(
 
 
 def history(quotas, steps, supply):
-    teams = Teams.of(*map(tenant, "abc", quotas), preempt=True)
+    teams = Teams.of(*map(tenant, "abc", quotas, strict=False), preempt=True)
     teams.handle(events.NodeSupplyChanged(supply))
     for name, pods, priority, serves in steps:
         if pods:

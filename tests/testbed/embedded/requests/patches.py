@@ -125,7 +125,7 @@ def _find(value: Any, steps: list[str], path: str) -> Any:
     for step in steps:
         try:
             value = value[int(step)] if isinstance(value, list) else value[step]
-        except (KeyError, IndexError, ValueError, TypeError):
+        except KeyError, IndexError, ValueError, TypeError:
             raise _refused() from None
     return value
 
@@ -151,6 +151,6 @@ def _set(value: Any, steps: list[str], path: str, word: str, new: Any) -> Any:
             raise _refused()
         else:
             home[last] = new
-    except (KeyError, IndexError, ValueError, TypeError):
+    except KeyError, IndexError, ValueError, TypeError:
         raise _refused() from None
     return value

@@ -41,7 +41,7 @@ class _Nodes:
     def beside(self, names: Iterable[str], keys: list[str]) -> set[str]:
         """Return the nodes that share the values of all labels `keys` with any node in `names`."""
         domains = {tuple(self.labels[name].get(key) for key in keys) for name in names}
-        whole = (map(self.having, keys, domain) for domain in domains if None not in domain)
+        whole = (map(self.having, keys, domain, strict=False) for domain in domains if None not in domain)
         return set().union(*(set.intersection(*each) for each in whole))
 
     def _listed(self, listing: node_constraints.Requirement) -> set[str]:

@@ -24,7 +24,7 @@ def newest_s(notes: Iterable[Mapping[str, str]]) -> float:
     for text in {each[names.CHECKPOINT] for each in notes if names.CHECKPOINT in each}:
         try:
             newest = max(newest, timestamps.seconds(text))
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise ValueError(text) from None
     return newest
 

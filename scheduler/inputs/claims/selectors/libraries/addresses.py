@@ -26,11 +26,11 @@ class Cidr:
     def __str__(self) -> str:
         return f"{self.address}/{self.bits}"
 
-    def masked(self) -> "Cidr":
+    def masked(self) -> Cidr:
         """Return the range with its host bits cleared."""
         return Cidr(ipaddress.ip_network(str(self), strict=False).network_address, self.bits)
 
-    def contains(self, other: "Cidr") -> bool:
+    def contains(self, other: Cidr) -> bool:
         alike = other.address.version == self.address.version and other.bits >= self.bits
         return alike and Cidr(other.address, self.bits).masked() == self.masked()
 

@@ -95,7 +95,7 @@ def _zone(name: str) -> datetime.tzinfo:
         return datetime.timezone(datetime.timedelta(hours=hours, minutes=-minutes if name[0] == "-" else minutes))
     try:
         return zoneinfo.ZoneInfo(name)
-    except (zoneinfo.ZoneInfoNotFoundError, OSError):
+    except zoneinfo.ZoneInfoNotFoundError, OSError:
         raise CelError(f"Muster's host does not know the time zone {name!r}") from None
 
 
