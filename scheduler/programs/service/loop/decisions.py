@@ -55,13 +55,13 @@ class Decisions(context.Context):
             self, self.executor, self.reporter, self.budgets, self.decide, self.count_foreign_usage
         )
 
-    def run(self, step: actions.Step[actions.Result], now: float) -> actions.Result:
+    def run[Result](self, step: actions.Step[Result], now: float) -> Result:
         """Run a generator that reconciles a gang, carry out each action that it yields, and return its result."""
         while True:
             try:
                 action = next(step)
             except StopIteration as done:
-                result: actions.Result = done.value
+                result: Result = done.value
                 return result
             self.interpreter.perform(action, now)
 
