@@ -8,12 +8,13 @@ lock() { # the file's name, then what it holds
     "${@:2}" -o "requirements/$1.txt"
 }
 
-lock sim --extra sim pyproject.toml
-lock scheduler --extra scheduler --extra tracing pyproject.toml
-lock driver --extra driver --no-emit-package numpy pyproject.toml
-lock gateway --extra gateway --extra tracing --no-emit-package numpy pyproject.toml
-lock kubectl --extra kubectl pyproject.toml
 lock dev --all-extras --group dev pyproject.toml
+# The programs get the versions that the tests run with.
+lock sim -c requirements/dev.txt --extra sim pyproject.toml
+lock scheduler -c requirements/dev.txt --extra scheduler --extra tracing pyproject.toml
+lock driver -c requirements/dev.txt --extra driver --no-emit-package numpy pyproject.toml
+lock gateway -c requirements/dev.txt --extra gateway --extra tracing --no-emit-package numpy pyproject.toml
+lock kubectl -c requirements/dev.txt --extra kubectl pyproject.toml
 for group in compiler build protos docs; do
   lock "$group" --group "pyproject.toml:$group"
 done

@@ -37,14 +37,14 @@ class Table(client.Client):
         super().__init__(access.Access("http://still.invalid"))
         self.items = items
 
-    async def pages(self, path: str, **params: str) -> AsyncIterator[bytes]:
+    async def pages(self, path: str, **params: str) -> AsyncIterator[client.Page]:
         if path not in self.items:
             raise errors.ApiError(404, "NotFound", f"there is no {path}")
         items, more = iter(self.items[path]), True
         while more:
             page = list(itertools.islice(items, client.PAGE))
             more = len(page) == client.PAGE
-            yield orjson.dumps({"metadata": {"resourceVersion": "1"}, "items": page})
+            yield client.read_page(orjson.dumps({"metadata": {"resourceVersion": "1"}, "items": page}))
             await asyncio.sleep(0)
 
     async def open(self, *_: Any, **__: Any) -> NoReturn:

@@ -379,7 +379,8 @@ def _first_sheet(file: str, data: bytes) -> tuple[bytes, list[str]]:
     """Return the first sheet with cells as CSV, in which rows keep their numbers, and the names of the others."""
     try:
         book = python_calamine.CalamineWorkbook.from_filelike(io.BytesIO(data))
-        sheets = [sheet for sheet in map(book.get_sheet_by_name, book.sheet_names) if sheet.height]
+        every = (book.get_sheet_by_name(name, load_merged_cells=False) for name in book.sheet_names)
+        sheets = [sheet for sheet in every if sheet.height]
         rows = sheets[0].to_python(skip_empty_area=False) if sheets else None
     except (python_calamine.CalamineError, OSError) as error:
         raise jobs.TraceError(f"not a workbook ({_first_line(error)})", file=file, remedy="save it as CSV") from error

@@ -19,7 +19,8 @@ def test_all_generated_code_has_its_source_in_proto() -> None:
     assert sorted(path.stem for path in GENERATED) == sorted(f"{path.stem}_pb2" for path in generate.sources())
 
 
-def test_the_code_was_generated_for_the_oldest_protobuf_that_muster_allows() -> None:
+def test_the_code_is_no_newer_than_the_oldest_protobuf_that_muster_allows() -> None:
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
-    allowed = {each.partition(">=")[2] for extra in extras.values() for each in extra if each.startswith("protobuf")}
-    assert {re.findall(r"Protobuf Python Version: (\d+\.\d+)", path.read_text())[0] for path in GENERATED} == allowed
+    [allowed] = {each.partition(">=")[2] for extra in extras.values() for each in extra if each.startswith("protobuf")}
+    [generated] = {re.findall(r"Protobuf Python Version: (\S+)", path.read_text())[0] for path in GENERATED}
+    assert tuple(map(int, generated.split("."))) <= tuple(map(int, allowed.split(".")))

@@ -7,7 +7,7 @@ from scheduler.common import bad_input, document
 
 @pytest.mark.parametrize("text", ["a: " + "[" * 100_000, "\n".join(f"{' ' * i}a:" for i in range(70)) + " 1"])
 def test_deep_nesting_is_refused(text: str) -> None:
-    with pytest.raises(bad_input.BadInput, match="nested more than 64 levels deep") as caught:
+    with pytest.raises(bad_input.BadInput, match=r"nested more than 64 levels deep|maximum nesting depth") as caught:
         document.parse("f.yaml", text, bad_input.BadInput)
     assert caught.value.line >= 1
 

@@ -8,7 +8,7 @@ def _chain(first: str, each: str, count: int) -> str:
 
 
 YAML = {
-    "brackets": ("a: " + "[" * 200_000, DEEP),
+    "brackets": ("a: " + "[" * 200_000, "exceeded maximum nesting depth"),
     "nesting by aliases": (_chain("[x]", "[*]", 70), DEEP),
     "an alias in its anchor": ("a: &a [*a]", DEEP),
     "aliases that multiply": (_chain("[x]", "[*, *, *, *, *, *, *, *]", 12), LARGE),

@@ -219,8 +219,9 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
     yield
     grouped = item.config.getoption("loadgroup", False) and isinstance(item, pytest.Function)
     if grouped and nextitem is not None and _groups(item) != _groups(nextitem):
-        known = item.session._fixturemanager._arg2fixturedefs  # pytest has no scope of its own for a group
-        for definition in (each for name in (*CLUSTERS, *SITES) for each in known.get(name, ())):
+        known = item.session._fixturemanager._arg2node2fixturedefs  # pytest has no scope of its own for a group
+        by_node = (known.get(name, {}) for name in (*CLUSTERS, *SITES))
+        for definition in (each for own in by_node for defined in own.values() for each in defined):
             definition.finish(item._request)  # type: ignore[arg-type]  # it is named in errors only
 
 

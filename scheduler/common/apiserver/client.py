@@ -56,7 +56,8 @@ class Page(NamedTuple):
     items: Iterator[dict[str, Any]]
 
 
-def _read_page(body: bytes) -> Page:
+def read_page(body: bytes) -> Page:
+    """Split the body of a list response into its metadata and its objects."""
     try:
         page = _split_page(body)
     except msgspec.DecodeError, RecursionError:  # one object has a value that msgspec cannot even skip
@@ -264,7 +265,7 @@ class Client:
         """Yield the pages of a list, all of one resource version."""
         more = {"limit": str(PAGE)} | params
         while True:
-            page = _read_page(await self.request("GET", path, params=more))
+            page = read_page(await self.request("GET", path, params=more))
             yield page
             token = page.metadata.get("continue")
             if not token:

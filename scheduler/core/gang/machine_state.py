@@ -304,12 +304,6 @@ class MachineState:
 
     # Adding gangs to the queue and removing them.
 
-    def set_recovery(self, event: events.RecoveryChanged) -> None:
-        """Begin, update or end a gang's recovery from lost nodes. It takes effect when the gang is next queued."""
-        self.recoveries.pop(event.name, None)
-        if event.awaited_nodes is not None:
-            self.recoveries[event.name] = event
-
     def admit(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang, or emit `Reject` at once if it can never fit in the cluster or in its quota."""
         gang = self.charged(gang)  # The nodes may have changed during a back-off.

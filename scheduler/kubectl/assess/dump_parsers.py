@@ -54,7 +54,8 @@ def objects(text: TextIO, file: str) -> Iterator[Any]:
                 raise bad_input.BadInput("is neither JSON nor YAML with objects", file=file, remedy=REMEDY)
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 0
-        raise bad_input.BadInput(f"is not valid YAML: {error.problem}", file=file, line=line, remedy=REMEDY) from error
+        remedy = REMEDY.removesuffix(" or -o yaml")  # libyaml also refuses valid YAML that has over 1,000 levels.
+        raise bad_input.BadInput(f"is not valid YAML: {error.problem}", file=file, line=line, remedy=remedy) from error
     except (yaml.YAMLError, RecursionError) as error:
         raise bad_input.BadInput(f"can't be parsed: {str(error).splitlines()[0]}", file=file, remedy=REMEDY) from error
 

@@ -49,7 +49,9 @@ async def test_only_the_metrics_about_teams_are_withheld(tmp_path):
     names = {family.name for family in families}
     withheld = names - {family.name for family in public_metrics.select(families)}
     about_teams = {
-        family.name for family in families if {"tenant", "pool"} & (registries.labels(family) or frozenset())
+        family.name
+        for family in families
+        if {"tenant", "pool", "namespace"} & (registries.labels(family) or frozenset())
     }
     assert withheld == about_teams - public_metrics.TOTALS.keys() and "muster_pod_info" in withheld
     assert public_metrics.TOTALS.keys() <= names

@@ -46,6 +46,7 @@ def test_everything_is_read() -> None:
         names.NOTICE_PERIOD: "5m",
         names.RESUMABLE: "true",
         names.REPLACE_UNHEALTHY: "true",
+        names.SAFE_TO_FORCE_DELETE: "true",
     }
     assert set(said) == set(annotations.READ)
     assert annotations.read(said, "pod ml/w") == annotations.GangAnnotations(

@@ -43,7 +43,7 @@ def folder(branch: int = BRANCH) -> Path:
     trial = cached / f".{os.getpid()}"
     trial.mkdir(exist_ok=True)
     (trial / "state.h").write_text(header)
-    command = [*compiler(), "-std=gnu11", "-O1", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC"]
+    command = [*compiler(), "-std=gnu23", "-O1", "-Wall", "-Wextra", "-Werror", "-shared", "-fPIC"]
     release, cuda = RELEASES[branch]
     command += [f"-DBRANCH={branch}", f'-DRELEASE="{release}"', f"-DCUDA={cuda}", f"-I{trial}"]
     made = trial / NAME

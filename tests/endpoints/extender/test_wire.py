@@ -87,7 +87,7 @@ def test_victims_come_whole_or_by_uid() -> None:
         (b'{"Pod":{"metadata":{}},"NodeNames":[""]}', "length >= 1 .*NodeNames"),
         (b'{"Pod":{"metadata":{}},"NodeNames":["' + b"a" * 254 + b'"]}', "length <= 253 .*NodeNames"),
         (b'{"Pod":{"metadata":{"name":"\xff"}},"NodeNames":[]}', "body"),
-        (b'{"Pod":{"metadata":{}},"Nodes":' + b"[" * 200_000 + b"]" * 200_000 + b"}", "deep"),
+        (b'{"Pod":{"metadata":{}},"Nodes":' + b"[" * 4_000_000 + b"]" * 4_000_000 + b"}", "deep"),
         (b" " * (extender_messages.MAX_BYTES + 1), "larger than 16777216"),
     ],
 )

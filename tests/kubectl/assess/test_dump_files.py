@@ -135,10 +135,16 @@ def test_a_written_dump_has_nothing_private(tmp_path):
     assert dumps.figures(runs.assess([tmp_path / "out.json.gz"])) == dumps.figures(found)
 
 
+def test_a_yaml_dump_that_is_too_deep_for_the_parser_is_refused_with_a_remedy(tmp_path):
+    (tmp_path / "dump").write_bytes(b"kind: Pod\nspec: " + raw_values.UNREADABLE["too deep to decode"])
+    with pytest.raises(bad_input.BadInput, match=r"line 2: .*nesting depth; save .* with -o json$"):
+        runs.assess([tmp_path / "dump"])
+
+
 @pytest.mark.parametrize("chunk", [97, dump_parsers.CHUNK])
 @pytest.mark.parametrize(
     ("form", "value"),
-    [*(("json", name) for name in raw_values.UNREADABLE if "UTF" not in name), ("yaml", "too deep to decode")],
+    [*(("json", name) for name in raw_values.UNREADABLE if "UTF" not in name), ("yaml", "too deep to encode")],
 )
 def test_an_unreadable_field_is_named_and_its_pod_still_counts(form, value, chunk, tmp_path, monkeypatch):
     monkeypatch.setattr(dump_parsers, "CHUNK", chunk)

@@ -42,7 +42,7 @@ def test_one_moment_in_many_spellings(tmp_path, quote, text, zone):
     [
         ({"start": "2027-01-05 08:00:00"}, "spec.start.*has no time zone"),
         ({"start": "Tuesday"}, "spec.start.*is not a time"),
-        ({"start": '"2027-02-30T08:00:00Z"'}, "spec.start.*day is out of range"),
+        ({"start": '"2027-02-30T08:00:00Z"'}, "spec.start.*day 30 must be in range"),
         ({"start": "2027-03-28 02:30", "timeZone": "Europe/Berlin"}, "the clocks change"),
         ({"start": "2027-10-31 02:30", "timeZone": "Europe/Berlin"}, "the clocks change"),
         ({"timeZone": "Berlin"}, "spec.timeZone.*unknown"),

@@ -185,7 +185,9 @@ def set_admission(state: machine_state.MachineState, event: events.AdmissionChan
 
 def set_recovery(state: machine_state.MachineState, event: events.RecoveryChanged) -> bool:
     """Record whether a gang is recovering from lost nodes, and return whether that matters to the queue."""
-    state.set_recovery(event)
+    state.recoveries.pop(event.name, None)
+    if event.awaited_nodes is not None:
+        state.recoveries[event.name] = event
     entry = state.queue.waiting.get(event.name)
     if entry is not None and entry.is_recovering != (event.awaited_nodes is not None):
         state.queue.remove(event.name)

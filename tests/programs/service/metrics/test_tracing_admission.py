@@ -55,7 +55,7 @@ async def admit(port: int, pod: dict[str, Any]) -> dict[str, Any]:
         parts = [part.replace("~1", "/").replace("~0", "~") for part in operation["path"].strip("/").split("/")]
         at = pod
         for part in parts[:-1]:
-            at = at[part]
+            at = at[int(part) if isinstance(at, list) else part]
         at[parts[-1]] = operation["value"]
     return pod
 
