@@ -51,7 +51,7 @@ async def test_only_the_metrics_about_teams_are_withheld(tmp_path):
     about_teams = {
         family.name
         for family in families
-        if {"tenant", "pool", "namespace"} & (registries.labels(family) or frozenset())
+        if {"tenant", "pool", "lost_pod"} & (registries.labels(family) or frozenset())
     }
     assert withheld == about_teams - public_metrics.TOTALS.keys() and "muster_pod_info" in withheld
     assert public_metrics.TOTALS.keys() <= names
