@@ -44,12 +44,15 @@ Trace = Callable[[str, str], str]
 Warn = Callable[[JsonObject], Iterable[str]]
 """Maps a pod spec to the warnings about its `schedulerName`."""
 
+type References = Sequence[tuple[str, str]]
+"""The kind and name of each of a pod's claims or templates. They are looked up together, as they share one budget."""
+
 
 class ClusterLookup(Protocol):
     """The webhook's read-only view of the cluster cache. No method does I/O."""
 
-    def ours(self, namespace: str, kind: str, name: str) -> bool | None:
-        """Return whether a ResourceClaim or ResourceClaimTemplate requests Muster's devices, or None if unknown."""
+    def ours(self, namespace: str, references: References) -> bool | None:
+        """Return whether any of a pod's claims requests Muster's devices, or None if unknown."""
 
     def gang(self, pod: JsonObject) -> str:
         """Return the name of the pod's GangPlacement, or "" if it cannot be determined yet.
@@ -79,11 +82,11 @@ class ClusterLookup(Protocol):
         `node` is the pod's `nodeName`, if set. Resources that a device plugin serves there are not converted.
         """
 
-    def owned(self, namespace: str, kind: str, name: str) -> bool:
-        """Return whether a claim certainly requests devices that only Muster may allocate."""
+    def owned(self, namespace: str, references: References) -> bool:
+        """Return whether any of a pod's claims certainly requests devices that only Muster may allocate."""
 
-    def uses_own_gpus(self, namespace: str, kind: str, name: str) -> bool | None:
-        """Return whether a claim may take GPUs of Muster's own driver, or None if unknown."""
+    def uses_own_gpus(self, namespace: str, references: References) -> bool | None:
+        """Return whether any of a pod's claims may take GPUs of Muster's own driver, or None if unknown."""
 
     def accompanies(self, pod: JsonObject) -> bool:
         """Return whether a pod without claims must wait for its gang to fit."""
@@ -194,15 +197,17 @@ def _for_driver_upgrades(lookup: ClusterLookup, namespace: str, pod: admission_r
 
 
 def _uses_own_gpus(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec) -> bool | None:
-    answers = {lookup.uses_own_gpus(namespace, *_reference(claim)) for claim in spec.resource_claims or ()}
-    return True in answers or (None if None in answers else False)
+    return bool(spec.resource_claims) and lookup.uses_own_gpus(namespace, _references(spec.resource_claims or ()))
 
 
-def _reference(claim: extender_messages.PodClaim) -> tuple[str, str]:
-    """Return the kind and the name of the object that an entry of `spec.resourceClaims` refers to."""
-    if claim.resource_claim_name:
-        return CLAIM, claim.resource_claim_name
-    return TEMPLATE, claim.resource_claim_template_name or ""
+def _references(claims: Sequence[extender_messages.PodClaim]) -> References:
+    """Return what the entries of `spec.resourceClaims` refer to. A newer kind of reference has the name ""."""
+    return [
+        (CLAIM, each.resource_claim_name)
+        if each.resource_claim_name
+        else (TEMPLATE, each.resource_claim_template_name or "")
+        for each in claims
+    ]
 
 
 def _extended(spec: admission_review.Spec) -> Iterator[tuple[str, object]]:
@@ -273,7 +278,7 @@ def _is_scored(lookup: ClusterLookup, namespace: str, spec: admission_review.Spe
     claims = spec.resource_claims or ()
     if spec.scheduler_name == names.KUBE_SCHEDULER:
         return _waits(lookup, namespace, claims)
-    return any(lookup.owned(namespace, *_reference(claim)) for claim in claims)
+    return bool(claims) and lookup.owned(namespace, _references(claims))
 
 
 def verdict_for(
@@ -364,15 +369,7 @@ def _check(metadata: admission_review.Metadata, where: str) -> None:
 
 def _waits(lookup: ClusterLookup, namespace: str, claims: Sequence[extender_messages.PodClaim]) -> bool:
     """Return whether any of the claims may request Muster's devices, so that the pod must be gated."""
-    return any(_may_be_ours(lookup, namespace, claim) for claim in claims)
-
-
-def _may_be_ours(lookup: ClusterLookup, namespace: str, claim: extender_messages.PodClaim) -> bool:
-    if claim.resource_claim_name:
-        return lookup.ours(namespace, CLAIM, claim.resource_claim_name) is not False
-    if claim.resource_claim_template_name:
-        return lookup.ours(namespace, TEMPLATE, claim.resource_claim_template_name) is not False
-    return True  # a kind of reference that is newer than this version
+    return bool(claims) and lookup.ours(namespace, _references(claims)) is not False
 
 
 def _gate(spec: admission_review.Spec) -> Iterator[Operation]:

@@ -24,6 +24,11 @@ def concerns(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
     return None if None in answers else False
 
 
+def joined(specs: Iterable[claims.Spec]) -> claims.Spec:
+    """Return the requests of a pod's claims as one claim, so that their selectors share one budget."""
+    return claims.Spec(tuple(request for spec in specs for request in spec.requests))
+
+
 def _affordable(spec: claims.Spec, cache: caches.ClusterCache) -> list[claims.Request]:
     """Return a claim's requests and alternatives. If its selectors are too costly, their classes decide who owns it."""
     ways = list(selector_costs.ways([spec]))
@@ -43,7 +48,7 @@ def _ours(request: claims.Request, cache: caches.ClusterCache) -> bool | None:
 
 def uses_own_gpus(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
     """Return whether a claim may take GPUs of Muster's own driver, or None if that depends on a missing DeviceClass."""
-    ways = (way for request in spec.requests for way in request.alternatives or (request,))
+    ways = _affordable(spec, cache)
     answers = {_is_for_own_driver(way, cache) for way in ways if not way.admin and way.device_class not in WITHOUT_GPUS}
     return True in answers or (None if None in answers else False)
 
@@ -57,12 +62,11 @@ def _is_for_own_driver(request: claims.Request, cache: caches.ClusterCache) -> b
 
 def planned_claims(pod: pods.Pod, cache: caches.ClusterCache) -> list[pods.ClaimRef]:
     """Return a pod's claims that Muster may have to allocate, omitting claims that are certainly for other drivers."""
-    refs = []
-    for ref in pod.claims:
-        claim = cache.claim(pod.namespace, ref.claim) if ref.claim else None
-        if claim is None or concerns(claim.spec, cache) is not False:
-            refs.append(ref)
-    return refs
+    made = [cache.claim(pod.namespace, ref.claim) if ref.claim else None for ref in pod.claims]
+    ours = {name for name, way in _ways(pod, cache) if not way.admin and _ours(way, cache) is not False}
+    return [
+        ref for ref, claim in zip(pod.claims, made, strict=True) if claim is None or (ref.template or ref.claim) in ours
+    ]
 
 
 OTHER_SCHEDULERS = tuple(name for each in operators.registry().schedulers for name in each.scheduler_names)
@@ -121,7 +125,7 @@ def wants_other_devices(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         if spec is None:
             return False
         specs.append(spec)
-    return all(concerns(spec, cache) is False for spec in specs)
+    return concerns(joined(specs), cache) is False
 
 
 def is_given(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
@@ -179,8 +183,7 @@ def selected(nodes: frozenset[str], pod: pods.Pod, cache: caches.ClusterCache) -
 
 def asks_for_owned(spec: claims.Spec, cache: caches.ClusterCache) -> bool:
     """Return whether a claim matches devices that a taint reserves for Muster, or that come from Muster's driver."""
-    wanted = [way for request in spec.requests for way in request.alternatives or (request,) if not way.admin]
-    nodes = candidates(wanted, cache)
+    nodes = candidates((way for way in _affordable(spec, cache) if not way.admin), cache)
     machines = map(cache.live.machine, nodes.unowned)
     return bool(nodes.owned) or any(machine is not None and machine.driver == DRIVER for machine in machines)
 
@@ -253,7 +256,10 @@ def _requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, 
 
 
 def _ways(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
-    return ((claim, way) for claim, spec in _specs(pod, cache) for way in _affordable(spec, cache))
+    """Yield (claim or template name, request) for each request or alternative, without selectors beyond the budget."""
+    specs = list(_specs(pod, cache))
+    claim_names = (name for name, spec in specs for _ in selector_costs.ways([spec]))
+    return zip(claim_names, _affordable(joined(spec for _, spec in specs), cache), strict=True)
 
 
 def all_requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
@@ -296,7 +302,8 @@ def barred(pod: pods.Pod, cache: caches.ClusterCache) -> str:
             f"claim {claim}, request {request.name}: adminAccess has no effect without a toleration of the taint "
             f"{TAINT}; {TOLERATE}"
         )
-    if any(_affordable(spec, cache) != list(selector_costs.ways([spec])) for _, spec in _specs(pod, cache)):
+    whole = joined(spec for _, spec in _specs(pod, cache))
+    if _affordable(whole, cache) != list(selector_costs.ways([whole])):
         return ""
     for claim, request in all_requests(pod, cache):
         if all(_lacks_toleration(way, cache) for way in request.alternatives or (request,)):

@@ -14,6 +14,8 @@ from scheduler.inputs.workloads import identities, operators, outlines
 
 CLAIM = "ResourceClaim"
 
+type References = Sequence[tuple[str, str]]
+
 IDS = uuid.UUID("6f0d3c9e-6f2b-5d0e-9d5a-0f1f6f5f9a11")
 """The UUID namespace for decision IDs (RFC 9562, version 5)."""
 
@@ -86,26 +88,24 @@ class WebhookLookup:
         cache = self.cache()
         return () if cache is None else cache.limit_ranges(namespace)
 
-    def ours(self, namespace: str, kind: str, name: str) -> bool | None:
-        """Return whether a claim or claim template requests devices that Muster allocates, or None if that is unknown."""
-        cache = self.cache()
-        spec = _spec(cache, namespace, kind, name) if cache else None
-        return None if cache is None or spec is None else ownership.concerns(spec, cache)
-
-    def owned(self, namespace: str, kind: str, name: str) -> bool:
-        """Return whether a cached claim or claim template matches devices that only Muster may allocate."""
-        cache = self.cache()
-        spec = _spec(cache, namespace, kind, name) if cache else None
-        return cache is not None and spec is not None and ownership.asks_for_owned(spec, cache)
-
-    def uses_own_gpus(self, namespace: str, kind: str, name: str) -> bool | None:
-        """Return whether a claim or claim template may take GPUs of Muster's own driver, or None if that is unknown."""
+    def ours(self, namespace: str, references: References) -> bool | None:
+        """Return whether any claim or claim template requests devices that Muster allocates, or None if that is unknown."""
         if (cache := self.cache()) is None:
             return None
-        spec = _spec(cache, namespace, kind, name)
-        if spec is None and kind != CLAIM and (generated := extended_claims.template(name)):
-            spec = caches.read_template(generated)
-        return None if spec is None else ownership.uses_own_gpus(spec, cache)
+        return _any(ownership.concerns, [_spec(cache, namespace, *each) for each in references], cache)
+
+    def owned(self, namespace: str, references: References) -> bool:
+        """Return whether any cached claim or claim template matches devices that only Muster may allocate."""
+        if (cache := self.cache()) is None:
+            return False
+        return bool(_any(ownership.asks_for_owned, [_spec(cache, namespace, *each) for each in references], cache))
+
+    def uses_own_gpus(self, namespace: str, references: References) -> bool | None:
+        """Return whether any claim or claim template may take GPUs of Muster's own driver, or None if that is unknown."""
+        if (cache := self.cache()) is None:
+            return None
+        specs = [_spec(cache, namespace, *each) or _generated(*each) for each in references]
+        return _any(ownership.uses_own_gpus, specs, cache)
 
     def gang(self, pod: Mapping[str, Any]) -> str:
         """Return the name of the pod's GangPlacement, or "" if the pod is standalone or its gang cannot be determined yet."""
@@ -151,6 +151,22 @@ class WebhookLookup:
         labelled = (each.owner_uid(metadata.get("labels") or {}) for each in operators.registry().gangs.values())
         owner = next(filter(None, labelled), "") or pods.controller(metadata).uid
         return shared_id(owner, metadata.get("namespace", ""), gang)
+
+
+def _any(
+    question: Callable[[claims.Spec, caches.ClusterCache], bool | None],
+    specs: Sequence[claims.Spec | None],
+    cache: caches.ClusterCache,
+) -> bool | None:
+    """Return whether something holds for any of a pod's claims, or None if that depends on one that is missing."""
+    answer = question(ownership.joined(filter(None, specs)), cache)
+    return None if not answer and None in specs else answer
+
+
+def _generated(kind: str, name: str) -> claims.Spec | None:
+    """Return the spec of a template that Muster will create for an extended resource."""
+    template = extended_claims.template(name) if kind != CLAIM else None
+    return caches.read_template(template) if template else None
 
 
 def _spec(cache: caches.ClusterCache, namespace: str, kind: str, name: str) -> claims.Spec | None:

@@ -30,10 +30,10 @@ class Cluster:
     def claimed_resources(self, node: str = "") -> Mapping[str, str]:
         return self.resources
 
-    def owned(self, namespace: str, kind: str, name: str) -> bool:
-        return self.ours(namespace, kind, name) is not False
+    def owned(self, namespace: str, references) -> bool:
+        return self.ours(namespace, references) is not False
 
-    def uses_own_gpus(self, namespace: str, kind: str, name: str) -> bool | None:
+    def uses_own_gpus(self, namespace: str, references) -> bool | None:
         return False
 
     def accompanies(self, pod: Mapping[str, Any]) -> bool:
@@ -54,9 +54,10 @@ class Cluster:
     def limit_ranges(self, namespace: str) -> Sequence[dict[str, Any]]:
         return self.ranges
 
-    def ours(self, namespace: str, kind: str, name: str) -> bool | None:
-        self.asked.append((namespace, kind, name))
-        return self.mine.get(name)
+    def ours(self, namespace: str, references) -> bool | None:
+        self.asked += [(namespace, kind, name) for kind, name in references]
+        answers = [self.mine.get(name) for _, name in references]
+        return True in answers or (None if None in answers else False)
 
     def gang(self, pod: Mapping[str, Any]) -> str:
         assert pod["metadata"]["namespace"] == self.namespace and isinstance(pod["metadata"]["name"], str)

@@ -5,7 +5,10 @@ from typing import Any
 
 import pytest
 
+from scheduler.endpoints.webhook import admission
 from scheduler.inputs.claims.selectors import budgets, cel, cel_device
+from scheduler.inputs.cluster import webhook_lookup
+from tests.endpoints.webhook import reviews
 from tests.support import live, mock_clusters, scenarios
 
 pytestmark = pytest.mark.regression
@@ -91,6 +94,34 @@ def test_a_claim_for_any_class_has_one_budget_too(tmp_path, monkeypatch, steps):
         assert steps[0] < 3 * SMALL
 
     scenarios.run(tmp_path, monkeypatch, play)
+
+
+@pytest.mark.parametrize("device_class", [live.GPU_CLASS, "any"])
+@pytest.mark.parametrize("claims", [1, 16], ids=["one claim", "many claims"])
+@pytest.mark.parametrize("is_managed", [True, False], ids=["managed", "unmanaged"])
+def test_a_pod_has_one_budget_from_its_admission_on(tmp_path, monkeypatch, steps, is_managed, claims, device_class):
+    async def play(cluster: mock_clusters.MockCluster) -> None:
+        cluster.create("deviceclasses.resource.k8s.io", {"metadata": {"name": "any"}, "spec": {}})
+        cluster.create("namespaces", {"metadata": {"name": "other"}})
+        space = cluster if is_managed else cluster.within("other")
+        every = [request(f"r{n}", loops(f"{OWN}.uuid", n), device_class=device_class) for n in range(16)]
+        for n in range(claims):
+            spec = {"spec": {"devices": {"requests": every[n::claims]}}}
+            space.create(mock_clusters.TEMPLATES, {"metadata": {"name": f"t{n}"}, "spec": spec})
+        await asyncio.sleep(5)
+        pod = live.pod("picky")
+        pod["metadata"]["labels"] = {"gang": "picky"}
+        pod["metadata"]["namespace"] = namespace = "default" if is_managed else "other"
+        pod["spec"]["resourceClaims"] = [{"name": f"c{n}", "resourceClaimTemplateName": f"t{n}"} for n in range(claims)]
+        review = admission.review_pod if is_managed else admission.opt_in_to_extender
+        review(webhook_lookup.WebhookLookup(cluster.home.scheduler.cache), reviews.body(pod, namespace=namespace))
+        assert steps[0] < 2 * SMALL
+        space.create("pods", pod)
+        await submit(cluster, "plain", [request("r")])
+        assert "plain" in scenarios.running_pods(cluster)
+        assert steps[0] < 3 * SMALL
+
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=4")
 
 
 def test_simple_selectors_cost_next_to_nothing_however_many_devices_there_are(tmp_path, monkeypatch):
