@@ -13,7 +13,7 @@ from scheduler.core.gang.ways import drafts
 from scheduler.core.model import gangs
 from scheduler.core.placement import bandwidths, device_choice, localities
 from scheduler.core.placement.pricing import machine_demand
-from scheduler.core.placement.score import broken_domains, rings
+from scheduler.core.placement.score import broken_domains, fragmentation, rings
 from scheduler.core.snapshot import wiring
 
 
@@ -25,7 +25,10 @@ def use_former_links(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
-    """GPUs were chosen before NICs. Neither sockets nor a pod's own NICs changed a score or a predicted bandwidth."""
+    """GPUs were chosen before NICs. Neither sockets nor a pod's own NICs changed a score or a predicted bandwidth.
+
+    Small pods also spared the last two or four free GPUs of a node.
+    """
     today, fastest = wiring.wiring, rings.Rings._fastest
 
     def without_losses(machine):
@@ -44,6 +47,7 @@ def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
         return bandwidths.outward(fleet.shapes[shape], mask)
 
     monkeypatch.setattr(wiring, "wiring", without_losses)
+    monkeypatch.setattr(fragmentation.Fragmentation, "per_gpu", lambda measure: measure)
     monkeypatch.setattr(device_choice, "_with_nics", gpus_first)
     monkeypatch.setattr(device_choice, "_best_set", lambda *_: localities.Choice())
     monkeypatch.setattr(rings.Rings, "_fastest", without_nics)

@@ -175,7 +175,7 @@ def test_a_pod_that_a_dead_node_never_ends_uses_nothing(tmp_path, monkeypatch, j
         assert cluster.store.get("pods", "default", pod["metadata"]["name"])
         assert (after["used"], after["unavailable"]) == pytest.approx((before["used"], before["unavailable"] + 1), 0.01)
 
-    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1@device-plugin")
+    scenarios.run(tmp_path, monkeypatch, play, "hgx-h100=1@device-plugin", dead_node_after="0")
 
 
 def test_a_service_and_a_sweep_have_one_row_each_and_a_failed_pod_loses_only_its_own_work():

@@ -27,9 +27,9 @@ BASE_OF_THE_RECIPE = "localhost/python:3.14-slim"
 BASE_RECIPE = """FROM scratch
 ADD debian.tar /
 COPY python /usr/local
-ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8
+ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LANG=C.UTF-8 SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt
 """
-"""As in the official image, Python is in /usr/local. Debian's own is older."""
+"""As in the official image, Python is in /usr/local and trusts the system's CAs. Debian's own Python is older."""
 GO_OF_THE_RECIPE = "localhost/golang:1.27"
 GO_RECIPE = f"""FROM {BASE}
 RUN apt-get update -qq && apt-get install -qq --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*

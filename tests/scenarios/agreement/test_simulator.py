@@ -87,7 +87,7 @@ def simulated(folder: Path, *flags: str) -> Starts:
 @pytest.mark.slow
 @pytest.mark.proof
 def test_the_defaults_of_scheduler_and_simulator_give_the_same_placements(tmp_path, monkeypatch):
-    jobs, started = drawn(1), Starts()
+    jobs, started = drawn(2), Starts()
 
     async def play(cluster):
         assert cluster.settings == {}

@@ -267,7 +267,7 @@ def test_a_gang_reports_its_fault_and_is_repaired_on_request(tmp_path, monkeypat
         await asyncio.sleep(10)
         assert invariants.records(cluster)["job-train"][1] == "Running"
 
-    scenarios.run(tmp_path, monkeypatch, play, fleet(3))
+    scenarios.run(tmp_path, monkeypatch, play, fleet(3), dead_node_after="0")
 
 
 def test_a_gang_with_waiting_pods_reports_its_fault_too(tmp_path, monkeypatch):

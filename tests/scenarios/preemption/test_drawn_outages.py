@@ -5,8 +5,8 @@ import random
 import pytest
 
 from tests.controller.kueue import kueue_model
+from tests.scenarios.preemption.outages import REPAIR_S, limit, outage
 from tests.scenarios.preemption.team_sites import run
-from tests.scenarios.preemption.test_outages import REPAIR_S, limit, outage
 from tests.support import fake_kueue
 
 pytestmark = [pytest.mark.regression, pytest.mark.slow]

@@ -1,37 +1,15 @@
 """Quotas and limits hold again after pods have started without Muster."""
 
-import contextlib
-
 import pytest
 
 from scheduler.core.model import names
 from scheduler.inputs.workloads.operators import jobsets
 from tests.scenarios.differential import cases
+from tests.scenarios.preemption.outages import REPAIR_S, limit, outage
 from tests.scenarios.preemption.team_sites import run
 from tests.support import custom_resources
 
 pytestmark = [pytest.mark.regression, pytest.mark.slow]
-
-REPAIR_S = 120
-
-
-@contextlib.asynccontextmanager
-async def outage(teams):
-    """No pod gets the gate meanwhile, as on Kubernetes 1.34."""
-    await teams.cluster.home.stop()
-    await teams.site.wait(2)
-    teams.site.managed = False
-    yield
-    teams.site.managed = True
-    await teams.cluster.home.start(**teams.cluster.settings)
-    for job in (job for each in teams.site.jobs for job in each.jobs):
-        job.gated = True
-
-
-async def limit(teams, nominal, borrowing=0):
-    quotas = [{"nominal": nominal, "borrowingLimit": borrowing}]
-    teams.cluster.within("").patch("tenants.muster.dev", "a", {"spec": {"quotas": quotas}})
-    await teams.site.wait(2)
 
 
 async def submit(teams, kind, name, gpus=8):

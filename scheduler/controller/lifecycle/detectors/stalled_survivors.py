@@ -9,7 +9,7 @@ from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.core.gang import effects
 
-TIMER = "stalled survivors"
+TIMER = "stalled"
 
 WAIT_S = 600.0
 """How long the pods wait after Kubernetes has noticed the loss: the five minutes of its toleration, and five more.
