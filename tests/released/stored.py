@@ -2,6 +2,7 @@
 
 import enum
 import json
+import math
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -29,7 +30,7 @@ def having(name: str) -> Any:
     return pytest.mark.parametrize("release", folders, ids=lambda folder: folder.name)
 
 
-def differences(value: Any, was: Any, path: str = "") -> Iterator[str]:
+def differences(value: Any, was: Any, tolerance: float = 0.0, path: str = "") -> Iterator[str]:
     """Yield where a value lacks something that was written, or has something else there; it may have more fields."""
     if isinstance(was, dict):
         for name, part in was.items():
@@ -38,13 +39,13 @@ def differences(value: Any, was: Any, path: str = "") -> Iterator[str]:
                 yield f"{path}.{name} is gone"
             else:
                 now = value[name] if isinstance(value, Mapping) else getattr(value, name)
-                yield from differences(now, part, f"{path}.{name}")
+                yield from differences(now, part, tolerance, f"{path}.{name}")
     elif isinstance(was, list):
         if len(value) != len(was):
             yield f"{path} has {len(value)} entries, it had {len(was)}"
         for i, (now, part) in enumerate(zip(value, was, strict=False)):
-            yield from differences(now, part, f"{path}[{i}]")
-    else:
+            yield from differences(now, part, tolerance, f"{path}[{i}]")
+    elif not (isinstance(was, float) and isinstance(value, float) and math.isclose(value, was, rel_tol=tolerance)):
         now = value.value if isinstance(value, enum.Enum) else value
         if (str(now) if isinstance(now, frozenset) else now) != was:  # The writers turn a set into text.
             yield f"{path} is {now!r}, it was {was!r}"

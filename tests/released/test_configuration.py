@@ -56,7 +56,7 @@ def test_the_configuration_stays_in_force(release: Path, tmp_path: Path, monkeyp
                     expected = lasting(item["status"])
                     if "idleTimeLimit" in item["spec"]:  # 0.3.0 did not report that it has no effect here.
                         expected["conditions"]["Active"][1] = "NoPrometheus"
-                    assert list(stored.differences(lasting(status), expected, name)) == []
+                    assert list(stored.differences(lasting(status), expected, path=name)) == []
             record = store.get("configmaps", "muster-system", "muster-accepted-documents")["data"]
             assert accepted.items() <= record.items() and all(f"{option}.problem" in record for option in accepted)
             assert devices and await home.claims() == devices, "the gang at its time limit must not start again"

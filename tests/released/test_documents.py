@@ -46,7 +46,7 @@ def test_policies_are_what_they_were_as_files_and_by_name(release: Path) -> None
             policy = policies.load(source).model_dump(mode="json", by_alias=True)
             if source.startswith("kueue-tas-"):
                 read[f"policy-{name}"]["spec"]["pods"]["rule"] = "best-fit"
-            assert list(stored.differences(policy, read[f"policy-{name}"], source)) == []
+            assert list(stored.differences(policy, read[f"policy-{name}"], path=source)) == []
     assert len(files) == (12 if release in stored.RELEASES[:5] else 13 if release == stored.RELEASES[5] else 14)
 
 

@@ -21,6 +21,9 @@ from simulator.trace import traces
 from tests.released import former_rules, stored
 
 OPTIONS = ("--load", "40", "--queue", "easy", "--preempt")
+ROUNDING = 1e-9
+"""The relative tolerance for times. The files were written with Python 3.11, whose `sum` rounded differently."""
+
 SENTENCES = ("says", "because", "waited_for_words", "blocked_by_words")
 """Messages may be reworded."""
 
@@ -71,8 +74,7 @@ def use_former_run_times(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def assert_same(now: pl.DataFrame, was: pl.DataFrame) -> None:
-    """The files were written with Python 3.11, whose `sum` rounds differently in the last digit."""
-    testing.assert_frame_equal(now.select(was.columns), was, rel_tol=1e-12, abs_tol=1e-6)
+    testing.assert_frame_equal(now.select(was.columns), was, rel_tol=ROUNDING, abs_tol=0)
 
 
 @pytest.mark.parametrize(
@@ -119,5 +121,5 @@ def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeyp
     assert fields[0] <= fields[1]
     if not is_corrected:
         del written["provenance"], written["blocked"]  # the code's checksum; sentences
-        assert list(stored.differences(result, written)) == []
-        assert list(stored.differences(by_victim(decisions(out)), by_victim(decisions(before)))) == []
+        assert list(stored.differences(result, written, ROUNDING)) == []
+        assert list(stored.differences(by_victim(decisions(out)), by_victim(decisions(before)), ROUNDING)) == []

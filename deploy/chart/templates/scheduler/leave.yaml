@@ -28,7 +28,7 @@ rules:
       - validatingwebhookconfigurations
       - mutatingadmissionpolicies
       - validatingadmissionpolicies
-    resourceNames: [muster-scheduler, muster-placement, muster-queue, muster-serving-pools, muster-gateway-requirements, muster-gateway-approvals]
+    resourceNames: [muster-scheduler, muster-placement, muster-driver-upgrades, muster-queue, muster-serving-pools, muster-gateway-requirements, muster-gateway-approvals]
     verbs: [delete]
   # Each pool of the gateway has a binding of its own, with a number in its name.
   - apiGroups: [admissionregistration.k8s.io]
