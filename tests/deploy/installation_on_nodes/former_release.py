@@ -20,7 +20,7 @@ IMAGE, HOOK_IMAGE = "localhost/muster-released:former", "localhost/muster-releas
 PIP = "pip install --no-cache-dir"
 RECIPE = f"""FROM {images.BASE}
 COPY requirements /src/requirements
-ENV PATH=/opt/muster/bin:/usr/sbin:/usr/bin:/sbin:/bin PYTHONDONTWRITEBYTECODE=1
+ENV PATH=/opt/muster/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin PYTHONDONTWRITEBYTECODE=1
 WORKDIR /src
 RUN python3 -m venv /opt/muster \\
  && {PIP} --require-hashes -r requirements/driver.txt && {PIP} --require-hashes -r requirements/scheduler.txt
