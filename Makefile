@@ -107,7 +107,7 @@ test-live: $(STAMP) ## the end-to-end tests alone, on the newest Kubernetes and 
 	MUSTER_TESTBED_REQUIRED=1 MUSTER_FLOOR=1 MUSTER_LARGE_LOADS=1 $(BIN)/python -m pytest -n 2 --dist loadgroup -q \
 	  tests/live tests/driver/publish/test_first_fit_live.py tests/driver/on_nodes/test_limits.py tests/driver/on_nodes/test_limits_alpha.py
 
-test-install: $(STAMP) ## images, chart and first gang on real kubelets, then upgrade, rollback and uninstall; needs buildah and mmdebstrap
+test-install: $(STAMP) ## images, chart and first gang on real kubelets, then upgrade, rollback and uninstall; needs buildah, mmdebstrap and micromamba
 	$(BIN)/python -m pytest -q -rs -s -m installation tests/programs/installation tests/deploy/installation_on_nodes
 
 test-console: $(STAMP) ## the console in a real Chromium (on PATH, or MUSTER_CHROMIUM); writes pictures of it into build/console

@@ -46,6 +46,7 @@ jobs:
           python-version: "3.14"
       - name: Install what the image builds need
         run: sudo apt-get update -q && sudo apt-get install -y -q buildah mmdebstrap debian-archive-keyring
+      - uses: mamba-org/setup-micromamba@v2 # provides the Python of the tests' base image
       - name: Restore the parts of the testbed
         id: parts
         uses: actions/cache/restore@v5
