@@ -48,7 +48,7 @@ def test_the_handler_of_each_event(tmp_path, monkeypatch, kind):
     async def play(cluster):
         await sites.submit(cluster, "bad")
         before, node = sites.devices(cluster, "bad"), scenarios.nodes_of(cluster, "bad")[0]
-        about = {"name": BAD, "gang": scenarios.machine(cluster).held[BAD].gang, "node": node}
+        about = {"name": BAD, "gang": scenarios.machine(cluster).held[BAD].gang, "node": node, "ran_s": 0.0}
         fields = {field.name: about.get(field.name, ()) for field in dataclasses.fields(kind)}
         sent, note, describe = kind(**fields), decision_machine.Machine._note, events.describe
 
