@@ -131,8 +131,13 @@ def bundle() -> Path:
 
 def image() -> Path:
     """Return the files of a Debian image with Python."""
-    bundle()  # its build leaves the archive
-    return cached("debian", lambda folder: run("tar", "-xf", images.folder() / "base.tar", "-C", folder))
+
+    def make(folder: Path) -> None:
+        run("tar", "-xf", images.folder() / "debian.tar", "-C", folder)
+        run("cp", "-aT", images.folder() / "python", folder / "usr/local")
+
+    bundle()  # its build leaves both
+    return cached("debian-python", make)
 
 
 class Host:

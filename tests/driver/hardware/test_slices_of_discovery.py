@@ -44,9 +44,9 @@ def test_a_reader_of_the_slices_sees_what_was_discovered(
     kind, folder = rendered
     whole = built(kind)
     indices = range(len(whole.gpus))
-    cut = data.draw(strategies.sets(strategies.sampled_from(indices)), "GPUs in MIG mode")
-    lost = data.draw(strategies.sets(strategies.sampled_from(indices), max_size=2), "lost GPUs")
-    minor, form = data.draw(strategies.sampled_from(FORMS), "server")
+    cut = data.draw(strategies.sets(strategies.sampled_from(indices)), label="GPUs in MIG mode")
+    lost = data.draw(strategies.sets(strategies.sampled_from(indices), max_size=2), label="lost GPUs")
+    minor, form = data.draw(strategies.sampled_from(FORMS), label="server")
     gpus = tuple(replace(gpu, mig_enabled=gpu.index in cut and bool(gpu.model.mig)) for gpu in whole.gpus)
     discovered_node = discovered(replace(whole, gpus=gpus), folder, lost, monkeypatch)
     assert [gpu.name for gpu in discovered_node.gpus] == [gpu.name for gpu in whole.gpus if gpu.index not in lost]

@@ -92,7 +92,7 @@ async def test_a_node_moves_from_the_device_plugin_to_muster_and_back(driver, se
         await until(lambda: get(port, "/readyz"))
         assert "muster_dra_standing_by 1.0" in await get(port, "/metrics")
         (error,) = await victim.prepared(calls, server.claims["whole"])
-        assert "stands by" in error and "default/user" in error
+        assert "stands by" in error and "default/user" not in error  # The claim's user may read it.
 
         await api.patch(NODE, {"metadata": {"labels": {other_owners.DEPLOY_PLUGIN: "false"}}})
         await plugin_serves(api, 0)

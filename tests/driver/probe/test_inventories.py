@@ -267,8 +267,9 @@ def test_a_disk_that_takes_nothing_costs_the_memory_alone(tmp_path: Path) -> Non
 def test_killed_before_the_file_is_in_place_the_old_names_hold(tmp_path: Path) -> None:
     """SIGKILL with the new file written beside the old one."""
     code = (
-        "import sys; from pathlib import Path; from dra_driver import known, naming; from scheduler.model import machines;"
-        "known.File(Path(sys.argv[1])).change(lambda b: naming.merged(machines.build(sys.argv[2], 'node-a'), b))"
+        "import sys; from pathlib import Path; from dra_driver.devices import known_devices, naming;"
+        "from scheduler.core.model.machine_models import catalog;"
+        "known_devices.File(Path(sys.argv[1])).change(lambda b: naming.merged(catalog.build(sys.argv[2], 'node-a'), b))"
     )
 
     def change(kind: str, point: str = "") -> int:

@@ -8,7 +8,7 @@ import pytest
 
 from scheduler.common.apiserver import client, paths, timestamps
 from scheduler.core.gang import events
-from scheduler.core.model.names import API_VERSION, TENANT
+from scheduler.core.model.names import API_VERSION, MAY_BORROW, TENANT
 from scheduler.endpoints import server
 from scheduler.endpoints.explain import history
 from scheduler.kubectl import controls
@@ -81,6 +81,7 @@ async def test_tenants_have_a_colour_each_and_bars_that_are_scaled_to_the_quota(
         for number in range(pods):
             pod = live.pod(f"{name}-{number}")
             pod["metadata"].setdefault("labels", {})[TENANT] = name
+            pod["metadata"].setdefault("annotations", {})[MAY_BORROW] = "true"
             await home.create(pod)
     await page.shows("24 of 16, 8 borrowed", "#key")
     await page.shows("16 of 32", "#key")

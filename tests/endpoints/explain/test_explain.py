@@ -477,7 +477,7 @@ async def test_sandboxes_are_tried_as_many_as_their_warm_pools_want(home: live.C
             + b"kind: Pod\n",
             "more than 200000 values",
         ),
-        (b"[" * 100_000, "nested"),
+        (b"[" * 100_000, "nesting depth"),
     ],
 )
 async def test_bad_manifests_are_refused_with_a_sentence(
