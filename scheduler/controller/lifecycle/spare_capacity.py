@@ -20,9 +20,13 @@ class _Promise(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class SpareCapacity:
-    """Finds free devices for gangs with pods on silent nodes, and promises each device to only one of them."""
+    """Finds free devices for gangs with pods on silent nodes, and promises each device to only one of them.
+
+    Nothing is free until a new leader `knows_all_gangs`, because a gang that it has yet to see may be owed those devices.
+    """
 
     ctx: Context
+    knows_all_gangs: bool = False
     _promises: dict[str, _Promise] = field(default_factory=dict)
 
     def __call__(self, key: str, now: float, claims: bool) -> bool:
@@ -34,7 +38,7 @@ class SpareCapacity:
             if now < each.until and each.topology is topology and self._lost_ranks(other)
         }
         gang = ctx.registry.gangs.get(key)
-        if gang is None:  # A new leader has yet to adopt it.
+        if gang is None or not self.knows_all_gangs:
             return False
         if key in self._promises or not (ranks := self._lost_ranks(key)):
             return True

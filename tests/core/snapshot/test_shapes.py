@@ -73,10 +73,12 @@ def slow_promise(gpus: tuple[int, ...], wires: wiring.Wiring) -> tuple[int, int]
     return sum(q[0] for q in best), sum(q[2] for q in best)
 
 
-def slow_best(k: int, free: tuple[int, ...], wires: wiring.Wiring) -> int:
+def slow_best(k: int, free: tuple[int, ...], wires: wiring.Wiring, speed: np.ndarray) -> int:
+    """`speed` has the loss for a second socket, which test_localities.py compares with brute force."""
+
     def key(chosen: tuple[int, ...]) -> tuple[object, ...]:
         left = tuple(g for g in free if g not in chosen)
-        return slow_quality(chosen, wires), slow_promise(left, wires), -mask_of(*chosen)
+        return speed[mask_of(*chosen)], slow_quality(chosen, wires), slow_promise(left, wires), -mask_of(*chosen)
 
     return mask_of(*max(combinations(free, k), key=key))
 
@@ -115,7 +117,7 @@ def test_the_best_subset_is_that_of_plain_enumeration(machine: nodes.NodeTopolog
     shape = shape_of(machine)
     for free in range(1 << shape.gpus):
         for k in range(1, free.bit_count() + 1):
-            assert shape.best(k, free) == slow_best(k, members(free), shape.tables.wires)
+            assert shape.best(k, free) == slow_best(k, members(free), shape.tables.wires, shape.tables.speed)
 
 
 @settings(max_examples=25, deadline=None)
@@ -141,7 +143,8 @@ def test_tables_report_what_the_methods_say(machine: nodes.NodeTopology) -> None
             assert best & ~free == 0
             possible = k <= free.bit_count()
             assert best.bit_count() == (k if possible else 0)
-            assert shape.peak_table[k, free] == (shape.bandwidth(best) if possible else -1)
+            every = (shape.bandwidth(mask_of(*chosen)) for chosen in combinations(members(free), k))
+            assert shape.peak_table[k, free] == max(every, default=-1)
 
 
 # Known truths

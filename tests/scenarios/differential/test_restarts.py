@@ -176,7 +176,9 @@ def test_a_restart_changes_nothing_in_a_random_history(seed):
     assert outcomes_of(history, True) == outcomes_of(history, False)
 
 
-@pytest.mark.parametrize("seed", SEEDS[:20])
+@pytest.mark.parametrize(
+    "seed", [pytest.param(seed, marks=[pytest.mark.regression] * (seed == 6)) for seed in SEEDS[:20]]
+)
 def test_a_restart_changes_nothing_when_nodes_die(seed):
     history = [each._replace(kind="node dies") if each.kind == "drain" else each for each in history_of(seed)]
     assert outcomes_of(history, True) == outcomes_of(history, False)

@@ -391,6 +391,7 @@ class ControlLoop:
         self.health.update_returning_nodes()
         if not self._reservations.left:
             self._gangs.update_gangs(now, has_time)
+        self._spare.knows_all_gangs |= not self._has_yielded()
         self.core.budgets.update(now)
 
     def _has_yielded(self) -> bool:
