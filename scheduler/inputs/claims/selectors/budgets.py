@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 
 from scheduler.inputs.claims.selectors import cel, cel_device, linear_regex
 
-MAX_STEPS = 75_000
+MAX_STEPS = 150_000
 """The steps that the selectors of one pod or claim may take in total. A step takes up to ten microseconds."""
 
 FREE_STEPS = 3
