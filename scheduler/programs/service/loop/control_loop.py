@@ -391,7 +391,10 @@ class ControlLoop:
         self.health.update_returning_nodes()
         if not self._reservations.left:
             self._gangs.update_gangs(now, has_time)
-        self._spare.knows_all_gangs |= not self._has_yielded()
+        if not (self._spare.knows_all_gangs or self._has_yielded()):
+            self._spare.knows_all_gangs = True
+            if self.core.lost.silent:  # Their pods were evaluated without any spare capacity.
+                self.core.lost.next_due = now
         self.core.budgets.update(now)
 
     def _has_yielded(self) -> bool:
