@@ -7,6 +7,7 @@ import pytest
 
 from scheduler.common.apiserver import client, errors
 from scheduler.kubectl import cli, controls
+from scheduler.kubectl.commands import calls
 from tests.live import sites, teams, work
 from tests.testbed import clusters
 from tests.testbed.fleet import presets
@@ -51,7 +52,7 @@ async def test_rbac_alone_decides_who_steers_the_queue(team: teams.Team, capsys:
         await team.phase(f"job-{name}", "Running" if name == "first" else "Waiting")
     try:
         team.site.stop_muster()
-        assert await muster("operator", "hold job/held") == cli.FAILED
+        assert await muster("operator", "hold job/held") == calls.FAILED
         assert await muster("researcher", "hold job/held") == 0
         commands = "priority job/plain -5", "priority job/plain --reset", "priority job/raised 9", "stop --cluster"
         for command in commands:
@@ -60,7 +61,7 @@ async def test_rbac_alone_decides_who_steers_the_queue(team: teams.Team, capsys:
         assert "spelling" in "".join(capsys.readouterr())
         for who in ("researcher", "lead"):
             for command in (*commands, "resume --cluster"):
-                assert await muster(who, command) == cli.FAILED
+                assert await muster(who, command) == calls.FAILED
                 assert "only administrators may" in capsys.readouterr().err
             async with await client.Client.connect(configs[who]) as api:
                 for request in (api.create(controls.OVERRIDES, {}), api.delete(f"{controls.STOPS}/cluster")):

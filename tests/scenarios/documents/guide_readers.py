@@ -19,6 +19,7 @@ import yaml
 
 from scheduler.core.model import names
 from scheduler.kubectl import cli
+from scheduler.kubectl.commands import calls
 from scheduler.programs.service import app, config
 from tests.scenarios.differential.job_controllers import INDEX
 from tests.support import clocks, episodes, fake_kueue, live, mock_clusters, transcripts
@@ -262,8 +263,8 @@ def run(folder, monkeypatch, guide, count, play, looks_ahead=False):
             await live.furnish(cluster.home.api, [(nodes.Body(body.path, name, json.dumps(node).encode()),)])
             cluster.taint(name, {"key": mock_clusters.GPU, "effect": "NoSchedule"}, True)
         reader = Reader(cluster, page)
-        monkeypatch.setattr(cli.Call, "ask", reader.ask)
-        monkeypatch.setattr(cli.scheduler_client, "namespace", reader.namespace)
+        monkeypatch.setattr(calls.Call, "ask", reader.ask)
+        monkeypatch.setattr(calls.scheduler_client, "namespace", reader.namespace)
         cluster.create("namespaces", *objects(f"{EXAMPLES}/namespace.yaml"))
         await asyncio.sleep(0.1)  # for the default service account
         await play(reader)
