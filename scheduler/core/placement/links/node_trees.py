@@ -1,0 +1,143 @@
+"""A node as a tree of sockets, PCIe switches, GPUs and NICs, with who holds each device."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Literal
+
+import msgspec
+
+from scheduler.core.model import devices, nodes, plugin_resources
+from scheduler.core.placement.links import pod_links
+
+
+class _Value(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+    pass
+
+
+class DeviceHolder(_Value, frozen=True):
+    """A pod that holds a device, the MIG `partition` of it with that name, or `milli` thousandths of it.
+
+    `gang` is "namespace/name", and "" for a pod outside Muster's gangs. `workload` is the gang's name for people.
+    `selected` is set for the pods that were asked about. A holder that the caller may not read is `hidden`, and has no
+    names.
+    """
+
+    namespace: str = ""
+    pod: str = ""
+    gang: str = ""
+    workload: str = ""
+    partition: str = ""
+    milli: int = devices.WHOLE_GPU_MILLI
+    selected: bool = False
+    hidden: bool = False
+
+
+class TreeDevice(_Value, frozen=True):
+    """A GPU or NIC, by its name in the ResourceSlices. `numa` is -1 if unknown. A `failed` device is not allocated."""
+
+    name: str
+    kind: Literal["gpu", "nic"]
+    model: str
+    numa: int
+    holders: tuple[DeviceHolder, ...] = ()
+    failed: bool = False
+
+
+class TreeBranch(_Value, frozen=True):
+    """The devices below one PCIe switch, or directly below one PCIe root, or those whose place is unknown."""
+
+    kind: Literal["switch", "root", "unknown"]
+    devices: tuple[TreeDevice, ...]
+
+
+class TreeSocket(_Value, frozen=True):
+    """A socket, or a NUMA node where the node reports no sockets. `number` is -1 if both are unknown."""
+
+    kind: Literal["socket", "numa", "unknown"]
+    number: int
+    branches: tuple[TreeBranch, ...]
+
+
+class NodeTree(_Value, frozen=True):
+    """The inside of a node.
+
+    `nvlinks` has the largest groups of GPUs in which NVLink connects every pair, if those do not overlap, and else each
+    connected pair. `fabric` names the NVLink domain that joins the node with others, or is "". With `byKubelet`, a device
+    plugin chooses the GPUs, so the tree shows the machine model, and the holders are in `unlocated`, once for each GPU.
+    """
+
+    node: str
+    machine: str
+    source: pod_links.Source
+    sockets: tuple[TreeSocket, ...]
+    nvlinks: tuple[tuple[str, ...], ...] = ()
+    fabric: str = ""
+    by_kubelet: bool = False
+    unlocated: tuple[DeviceHolder, ...] = ()
+
+    def leaves(self) -> list[TreeDevice]:
+        return [device for socket in self.sockets for branch in socket.branches for device in branch.devices]
+
+
+def build(
+    machine: nodes.NodeTopology, holders: Mapping[str, Sequence[DeviceHolder]] | None = None, failed: Iterable[str] = ()
+) -> NodeTree:
+    """Return the tree of a node. `holders` and `failed` name whole GPUs and NICs as the ResourceSlices do."""
+    by_kubelet, holders, failed = plugin_resources.is_plugin_node(machine), holders or {}, set(failed)
+    located = {} if by_kubelet else holders
+    parts: dict[int, dict[tuple[str, str], list[TreeDevice]]] = {}
+    every: list[devices.Gpu | devices.Nic] = [*machine.gpus, *machine.nics]
+    for device in every:
+        branch = device.pcie_root, device.pcie_switch.partition("/")[0]
+        leaf = _leaf(device)
+        has_failed = not by_kubelet and (leaf.failed or leaf.name in failed)
+        leaf = msgspec.structs.replace(leaf, holders=tuple(located.get(leaf.name, ())), failed=has_failed)
+        parts.setdefault(pod_links.socket(machine, device), {}).setdefault(branch, []).append(leaf)
+    kind: Literal["socket", "numa"] = "socket" if pod_links.has_sockets(machine) else "numa"
+    return NodeTree(
+        node=machine.name,
+        machine=machine.machine,
+        source=pod_links.SOURCES[machine.links],
+        sockets=tuple(
+            TreeSocket(kind=kind if number >= 0 else "unknown", number=number, branches=_branches(parts[number]))
+            for number in sorted(parts)
+        ),
+        nvlinks=_nvlink_groups(machine),
+        fabric=next((gpu.fabric_id for gpu in machine.gpus if gpu.fabric_id), ""),
+        by_kubelet=by_kubelet,
+        unlocated=tuple(holder for own in holders.values() for holder in own) if by_kubelet else (),
+    )
+
+
+def selecting(names: Iterable[str]) -> dict[str, list[DeviceHolder]]:
+    """Return the `holders` for `build` that select the GPUs, MIG partitions and NICs with these names."""
+    holders: dict[str, list[DeviceHolder]] = {}
+    for name in names:
+        whole = devices.whole_name(name)
+        holders.setdefault(whole, []).append(DeviceHolder(partition="" if name == whole else name, selected=True))
+    return holders
+
+
+def _leaf(device: devices.Gpu | devices.Nic) -> TreeDevice:
+    if isinstance(device, devices.Gpu):
+        model = device.model.name.removeprefix(f"{plugin_resources.resource_of(device.model.name)}:")
+        return TreeDevice(name=device.name, kind="gpu", model=model, numa=device.numa)
+    model = f"{device.name}, {device.gbps} Gb/s" if device.gbps else device.name
+    return TreeDevice(name=device.device_name, kind="nic", model=model, numa=device.numa, failed=device.link_down)
+
+
+def _branches(parts: Mapping[tuple[str, str], Sequence[TreeDevice]]) -> tuple[TreeBranch, ...]:
+    return tuple(
+        TreeBranch(kind="switch" if switch else "root" if root else "unknown", devices=tuple(own))
+        for (root, switch), own in parts.items()
+    )
+
+
+def _nvlink_groups(machine: nodes.NodeTopology) -> tuple[tuple[str, ...], ...]:
+    links = pod_links.nvlinked_pairs(machine, machine.gpus)
+    peers: dict[int, set[int]] = {}
+    for link in links:
+        peers.setdefault(link.a, {link.a}).add(link.b)
+        peers.setdefault(link.b, {link.b}).add(link.a)
+    are_cliques = all(peers[link.a] == peers[link.b] for link in links)
+    groups = {tuple(sorted(own)) for own in peers.values()} if are_cliques else {(link.a, link.b) for link in links}
+    return tuple(tuple(machine.gpus[index].name for index in group) for group in sorted(groups))

@@ -1,0 +1,155 @@
+"""How the GPUs and NICs of one pod are connected on its node."""
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from itertools import combinations
+from typing import Literal
+
+import msgspec
+
+from scheduler.core.model import devices, distances, nodes, plugin_resources
+from scheduler.core.snapshot import snapshots
+
+Source = Literal["discovered", "assumed", "unknown"]
+Path = Literal["none", "nvlink", "mixed", "pcie", "unknown"]
+Reach = Literal["switch", "root", "socket", "remote", "unknown"]
+
+REACHES: tuple[Reach, ...] = ("switch", "root", "socket", "remote", "unknown")
+"""What two devices share, nearest first: a PCIe switch, a PCIe root, a socket, or nothing."""
+
+SOURCES: dict[nodes.Links, Source] = {
+    nodes.Links.STATED: "discovered",
+    nodes.Links.ASSUMED: "assumed",
+    nodes.Links.UNKNOWN: "unknown",
+}
+
+
+class PodLinks(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+    """How the GPUs and NICs of one pod are connected.
+
+    `gpus` counts physical GPUs. The pod has `partitions` MIG partitions on them, or else `milli` thousandths of each.
+    `path` is "nvlink" if NVLink connects every pair of them, "mixed" if it connects `nvlinkPairs` pairs, "pcie" if it
+    connects none, and "none" for one GPU or for partitions. `sockets` and `numaNodes` count those of the GPUs, and are 0
+    if unknown. `gpuReach` is what all GPUs share, and `nics` what each NIC shares with the GPU that it serves: a PCIe
+    "switch", a PCIe "root", a "socket", or nothing ("remote"). Unless the node `hasSockets`, NUMA nodes take their place.
+    With `byKubelet`, a device plugin chooses the GPUs, and only what holds for every choice is stated.
+    """
+
+    source: Source
+    gpus: int = 0
+    partitions: int = 0
+    milli: int = devices.WHOLE_GPU_MILLI
+    path: Path = "none"
+    nvlink_pairs: int = 0
+    sockets: int = 0
+    numa_nodes: int = 0
+    has_sockets: bool = False
+    gpu_reach: Reach = "unknown"
+    nics: tuple[Reach, ...] = ()
+    by_kubelet: bool = False
+
+
+def describe(machine: nodes.NodeTopology, grant: snapshots.Grant) -> PodLinks:
+    """Return how the devices of `grant` are connected on `machine`."""
+    gpus = [machine.gpus[index] for index in grant.gpus]
+    by_kubelet = plugin_resources.is_plugin_node(machine)
+    is_exact = not by_kubelet or len(gpus) == len(machine.gpus)
+    candidates = gpus if is_exact else machine.gpus
+    path = _path(machine, candidates) if len(gpus) > 1 and not grant.partitions else "none"
+    if path == "mixed" and not is_exact:
+        path = "unknown"
+    located = gpus if is_exact and all(gpu.numa >= 0 for gpu in gpus) else []
+    pairs = {"nvlink": math.comb(len(gpus), 2), "mixed": len(nvlinked_pairs(machine, gpus))}
+    reaches = [reach(machine, a, b) for a, b in combinations(gpus, 2) if is_exact]
+    return PodLinks(
+        source=SOURCES[machine.links],
+        gpus=len(gpus),
+        partitions=len(grant.partitions),
+        milli=grant.milli,
+        path=path,
+        nvlink_pairs=pairs.get(path, 0),
+        sockets=len({socket(machine, gpu) for gpu in located}) if has_sockets(machine) else 0,
+        numa_nodes=len({gpu.numa for gpu in located}),
+        has_sockets=has_sockets(machine),
+        gpu_reach=max(reaches, key=REACHES.index, default="unknown"),
+        nics=_nic_reaches(machine, gpus if is_exact else [], grant.nic_mask),
+        by_kubelet=by_kubelet,
+    )
+
+
+def grant_of(machine: nodes.NodeTopology, names: Iterable[str], milli: int = snapshots.FULL) -> snapshots.Grant:
+    """Return the GPUs, MIG partitions and NICs of `machine` that have these names in its ResourceSlices, as a grant."""
+    wanted = set(names)
+    parents = {devices.whole_name(name) for name in wanted}
+    gpus = [gpu for gpu in machine.gpus if gpu.name in parents]
+    partitions = tuple(
+        (gpu.index, gpu.model.slices(profile, start))
+        for gpu in gpus
+        for profile in gpu.model.mig
+        for start in profile.starts
+        if gpu.partition_name(profile, start) in wanted
+    )
+    return snapshots.Grant(
+        node=0,
+        mask=sum(1 << gpu.index for gpu in gpus),
+        milli=0 if partitions or not gpus else milli,
+        partitions=partitions,
+        nic_mask=sum(1 << nic.index for nic in machine.nics if nic.device_name in wanted),
+    )
+
+
+def has_sockets(machine: nodes.NodeTopology) -> bool:
+    """Return whether the node reports the socket of every NUMA node that has a GPU or NIC."""
+    located = (device for group in (machine.gpus, machine.nics) for device in group)
+    return bool(machine.sockets) and all(device.numa < len(machine.sockets) for device in located)
+
+
+def socket(machine: nodes.NodeTopology, device: distances.Position) -> int:
+    """Return a device's socket, or its NUMA node if the node reports no sockets, or -1 if that is unknown too."""
+    return machine.sockets[device.numa] if device.numa >= 0 and has_sockets(machine) else device.numa
+
+
+def reach(machine: nodes.NodeTopology, a: distances.Position, b: distances.Position) -> Reach:
+    """Return the nearest part of the node that two devices share."""
+    distance = distances.between(a, b)
+    if distance <= distances.Distance.PXB:
+        return "switch"
+    if distance is distances.Distance.PHB:
+        return "root"
+    if min(a.numa, b.numa) < 0:
+        return "unknown"
+    return "socket" if socket(machine, a) == socket(machine, b) else "remote"
+
+
+def nvlinked_pairs(machine: nodes.NodeTopology, gpus: Iterable[devices.Gpu]) -> list[nodes.NvLink]:
+    """Return the NVLinks among `gpus` that work. A GPU in MIG mode has none."""
+    usable = {gpu.index for gpu in gpus if not gpu.stays_in_mig_mode}
+    return [link for link in machine.nvlinks if link.a in usable and link.b in usable]
+
+
+def _path(machine: nodes.NodeTopology, gpus: Sequence[devices.Gpu]) -> Path:
+    if machine.links is nodes.Links.UNKNOWN:
+        return "unknown"
+    linked = len(nvlinked_pairs(machine, gpus))
+    if not linked:
+        return "pcie"
+    return "nvlink" if linked == math.comb(len(gpus), 2) else "mixed"
+
+
+def _nic_reaches(machine: nodes.NodeTopology, gpus: Sequence[devices.Gpu], nic_mask: int) -> tuple[Reach, ...]:
+    """Divide the NICs evenly among the GPUs, and return how near each is to its GPU, nearest first.
+
+    PCIe is a tree, so matching the nearest pairs first gives the best division.
+    """
+    nics = [nic for nic in machine.nics if nic_mask >> nic.index & 1]
+    if not gpus:
+        return ("unknown",) * len(nics)
+    pairs = sorted((REACHES.index(reach(machine, gpu, nic)), gpu.index, nic.index) for gpu in gpus for nic in nics)
+    share, served = math.ceil(len(nics) / len(gpus)), Counter[int]()
+    matched: dict[int, Reach] = {}
+    for rank, gpu, nic in pairs:
+        if nic not in matched and served[gpu] < share:
+            matched[nic] = REACHES[rank]
+            served[gpu] += 1
+    return tuple(matched.values())
