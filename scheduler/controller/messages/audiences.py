@@ -4,6 +4,7 @@ Events, statuses and admission checks can be read by everyone in their namespace
 that namespace, and only tenants to which the namespace or the gang belongs. Every other name becomes a `Hidden` phrase.
 """
 
+import re
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 from typing import Any
@@ -18,6 +19,9 @@ from scheduler.inputs.cluster import caches
 from scheduler.inputs.workloads import observed_gangs
 
 ANOTHER_TENANT = Hidden("another tenant")
+
+BY_UID = re.compile(r"(pod|claim)/[0-9a-f]{8}-")
+"""Matches a pod or claim by its UID, but no gang of a namespace that is called `pod` or `claim`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +77,10 @@ class Audience:
         several = sum(not self.may_read(name) for name in names) > 1
         return tuple(dict.fromkeys(self.object(kind, name, several) for name in names))
 
+    def knows(self, by: effects.Claimant) -> bool:
+        """Return whether both the gang and the tenant of a claimant may be named."""
+        return self.may_read(by.gang) and self.tenant(by.tenant) is not ANOTHER_TENANT
+
     def claimant(self, by: effects.Claimant) -> str:
         """Return for whom a gang is evicted."""
         if not by.gang:
@@ -81,9 +89,8 @@ class Audience:
 
     def trigger(self, event: str) -> str:
         """Return what `events.describe` has made of an event, without the key of a gang in another namespace."""
-        with_uid = "pod/", "claim/"
         words = event.split(" ")
-        return " ".join(word if word.startswith(with_uid) else self.object("workload", word) for word in words)
+        return " ".join(word if BY_UID.match(word) else self.object("workload", word) for word in words)
 
     def rejection(self, refusal: Rejection) -> Rejection:
         """Return a rejection with the names that its causes may contain."""

@@ -3,11 +3,12 @@
 from dataclasses import dataclass
 from typing import Literal
 
-from scheduler.controller.messages import calendar_messages, wording
+from scheduler.controller.messages import audiences, calendar_messages, wording
 from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import reserved_capacity
 from scheduler.core.gang.reservations import booked_quotas, calendars
 from scheduler.core.model import reasons
+from scheduler.core.model.causes import Cause
 
 Phase = Literal["Refused", "Scheduled", "Blocked", "Active", "Ended"]
 
@@ -51,10 +52,17 @@ class State:
         return "; ".join(filter(None, (self.refusal, blocked, *self.warnings)))
 
 
-def of(state: state_views.StateView, entry: reserved_capacity.Entry, now: float, epoch_s: float | None = None) -> State:
+def of(
+    state: state_views.StateView,
+    entry: reserved_capacity.Entry,
+    now: float,
+    epoch_s: float | None = None,
+    audience: audiences.Audience | None = None,
+) -> State:
     """Compute the phase, nodes and blocking gangs of an advance node reservation.
 
     `now` is on the scheduler's own clock, which read 0 at `epoch_s`. An empty calendar does not know that time.
+    Without an `audience`, the messages may name anybody.
     """
     epoch_s = state.calendar.epoch_s if epoch_s is None else epoch_s
     problems = (*calendars.problems(state, entry, epoch_s), *booked_quotas.problems(state, entry))
@@ -71,7 +79,8 @@ def of(state: state_views.StateView, entry: reserved_capacity.Entry, now: float,
         phase = "Scheduled"
     else:
         phase = "Blocked" if staying else "Active"
-    refusal = wording.describe([entry.refusal]) if entry.refusal else ""
+    cause = _for_audience(state, entry.refusal, audience) if entry.refusal and audience else entry.refusal
+    refusal = wording.describe([cause]) if cause else ""
     return State(
         name,
         phase,
@@ -82,11 +91,27 @@ def of(state: state_views.StateView, entry: reserved_capacity.Entry, now: float,
         sum(int(fleet.gpus[fleet.row[node]]) for node in nodes if node in fleet.row),
         entry.refusal.reason if entry.refusal else "",
         refusal + "; its earlier booking stays in force" * bool(refusal and booking),
-        tuple(f"{gang} ({calendar_messages.PROTECTIONS[why]})" for gang, why in staying),
+        tuple(
+            f"{audience.gang(gang) if audience else gang} ({calendar_messages.PROTECTIONS[why]})"
+            for gang, why in staying
+        ),
         tuple(wording.describe([each]) for each in problems if phase != "Ended"),
     )
 
 
-def every(state: state_views.StateView, now: float) -> list[State]:
+def _for_audience(state: state_views.StateView, cause: Cause, audience: audiences.Audience) -> Cause:
+    """Hide the Reservations of other tenants, since administrators name them after the team or its job."""
+    facts, entries = dict(audience.cause(cause).facts), state.calendar.entries
+    if names := facts.get("reservations"):
+        tenants = (entries[name].wanted.tenant if name in entries else audiences.ANOTHER_TENANT for name in names)
+        if any(audience.tenant(tenant) is audiences.ANOTHER_TENANT for tenant in tenants):
+            facts["reservations"] = (wording.Hidden("another Reservation"),)
+    return Cause.of(cause.reason, cause.source, **facts)
+
+
+def every(state: state_views.StateView, now: float, audience: audiences.Audience | None = None) -> list[State]:
     """Return the states of all reservations, sorted by start time."""
-    return sorted((of(state, each, now) for each in state.calendar.entries.values()), key=lambda each: each.start)
+    return sorted(
+        (of(state, each, now, audience=audience) for each in state.calendar.entries.values()),
+        key=lambda each: each.start,
+    )

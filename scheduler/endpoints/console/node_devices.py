@@ -50,7 +50,7 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
                 free_milli=int(snapshot.gpu_free[row, gpu.index]),
                 failed=gpu.name in failed,
                 taints=taints.get(gpu.name, []),
-                gangs=[holding.gang.name for holding in machine.held.on_gpu(row, gpu.index)],
+                gangs=explainer.caller.keys(holding.gang.name for holding in machine.held.on_gpu(row, gpu.index)),
                 memory_used_mib=used_mib.get(gpu.uuid),
                 held="" if gpu.name in failed else held.get(gpu.name, ""),
             )

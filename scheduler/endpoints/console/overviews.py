@@ -106,8 +106,8 @@ def _decisions(explainer: explain_gangs.Explain, most: int) -> list[console_type
                 namespace=namespace,
                 name=name,
                 what=entry.what,
-                text=entry.text,
-                because=entry.because,
+                text=entry.text(explainer.caller),
+                because=explainer.caller.trigger(entry.because),
             )
         )
     return decisions
@@ -124,7 +124,9 @@ def _ended(
     earlier = {key: at for at, key in reversed(recorded) if key not in known and shows(key)}  # each gang's last end
     histories = ((each, past.of(each.key)) for each in last[:most])
     remembered = [
-        _ended_gang(entries[-1].at.timestamp(), each, past.ended_gang(each.key).gang, _place(entries))
+        _ended_gang(
+            entries[-1].at.timestamp(), each, past.ended_gang(each.key).gang, _place(entries).text(explainer.caller)
+        )
         for each, entries in histories
     ]
     newest_first = sorted(earlier.items(), key=lambda item: -item[1])[: most - len(remembered)]
@@ -146,7 +148,6 @@ def _ended_gang(
     )
 
 
-def _place(entries: Sequence[history.Entry]) -> str:
-    """Return the history text of a gang's last placement, or of its last entry if it never started."""
-    places = [entry.text for entry in entries if entry.what in ("Start", "Refill")]
-    return (places or [entry.text for entry in entries])[-1]
+def _place(entries: Sequence[history.Entry]) -> history.Entry:
+    """Return the entry of a gang's last placement, or its last entry if it never started."""
+    return ([entry for entry in entries if entry.what in ("Start", "Refill")] or entries)[-1]

@@ -51,7 +51,7 @@ class Count:
     def _counted(self, wanted: manifest.ManifestGang) -> answer_types.GangCapacity:
         identity, gang = wanted.workload.identity, explain_whatif.gang_of(wanted)
         counted = capacities.count(self.machine, _plain(gang), self.most)
-        known = counted.wait_s < math.inf
+        known, caller = counted.wait_s < math.inf, self.trial.explainer.caller
         at_once = self.most if counted.refusal is None else self._at_once(gang)
         return answer_types.GangCapacity(
             namespace=identity.namespace,
@@ -61,11 +61,11 @@ class Count:
             gpus=gang.gpus,
             now=counted.now,
             starts="never" if at_once < self.most else _starts(counted),
-            after=list(counted.after),
+            after=caller.keys(counted.after),
             expected_at=timestamp(self.trial.explainer.clock().timestamp() + counted.wait_s) if known else "",
-            refusal=explain_gangs.refused(counted.refusal) if counted.refusal else None,
-            evicts=list(counted.evicted),
-            without=list(counted.without),
+            refusal=explain_gangs.refused(caller.rejection(counted.refusal)) if counted.refusal else None,
+            evicts=caller.keys(counted.evicted),
+            without=caller.keys(counted.without),
             at_once=at_once,
             by_waiting=self._by_waiting(_plain(gang), counted),
         )

@@ -301,7 +301,7 @@ def node_use(explainer: explain_gangs.Explain, counted: GpuUse, row: int) -> ans
         cpu_free_milli=int(snapshot.cpu_free[row]),
         memory_mib=int(topology.memory_mib[row]),
         memory_free_mib=int(snapshot.memory_free[row]),
-        gangs=[gang.gang.name for gang in core.held.on_node(row)],
+        gangs=explainer.caller.keys(gang.gang.name for gang in core.held.on_node(row)),
         held_by_plugin=int(counted.held_by_plugin[row]),
         held_by_driver=int(counted.held_by_driver[row]),
         in_maintenance=int(counted.in_maintenance[row]),

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from scheduler.common.apiserver.timestamps import timestamp
-from scheduler.controller.messages import unschedulable_nodes, wording, workload_names
+from scheduler.controller.messages import unschedulable_nodes, wording
 from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.core.gang.queries import free_gpus
 from scheduler.core.gang.queries.free_gpus import Part, Why
@@ -83,7 +83,7 @@ def _on_excluded(loop: loop_views.LoopView, part: Part) -> Iterator[answer_types
 def _of_waiting(explainer: explain_gangs.Explain, why: Why, parts: Sequence[Part]) -> answer_types.FreeGpus:
     """Name the gangs that want some GPUs. If GPUs are not what the first lacks, add its own cause and remedy."""
     loop = explainer.loop
-    named = list(dict.fromkeys(_name(loop, part.gang.name) for part in parts if part.gang))
+    named = list(dict.fromkeys(_name(explainer, part.gang.name) for part in parts if part.gang))
     text = OF_WAITING[why].format(gangs=reasons.some(named, NAMED))
     shown = [(part.gang.name, part) for part in parts if part.gang and explainer.readable.shows(part.gang.name)]
     if why is Why.TOO_FEW and len(shown) == len(parts):
@@ -94,7 +94,7 @@ def _of_waiting(explainer: explain_gangs.Explain, why: Why, parts: Sequence[Part
     if first and why in (Why.QUOTA, Why.OTHER):
         text += f" ({'; '.join(filter(None, (first.cause, first.remedy)))})"
     elif first and first.reason is reasons.Reason.QUOTA:
-        text += f"; {_name(loop, key)} also lacks quota"
+        text += f"; {_name(explainer, key)} also lacks quota"
     return answer_types.FreeGpus(cause=why.value, gpus=sum(int(part.gpus.sum()) for part in parts), text=text)
 
 
@@ -102,24 +102,25 @@ def _of_reservation(explainer: explain_gangs.Explain, part: Part, reserved: Rese
     loop, owner = explainer.loop, reserved.owner
     if reserved.purpose is Purpose.CALENDAR:
         epoch_s = loop.machine.calendar.epoch_s
-        tenant = f"tenant {owner.tenant}" if owner.tenant else "maintenance"
+        tenant = explainer.caller.tenant(owner.tenant)
+        purpose = wording.tenant(tenant) if tenant else "maintenance"
+        booking = f"Reservation {owner.name}" if tenant == owner.tenant else "a Reservation"
         start = f" from {timestamp(round(epoch_s + reserved.needed_at))}" if reserved.needed_at > loop.clock() else ""
         until = timestamp(round(epoch_s + reserved.until))
-        text = f"reserved for {tenant} by Reservation {owner.name}{start} until {until}"
+        text = f"reserved for {purpose} by {booking}{start} until {until}"
     else:
         forecast = loop.expected.get(owner.name)
         ends = (forecast.median if forecast else reserved.needed_at, reserved.until)
         left_s = min((end - loop.clock() for end in ends if end > loop.clock()), default=math.inf)
         until = timestamp(explainer.clock().timestamp() + left_s) if left_s < math.inf else ""
-        text = OF_RESERVATIONS[reserved.purpose].format(owner=_name(loop, owner.name))
+        text = OF_RESERVATIONS[reserved.purpose].format(owner=_name(explainer, owner.name))
         text += f", until about {until}" if until else "; its start time is not known yet"
     gpus = int(part.gpus.sum())
     return answer_types.FreeGpus(cause=part.why.value, gpus=gpus, text=text, nodes=_nodes(loop, part), until=until)
 
 
-def _name(loop: loop_views.LoopView, key: str) -> str:
-    tracked = loop.tracked.get(key)
-    return workload_names.of(tracked.workload, whole=True) if tracked else wording.gang(key)
+def _name(explainer: explain_gangs.Explain, key: str) -> str:
+    return explainer.workload_name(key) or wording.gang(explainer.caller.gang(key))
 
 
 def _nodes(loop: loop_views.LoopView, part: Part) -> list[str]:

@@ -25,7 +25,7 @@ from scheduler.core.gang.queries import gang_times
 from scheduler.core.model import gangs, names, reasons
 from scheduler.core.placement import explanations, placements, scorings
 from scheduler.core.snapshot import snapshots
-from scheduler.endpoints.explain import answer_types, history, loop_views, missing_gangs
+from scheduler.endpoints.explain import answer_types, callers, history, loop_views, missing_gangs
 from scheduler.endpoints.explain.queue import grounds, podless_gangs
 from scheduler.inputs.claims import needs
 from scheduler.inputs.cluster import caches, ownership, shared_claims
@@ -82,10 +82,11 @@ class Explain:
     verdict: Callable[[pods.Pod], NodeVerdicts]
     clock: Callable[[], datetime.datetime] = history.utc
     readable: readable_namespaces.ReadableNamespaces = field(default_factory=readable_namespaces.ReadableNamespaces)
+    caller: callers.Caller = field(init=False)
     _cache: caches.ClusterCache = field(init=False)
 
     def __post_init__(self) -> None:
-        self._cache = self.loop.cache
+        self._cache, self.caller = self.loop.cache, callers.of(self.readable, self.loop)
 
     def by(self) -> answer_types.Replica:
         """Return the response's attribution: this replica's identity, whether it leads, and the current time."""
@@ -130,9 +131,9 @@ class Explain:
             members=members(gang, self.node_names()),
             compared=_compared(gang),
             passed_over=[],
-            refusal=refused(refusal) if refusal else None,
-            history=[_entry(each) for each in self.past.of(gang.key)],
-            kept=reserved_nodes(gang.key, self.loop, self.clock().timestamp() - self.loop.clock()),
+            refusal=refused(self.caller.rejection(refusal)) if refusal else None,
+            history=[each.told(self.caller) for each in self.past.of(gang.key)],
+            kept=reserved_nodes(gang.key, self.loop, self.clock().timestamp() - self.loop.clock(), self.caller),
             run_time=self.run_time(gang),
             charge=charge_messages.describe(self.loop.machine, asked) if asked else "",
         )
@@ -143,7 +144,7 @@ class Explain:
             passed = [candidate(each) for each in explanation.passed_over] if explanation else []
             passed.sort(key=lambda each: each.level == available.topology.tree.levels[-1])  # single nodes come last
             why = explanation.decision if explanation and isinstance(explanation.decision, reasons.Rejection) else None
-            blocks = bare.refusal or (refused(why) if why else None)
+            blocks = bare.refusal or (refused(self.caller.rejection(why)) if why else None)
             found = blockers.behind(state, queued.gang, refusal) if state and queued else None
             keys = list(found.names) if found else []
             return msgspec.structs.replace(
@@ -151,7 +152,7 @@ class Explain:
                 passed_over=passed,
                 refusal=blocks,
                 queue=position(),
-                blockers=keys,
+                blockers=self.caller.keys(keys),
                 blocked_by=list(
                     dict.fromkeys(self.workload_name(key) or key for key in keys if self.readable.shows(key))
                 ),
@@ -220,24 +221,6 @@ class Explain:
         own = {gang.workload.gang.tenant for gang in self.listed() if gang.workload.gang}
         return own | {self._cache.tenant(namespace) for namespace in namespaces}
 
-    def hidden_names(self) -> set[tuple[str, str]]:
-        """Return the tenants that the caller may not see, and their Reservations, each after the word for its kind."""
-        machine, own = self.loop.machine, self.tenants()
-        if own is None:
-            return set()
-        shown = {"", *own, *(above for tenant in own for above in machine.lineage(tenant))}
-        bookings = {name: entry.wanted.tenant for name, entry in machine.calendar.entries.items()}
-        tenants = {*machine.ledger.quotas, *bookings.values(), *map(self._cache.tenant, self.namespaces())}
-        tenants |= {each.name for each in machine.config.tenants}
-        tenants |= {gang.workload.gang.tenant for gang in self.seen() if gang.workload.gang}
-        hidden = {("tenant", tenant) for tenant in tenants - shown}
-        return hidden | {("Reservation", name) for name, tenant in bookings.items() if tenant not in shown}
-
-    def places(self) -> set[str]:
-        """Return all node names and the domain names that contain a slash, which redaction must not mistake for gangs."""
-        topology = self.loop.machine.snapshot.topology
-        return {*topology.row, *(name for name in topology.tree.names if "/" in name)}
-
     def _recognised(self, identity: observed_gangs.Identity) -> Iterator[tracked_gangs.TrackedGang]:
         for workload in list(self.loop.view.see(identity, self.loop.compiled)):
             yield recognised(workload, self.loop)
@@ -275,7 +258,7 @@ class Explain:
             compared=[],
             passed_over=[],
             refusal=None,
-            history=[_entry(entry) for entry in self.past.of(workload.identity.key)],
+            history=[entry.told(self.caller) for entry in self.past.of(workload.identity.key)],
         )
 
     def _gang_of(self, pod: pods.Pod) -> tracked_gangs.TrackedGang | None:
@@ -499,7 +482,9 @@ def roles(gang: gangs.Gang | None) -> list[answer_types.Role]:
     ]
 
 
-def reserved_nodes(key: str, loop: loop_views.LoopView, offset_s: float) -> list[answer_types.KeptNode]:
+def reserved_nodes(
+    key: str, loop: loop_views.LoopView, offset_s: float, caller: callers.Caller
+) -> list[answer_types.KeptNode]:
     """List the nodes reserved for a starving gang, each with the gangs running there and its expected free time.
 
     `offset_s` converts the loop's clock to Unix time.
@@ -513,7 +498,7 @@ def reserved_nodes(key: str, loop: loop_views.LoopView, offset_s: float) -> list
         users = machine.held.on_node(rows[node])
         ends = (gang_times.expected_end(machine, holding, now) for holding in users)
         free_at = max(filter(math.isfinite, ends), default=now)  # The gang does not wait for those without an end.
-        names = [holding.gang.name for holding in users]
+        names = caller.keys(holding.gang.name for holding in users)
         nodes.append(answer_types.KeptNode(node=node, free_at=timestamp(free_at + offset_s), used_by=names))
     return nodes
 
@@ -639,12 +624,6 @@ def _why(gang: tracked_gangs.TrackedGang) -> str:
 
 def _has(gang: tracked_gangs.TrackedGang, pod: pods.Pod) -> bool:
     return any(member.pod.uid == pod.uid for member in gang.workload.members)
-
-
-def _entry(entry: history.Entry) -> answer_types.Told:
-    return answer_types.Told(
-        at=timestamp(entry.at.timestamp()), what=entry.what, text=entry.text, because=entry.because
-    )
 
 
 def _by_reason(refused: Mapping[str, str]) -> Iterator[answer_types.NodesByReason]:

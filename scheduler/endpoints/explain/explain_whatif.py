@@ -199,7 +199,8 @@ class Trial:
         gang, story = gang_of(asked), search.story
         place = story.decision if refused is None and isinstance(story.decision, placements.Placement) else None
         why = refused or (story.decision if isinstance(story.decision, reasons.Rejection) else None)
-        why = why and replace(why, gang=why.gang.replace(AGAIN, "/"))
+        caller = replace(self.explainer.caller, tenants={*self.explainer.caller.tenants, gang.tenant})
+        why = why and caller.rejection(replace(why, gang=why.gang.replace(AGAIN, "/")))
         ahead = sum(priority >= gang.priority for priority in self.waiting)
         identity = asked.workload.identity
         opened = clearing(search.clearing, gang, self.explainer, search.evicts) if search.clearing else None
@@ -463,17 +464,18 @@ def clearing(
     if evicts is None:
         able = preemptible_gangs.names(machine, gang) if machine.config.preempt and gang.preempts else set()
         evicts = bool(able) and able.issuperset(victim.gang.name for victim in clearing.victims)
+    keys = explainer.caller.keys(victim.gang.name for victim in clearing.victims)
     return answer_types.Clearing(
         allowed=evicts,
         gangs=[
             answer_types.Victim(
-                gang=victim.gang.name,
-                tenant=victim.gang.tenant,
+                gang=key,
+                tenant=victim.gang.tenant if key == victim.gang.name else key,
                 priority=victim.gang.priority,
                 gpus=_lost_gpus(victim),
                 workload=explainer.workload_name(victim.gang.name, whole=False),
             )
-            for victim in clearing.victims
+            for victim, key in zip(clearing.victims, keys, strict=True)
         ],
         loses=gang_messages.work(clearing.cost),
     )

@@ -11,11 +11,13 @@ from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, NamedTuple
 
-from scheduler.controller.messages import gang_messages, notice_messages, refusal_messages
+from scheduler.common.apiserver.timestamps import timestamp
+from scheduler.controller.messages import audiences, gang_messages, notice_messages, refusal_messages
 from scheduler.controller.writer import leader_listeners, timelines
 from scheduler.core.gang import effects, events
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements
+from scheduler.endpoints.explain import answer_types, callers
 from scheduler.inputs.workloads import observed_gangs
 
 GANGS = 2000
@@ -29,12 +31,20 @@ _Roles = tuple[gangs.Role, ...]
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One decision or outcome in a gang's history."""
+    """One decision or outcome in a gang's history. `words` is a function if the text may name another team."""
 
     at: datetime.datetime
     what: str
-    text: str
+    words: str | Callable[[callers.Caller], str]
     because: str = ""
+
+    def text(self, caller: callers.Caller = callers.ADMINISTRATOR) -> str:
+        return self.words if isinstance(self.words, str) else self.words(caller)
+
+    def told(self, caller: callers.Caller) -> answer_types.Told:
+        """Return the entry with the names that the caller may see."""
+        at = timestamp(self.at.timestamp())
+        return answer_types.Told(at=at, what=self.what, text=self.text(caller), because=caller.trigger(self.because))
 
 
 class _Ended(NamedTuple):
@@ -99,7 +109,7 @@ class History(leader_listeners.Listener):
                 self._largest[effect.gang.name] = max(effect.gang.roles, before, key=_pods)
             if isinstance(effect, effects.Refill) and not (effect.ranks or effect.shrunk):
                 continue  # some pods finished, and the others keep their devices
-            self._note(effect.gang.name, Entry(self.now(), type(effect).__name__, text(effect), effect.because))
+            self._note(effect.gang.name, Entry(self.now(), type(effect).__name__, _words(effect), effect.because))
 
     def written(self, timeline: timelines.Timeline, seconds: float) -> None:
         """Record that all pods of a gang were ungated."""
@@ -168,32 +178,59 @@ def _after(timeline: timelines.Timeline) -> str:
     return f"its pods are gone; it ran for {hours}:{minutes:02}:{seconds:02} (h:mm:ss)"
 
 
-def text(effect: effects.Effect) -> str:
+def text(effect: effects.Effect, caller: callers.Caller = callers.ADMINISTRATOR) -> str:
     """Describe a scheduling action, such as a start, wait or eviction, in a sentence for the gang's history."""
+    words = _words(effect)
+    return words if isinstance(words, str) else words(caller)
+
+
+def _words(effect: effects.Effect) -> str | Callable[[callers.Caller], str]:
+    """Word an action as far as all readers get the same text. The result keeps no gang and no placement alive."""
     match effect:
         case effects.Start(_, placement):
             return gang_messages.placed(placement)
         case effects.Refill(_, placement, shrunk=effects.Eviction() as reason):
-            return gang_messages.shrunk(reason, len(placement.grants)) + gang_messages.for_whom(effect.by)
+            return functools.partial(_for_whom, gang_messages.shrunk(reason, len(placement.grants)), effect.by)
         case effects.Refill(_, placement, ranks):
             return f"{len(ranks)} more {'pod' if len(ranks) == 1 else 'pods'}; now {gang_messages.placed(placement)}"
-        case effects.Wait(_, rejection) | effects.Reject(_, rejection):
-            return refusal_messages.text(rejection)
+        case effects.Wait(gang, rejection) | effects.Reject(gang, rejection):
+            own = audiences.Audience(gang.name.partition("/")[0], (gang.tenant,))
+            is_own = own.rejection(rejection) == rejection and not rejection.fact("Note", "text")
+            return refusal_messages.text(rejection) if is_own else functools.partial(_refused, rejection)
         case effects.Evict(_, placement, reason, _, lost_gpu_s, spared):
             why = gang_messages.why_evicted(reason, lost_gpu_s, spared)
-            detail = f"Reservation {effect.detail}" if reason is effects.Eviction.RESERVED else effect.detail
-            return f"{_with_detail(why, detail)}; it held {_held(placement)}{gang_messages.for_whom(effect.by)}"
+            if reason is effects.Eviction.RESERVED:
+                return functools.partial(_for_reservation, why, effect.detail, _held(placement), effect.by)
+            return functools.partial(
+                _for_whom, f"{_with_detail(why, effect.detail)}; it held {_held(placement)}", effect.by
+            )
         case effects.EvictPods(_, pods, reason, _, detail):
             deleted = reasons.counted(len(pods), "pod was deleted", "pods were deleted")
             return f"{deleted}: {_with_detail(gang_messages.why_evicted(reason, 0), detail)}"
-        case effects.Notice():
-            return notice_messages.given(effect)
+        case effects.Notice(_, reason, left_s, _, by):
+            return functools.partial(notice_messages.describe, reason, left_s, by)
         case effects.NoticeWithdrawn():
             return notice_messages.WITHDRAWN
         case effects.Expire(_, placement):
             return f"the pods were not created in time; it held {_held(placement)}"
         case effects.Conflict(_, detail):
             return detail
+
+
+def _refused(rejection: reasons.Rejection, caller: callers.Caller) -> str:
+    return refusal_messages.text(caller.rejection(rejection))
+
+
+def _for_whom(text: str, by: effects.Claimant | None, caller: callers.Caller) -> str:
+    if by is None or caller.knows(by):
+        return text + gang_messages.for_whom(by)
+    exchange = f", because {gang_messages.EXCHANGED.format(tenant='its tenant')}" if by.in_exchange else ""
+    return f"{text}; evicted for {caller.claimant(by)}{exchange}"
+
+
+def _for_reservation(why: str, name: str, held: str, by: effects.Claimant | None, caller: callers.Caller) -> str:
+    named = f"Reservation {name}" if by is None or caller.knows(by) else ""
+    return _for_whom(f"{_with_detail(why, named)}; it held {held}", by, caller)
 
 
 def _with_detail(why: str, detail: str) -> str:

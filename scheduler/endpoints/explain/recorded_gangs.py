@@ -6,7 +6,7 @@ from pathlib import Path
 
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.core.gang import events
-from scheduler.endpoints.explain import answer_types, explain_gangs, history
+from scheduler.endpoints.explain import answer_types, callers, explain_gangs, history
 from scheduler.inputs.workloads import observed_gangs, operators
 from scheduler.record import gang_records
 
@@ -40,13 +40,15 @@ def identity(key: str) -> observed_gangs.Identity:
     )
 
 
-def explained(folder: Path, by: answer_types.Replica, namespace: str, kind: str, name: str) -> answer_types.Gang | None:
+def explained(
+    folder: Path, by: answer_types.Replica, namespace: str, kind: str, name: str, caller: callers.Caller
+) -> answer_types.Gang | None:
     """Explain a gang's last run from the decision logs in `folder`, or return None if it is not there.
 
     `name` is the gang's or its owner's, and the kind "gang" matches any. Raises `TooLong` if the search times out.
     """
     record = gang_records.find(folder, namespace, _patterns(kind, name), SEARCH_S)
-    return None if record is None else _answer(record, folder, by)
+    return None if record is None else _answer(record, folder, by, caller)
 
 
 def _patterns(kind: str, name: str) -> list[str]:
@@ -56,7 +58,9 @@ def _patterns(kind: str, name: str) -> list[str]:
     return [named, *("-".join(filter(None, (each.prefix, named, each.suffix))) for each in suited)]
 
 
-def _answer(record: gang_records.GangRecord, folder: Path, by: answer_types.Replica) -> answer_types.Gang:
+def _answer(
+    record: gang_records.GangRecord, folder: Path, by: answer_types.Replica, caller: callers.Caller
+) -> answer_types.Gang:
     """Build the explain API's response for a finished gang, including its last placement, from the decision log."""
     owner, gang, placement = identity(record.key), record.gang, record.placement
     last = record.steps[-1]
@@ -89,7 +93,7 @@ def _answer(record: gang_records.GangRecord, folder: Path, by: answer_types.Repl
         compared=list(map(explain_gangs.candidate, placement.compared if placement else ())),
         passed_over=[],
         refusal=None,
-        history=[entry for step in record.steps for entry in _entries(step)][-STEPS:],
+        history=[entry for step in record.steps for entry in _entries(step, caller)][-STEPS:],
     )
 
 
@@ -107,10 +111,11 @@ def _members(record: gang_records.GangRecord, folder: Path) -> Iterator[answer_t
         yield answer_types.Member(rank=rank, role=role.name, pod="", node=node, devices=held)
 
 
-def _entries(step: gang_records.Step) -> Iterator[answer_types.Told]:
+def _entries(step: gang_records.Step, caller: callers.Caller) -> Iterator[answer_types.Told]:
     at = timestamp(step.at)
     if step.is_own and step.event in DESCRIPTIONS:
         what, text = DESCRIPTIONS[step.event]
         yield answer_types.Told(at=at, what=what, text=text, because="")
     for effect in step.follows:
-        yield answer_types.Told(at=at, what=type(effect).__name__, text=history.text(effect), because=effect.because)
+        text, because = history.text(effect, caller), caller.trigger(effect.because)
+        yield answer_types.Told(at=at, what=type(effect).__name__, text=text, because=because)

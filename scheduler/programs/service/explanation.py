@@ -46,9 +46,6 @@ REPLICAS = 1000
 MANY = 5000
 """The maximum number of gangs or nodes in one response."""
 
-LONG_ANSWER = 200_000
-"""From this number of characters on, names are redacted in a thread, so that the control loop goes on."""
-
 OF_QUEUE = (
     explain_routes.Parameter("namespace", "Namespace. If empty, all namespaces.", str, ""),
     explain_routes.Parameter("limit", "Maximum number of rows in each list.", int, 500, MANY),
@@ -251,31 +248,16 @@ class Explainer:
         return tuple(replace(question, ask=self._limited(question)) for question in asked)
 
     def _limited(self, question: explain_routes.Question) -> Ask:
-        """Wrap an endpoint's handler to check namespace permissions and redact the names that the caller may not see."""
+        """Wrap an endpoint's handler to find out first which namespaces the caller may read."""
 
         async def ask(asked: explain_routes.ExplainRequest) -> msgspec.Struct:
             readable, namespace = asked.readable, asked.words.get("namespace", "")
             if readable.limits is None:
                 return await question.ask(asked)
-            explainer = self._explainer(asked)
-            await readable.learn({*explainer.namespaces(), *filter(None, (namespace,))})
+            await readable.learn({*self._explainer(asked).namespaces(), *filter(None, (namespace,))})
             if namespace and not question.reads:
                 _require(readable, (namespace,))
-            places, with_pods = explainer.places(), explainer.loop.cache.indexed.namespaces()
-            try:
-                answer = await question.ask(asked)
-            except (problems.NotFound, extender_messages.BadRequest, bad_input.BadInput) as error:
-                kind = problems.NotFound if isinstance(error, problems.NotFound) else extender_messages.BadRequest
-                await readable.learn_named(str(error), with_pods)
-                readable.hidden = explainer.hidden_names()
-                raise kind(readable.shown(str(error), places)) from error
-            await readable.learn_named(text := msgspec.json.encode(answer).decode(), with_pods)
-            readable.hidden = explainer.hidden_names()
-
-            def redacted() -> msgspec.Struct:
-                return msgspec.convert(readable.shown(msgspec.to_builtins(answer), places), question.answer)
-
-            return redacted() if len(text) < LONG_ANSWER else await asyncio.to_thread(redacted)
+            return await question.ask(asked)
 
         return ask
 
@@ -337,7 +319,9 @@ class Explainer:
             raise problems.NotFound(problem)
         wanted = words["namespace"], words["kind"], words["name"]
         try:
-            answer = await self._log_reads.run(lambda: recorded_gangs.explained(journal.folder, by, *wanted))
+            answer = await self._log_reads.run(
+                lambda: recorded_gangs.explained(journal.folder, by, *wanted, explainer.caller)
+            )
         except (gang_records.TooLong, OSError) as error:
             raise problems.NotFound(f"{problem}; {error}") from error
         if answer is None:

@@ -2,7 +2,6 @@
 
 import pytest
 
-from scheduler.common.apiserver import readable_namespaces
 from scheduler.controller.messages import audiences, cause_finders, event_messages, wording  # noqa: F401 - defines the words
 from scheduler.core.model.causes import Cause
 from scheduler.inputs.cluster import double_allocation
@@ -44,21 +43,3 @@ def test_a_device_conflict_names_only_the_claim_of_the_reader():
         double_allocation.Conflict("node/gpu-0", ("amber/a", KEY), "both are whole"), "amber"
     )
     assert "to amber/a, a ResourceClaim of another namespace:" in text
-
-
-@pytest.mark.parametrize(
-    ("text", "shown"),
-    [
-        ("for tenant birch, because tenant amber borrows", "for another tenant, because tenant amber borrows"),
-        ("tenants birch, birch-two do not lend", "other tenants do not lend"),
-        ("tenants amber, birch do not lend", "other tenants, amber do not lend"),
-        (
-            "Reservation birch-run holds it, and Reservation pdu too",
-            "another Reservation holds it, and Reservation pdu too",
-        ),
-        ("its tenant is waiting", "its tenant is waiting"),
-    ],
-)
-def test_answers_hide_tenants_and_reservations(text, shown):
-    hidden = {*(("tenant", name) for name in TENANTS), ("Reservation", "birch-run")}
-    assert readable_namespaces.ReadableNamespaces(lambda _: None, hidden).shown(text) == shown

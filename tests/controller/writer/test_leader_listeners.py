@@ -129,7 +129,7 @@ def test_the_history_of_a_gang_has_no_refills_with_nothing(heard: Heard) -> None
     held = placements.Placement(GANG, (), "r", "rack")
     refills = [effects.Refill(GANG, held, ranks, 2, "test") for ranks in ((), (1,))]
     past.decided(events.Tick(), refills, 0.0)
-    assert [entry.text for entry in past.of("ml/g")] == ["1 more pod; now 0 pods on 0 nodes in rack r, 0 devices"]
+    assert [entry.text() for entry in past.of("ml/g")] == ["1 more pod; now 0 pods on 0 nodes in rack r, 0 devices"]
 
 
 def test_an_evicted_gang_begins_anew_with_its_new_pods(observer: leader_listeners.Observer, heard: Heard) -> None:

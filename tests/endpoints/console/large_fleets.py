@@ -39,7 +39,8 @@ def explainer(
     """Return who answers for a machine without a cluster."""
     cache = types.SimpleNamespace(
         gangs=types.SimpleNamespace(heeded=lambda: ()),
-        admission=types.SimpleNamespace(stops=()),
+        admission=types.SimpleNamespace(stops=(), tenant_namespaces={}),
+        tenant=lambda namespace: namespace,
         store=collections.defaultdict(dict),
     )
     compiled = types.SimpleNamespace(

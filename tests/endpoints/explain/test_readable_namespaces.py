@@ -9,9 +9,13 @@ import aiohttp
 import orjson
 import pytest
 import yaml
-from hypothesis import given, strategies
 
 from scheduler.common.apiserver import paths, readable_namespaces
+from scheduler.core.gang import effects, events
+from scheduler.core.model import gangs, reasons, requests
+from scheduler.core.model.causes import Cause
+from scheduler.core.placement import placements
+from scheduler.endpoints.explain import callers, history
 from scheduler.programs.service.replica import readers
 from tests.endpoints.explain import questions
 from tests.endpoints.explain.access_rights import Rights
@@ -116,36 +120,58 @@ async def test_namespaces_without_gangs_cost_no_review(home: live.Cluster, monke
     assert len(rights.reviewed - {""}) <= readers.MOST_ASKED
 
 
-PLACES = {"node-1", "zone-a/rack-1"}
-labels = strategies.text("ab1-", max_size=4).map("a{}z".format)
-
-
-@given(
-    strategies.lists(strategies.tuples(labels, labels), min_size=1),
-    strategies.sampled_from(("{}", "Pod {}: gone", "'{}'.", "a ({}), b", "Pod/{}", "muster.dev/x={}", "x\n{}")),
-    strategies.data(),
-)
-async def test_a_key_is_shown_or_hidden_wherever_it_stands(
-    keys: list[tuple[str, str]], sentence: str, data: strategies.DataObject
+async def test_a_team_reads_its_own_names_whatever_they_look_like(
+    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    own = data.draw(strategies.sets(strategies.sampled_from([space for space, _ in keys])))
+    monkeypatch.setattr(home.api, "create", Rights(home).answer)
+    asker = questions.Asker(questions.free_port())
+    await home.start(port=asker.port, protect="explain", preempt="execute")
+    await furnish(home)
+    answers = {path: text for path, _, text in await asked(asker, "amber")}
+    [row] = orjson.loads(answers["/explain/overview/running"])["table"]["rows"]
+    assert row["cells"]["WORKLOAD"] == "gangplacement/gang-amber-train"
 
+
+FOREIGN, OWN = effects.Claimant("birch/birch-0", "birch"), effects.Claimant("amber/amber-0", "amber")
+TRAIN = gangs.Gang("amber/train", (gangs.Role("pods", 1, requests.PodRequest(gpus=8)),), "amber")
+PLACED = placements.Placement(TRAIN, (), "rack", "zone/rack")
+
+
+def decisions(by: effects.Claimant) -> list[effects.Effect]:
+    """Return each decision that can name another gang, tenant or Reservation."""
+    because, queued = f"submitted {by.gang}", reasons.Rejection(TRAIN.name, reasons.Reason.QUEUED)
+    booked = effects.Claimant("", by.tenant)
+    return [
+        effects.Wait(TRAIN, queued.preceded_by(Cause.of("BehindQuota", gang=by.gang, tenant=by.tenant)), because),
+        effects.Evict(TRAIN, PLACED, effects.Eviction.PREEMPTED, because, by=by),
+        effects.Evict(TRAIN, PLACED, effects.Eviction.RESERVED, "time", detail=f"{by.tenant}-run", by=booked),
+        effects.Refill(TRAIN, PLACED, (), 0, because, shrunk=effects.Eviction.PREEMPTED, by=by),
+        effects.Notice(TRAIN, effects.Eviction.PREEMPTED, 60, because, by),
+    ]
+
+
+async def amber() -> callers.Caller:
     async def ask(namespaces: Iterable[str]) -> frozenset[str]:
-        return frozenset(own & set(namespaces))
+        return frozenset({"amber"} & set(namespaces))
 
     readable = readable_namespaces.ReadableNamespaces(ask)
-    await readable.learn(space for space, _ in keys)
-    for space, name in keys:
-        text = sentence.format(f"{space}/{name}")
-        [line] = readable.shown([{"because": text}], PLACES)
-        is_hidden = readable_namespaces.ANOTHER in line["because"] and f"{space}/{name}" not in line["because"]
-        assert is_hidden if space not in own else line["because"] == text
+    await readable.learn(SPACES)
+    return callers.Caller(tenants={"amber"}, readable=readable)
 
 
-def test_places_and_fractions_are_no_gangs() -> None:
-    async def ask(_: Iterable[str]) -> frozenset[str]:
-        return frozenset()
+@pytest.mark.parametrize("by", [FOREIGN, OWN], ids=["foreign", "own"])
+async def test_the_history_is_worded_for_its_reader(by: effects.Claimant) -> None:
+    past, caller = history.History(), await amber()
+    past.decided(events.Tick(), decisions(by), 0.0)
+    assert len(past.of(TRAIN.name)) == len(decisions(by))
+    for entry in past.of(TRAIN.name):
+        whole, told = entry.told(callers.ADMINISTRATOR), entry.told(caller)
+        assert f"tenant {by.tenant}" in whole.text
+        assert told == whole if by is OWN else "birch" not in repr(told) and "another tenant" in told.text
 
-    readable = readable_namespaces.ReadableNamespaces(ask)
-    text = "0/4 nodes; rack zone-a/rack-1, node-1/gpu-0, 384 GB/s, muster.dev/gang, CPU/memory"
-    assert readable.shown(text, PLACES) == text
+
+async def test_finished_text_of_early_logs_and_keys_that_look_like_uids_are_hidden() -> None:
+    caller, early = await amber(), Cause.of("Note", text="behind gang birch/birch-0")
+    waits = effects.Wait(TRAIN, reasons.Rejection(TRAIN.name, reasons.Reason.QUEUED, causes=(early,)), "")
+    assert "birch" in history.text(waits) and "birch" not in history.text(waits, caller)
+    assert "job-birch" not in caller.trigger("submitted claim/job-birch")

@@ -52,7 +52,7 @@ async def test_the_less_important_gang_leaves_and_its_next_pod_waits(home: live.
     await home.until(leaves)
     assert home.scheduler
     last = home.scheduler.past.of("default/pod-weak")[-1]
-    assert last.what == "Evict" and "(default/pod-important needs its volume)" in last.text
+    assert last.what == "Evict" and "(default/pod-important needs its volume)" in last.text()
     await home.create(await writer(home, "next"))
     await home.api.patch(f"{PODS}/weak", {"metadata": {"finalizers": None}}, client.MERGE)
     await home.bound("important")

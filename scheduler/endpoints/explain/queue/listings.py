@@ -245,7 +245,7 @@ class Listing:
                 started = timestamp(each.at.timestamp())
             elif each.what in (effects.Evict.__name__, explain_gangs.ENDED):
                 started = ""
-        row = self._basic_row(workload, explain_gangs.ENDED, entries[-1].text, started)
+        row = self._basic_row(workload, explain_gangs.ENDED, entries[-1].text(self.explainer.caller), started)
         return msgspec.structs.replace(row, reason=_outcome(entries), ends=timestamp(entries[-1].at.timestamp()))
 
 
