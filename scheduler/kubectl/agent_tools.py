@@ -102,7 +102,9 @@ class Tool:
         words = {name: str(value) for name, value in every.items() if name != self.body}
         path = self.path.format_map({name: parse.quote(value, safe="") for name, value in words.items()})
         query = {name: value for name, value in words.items() if f"{{{name}}}" not in self.path}
-        return scheduler(path, query, given[self.body].encode() if self.body else None)
+        answer = scheduler(path, query, given[self.body].encode() if self.body else None)
+        whole = answer.get("workload")
+        return answer | {"workload": whole | {"gangs": whole["gangs"][:LISTED]}} if whole else answer
 
 
 TYPES = {"string": str, "integer": int}

@@ -11,7 +11,7 @@ from scheduler.common.scheduler_client import Answer, Refused
 from scheduler.controller.messages import control_messages
 from scheduler.core.model import names, reasons
 from scheduler.core.model.queue_controls import QueueStop
-from scheduler.kubectl.owned_objects import Finder, Object
+from scheduler.kubectl.owned_objects import Finder, Object, highest_read
 
 STOPS, OVERRIDES = (paths.of(names.API_VERSION, plural) for plural in ("queuestops", "priorityoverrides"))
 
@@ -112,12 +112,10 @@ def _targets(top: Object, lines: list[list[Object]]) -> tuple[list[Object], str]
     """Return the highest objects of a workload that the scheduler reads, and a note if that is not the workload."""
     if top.is_read:
         return [top], ""
-    highest = (next(each for each in line if each.is_read) for line in lines)
-    if not (found := {str(each): each for each in highest}):
+    if not (found := highest_read(lines)):
         raise Refused(f"{top} has no pods, and Muster does not support its kind directly; try again when it has pods")
-    return [
-        *found.values()
-    ], f" This applies to {reasons.some(sorted(found), 3)}, but not to objects that the workload creates later."
+    some = reasons.some(sorted(map(str, found)), 3)
+    return found, f" This applies to {some}, but not to objects that the workload creates later."
 
 
 async def _annotate(api: client.Client, target: Object, value: str | None) -> None:

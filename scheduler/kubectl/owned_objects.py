@@ -1,7 +1,8 @@
 """Resolves ``KIND/NAME`` as kubectl does, and finds the objects between a workload and its pods."""
 
+import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 from urllib import parse
@@ -59,19 +60,31 @@ class Finder:
     _owners: dict[str, Object | None] = field(default_factory=dict)
 
     async def named(self, text: str) -> Object:
-        """Return the object ``KIND[.GROUP]/NAME``, or raise `Refused`."""
+        """Return the object ``KIND[[.VERSION].GROUP]/NAME``, or raise `Refused`."""
         called, _, name = text.partition("/")
-        word, _, group = called.lower().partition(".")
-        if not (word and name.strip(".")):
+        if not (called.partition(".")[0] and name.strip(".")):
             raise Refused(f"{text!r}: write the workload as KIND/NAME, such as job/train")
         problem = f"the cluster has no kind {called}; kubectl api-resources --namespaced lists the kinds"
-        async for version in self._versions():
-            for each in await self._served(version) if version.startswith(group) else ():
-                if word in (each["name"], each["kind"].lower(), *(each.get("shortNames") or ())):
-                    if found := await self._get(version, each, name):
-                        return found
-                    problem = f"there is no {each['kind']} {self.namespace}/{name}; check the name and -n"
+        async for version, resource in self.kinds(called):
+            if found := await self._get(version, resource, name):
+                return found
+            problem = f"there is no {resource['kind']} {self.namespace}/{name}; check the name and -n"
         raise Refused(problem, missing=True)
+
+    async def kinds(self, called: str) -> AsyncIterator[tuple[str, JsonDict]]:
+        """Yield the API version and the discovery entry of each kind that has a name such as lws or jobs.v1.batch."""
+        word, _, suffix = called.lower().partition(".")
+        async for versions in self._versions():
+            suited = [each for each in versions if paths.is_in_group(each, suffix)]
+            for version, resources in zip(suited, await asyncio.gather(*map(self._served, suited)), strict=True):
+                for each in resources:
+                    if word in (
+                        each["name"],
+                        each["kind"].lower(),
+                        each.get("singularName"),
+                        *(each.get("shortNames") or ()),
+                    ):
+                        yield version, each
 
     async def lines(self, top: Object) -> list[list[Object]]:
         """Return, for each unfinished pod of a workload, the objects from the workload down to that pod."""
@@ -105,12 +118,12 @@ class Finder:
         item = await errors.ignore_not_found(self.api.get(path))
         return Object(version, resource["kind"], resource["name"], item) if item else None
 
-    async def _versions(self) -> AsyncIterator[str]:
-        for version in USUAL:
-            yield version
-        for group in (await self.api.get("/apis"))["groups"]:
-            for each in group["versions"]:
-                yield each["groupVersion"]
+    async def _versions(self) -> AsyncIterator[Sequence[str]]:
+        yield USUAL
+        groups = (await self.api.get("/apis"))["groups"]
+        yield [
+            each["groupVersion"] for group in groups for each in group["versions"] if each["groupVersion"] not in USUAL
+        ]
 
     async def _served(self, version: str) -> list[JsonDict]:
         if version not in self._resources:
@@ -120,3 +133,9 @@ class Finder:
                 every = listed.get("resources") or ()
                 self._resources[version] = [each for each in every if each["namespaced"] and "/" not in each["name"]]
         return self._resources[version]
+
+
+def highest_read(lines: Sequence[Sequence[Object]]) -> list[Object]:
+    """Return the highest objects that the scheduler reads, from the result of `Finder.lines`."""
+    highest = (next(each for each in line if each.is_read) for line in lines)
+    return list({each.target.uid: each for each in highest}.values())

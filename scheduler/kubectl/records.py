@@ -58,7 +58,7 @@ def _queue_row(item: JsonObject) -> scheduler_client.Answer:
 async def gang(api: client.Client, namespace: str, name: str) -> scheduler_client.Answer:
     """Explain a gang from its GangPlacement and Events. `name` is the gang's or its owner's.
 
-    Raises `Refused` unless exactly one gang matches.
+    Raises `Refused` unless the matching gangs belong to exactly one workload.
     """
     items, _ = await api.list(paths.of(names.API_VERSION, names.PLURAL, namespace))
     named = [item for item in items if item["metadata"]["name"] == name] or [
@@ -68,10 +68,22 @@ async def gang(api: client.Client, namespace: str, name: str) -> scheduler_clien
         raise scheduler_client.Refused(
             f"gang {namespace}/{name}: no GangPlacement has this name, or an owner of this name", True
         )
-    if len(named) > 1:
+    owners = {_queue_row(item)["kind"] for item in named}
+    if len(owners) > 1:
         listed = ", ".join(sorted(item["metadata"]["name"] for item in named)[:8])
         raise scheduler_client.Refused(f"gang {namespace}/{name} is several gangs: {listed}; name one of them")
-    return _story(named[0], await _events(api, namespace, _subjects(named[0])))
+    named.sort(key=lambda item: (line(item)["state"] == "Running", item["metadata"]["name"]))
+    story = _story(named[0], await _events(api, namespace, _subjects(named[0])))
+    return story | {
+        "workload": {"kind": owners.pop(), "name": name, "total": len(named), "gangs": [*map(_part, named)]}
+    }
+
+
+def _part(item: JsonObject) -> scheduler_client.Answer:
+    gang, nodes = line(item), list(dict.fromkeys(member["node"] for member in _planned(item)))
+    reason = "" if nodes else (item.get("status") or {}).get("reason", "")
+    same = {key: gang[key] for key in ("name", "state", "placed", "wanted", "gpus")}
+    return same | {"pod": gang["owner"] if gang["kind"] == "Pod" else "", "reason": reason, "nodes": nodes}
 
 
 async def pod(api: client.Client, namespace: str, name: str) -> scheduler_client.Answer:

@@ -41,7 +41,7 @@ from scheduler.core.forecast import start_times
 from scheduler.core.gang.preemption import eviction_offers
 from scheduler.core.model import causes, names, reasons
 from scheduler.inputs.cluster import caches, shared_claims
-from scheduler.inputs.workloads import identities, operators
+from scheduler.inputs.workloads import identities, operators, owner_chains
 
 PODS_WITH_EVENTS = 8
 """The maximum number of a gang's pods that get its Events. The owner gets them too."""
@@ -477,9 +477,9 @@ class GangReports:
     def record(
         self, gang: tracked_gangs.TrackedGang, reason: kubernetes_events.Reason, text: str, routine: bool = False
     ) -> None:
-        """Record an Event on the gang's owner, its first pods, and the InferencePools that those pods serve.
+        """Record an Event on the gang's owner and its controllers, its first pods, and the InferencePools that those pods serve.
 
-        A `routine` Event goes to the owner and one pod only, because each Event costs the API server nearly as much as
+        A `routine` Event goes to the owners and one pod only, because each Event costs the API server nearly as much as
         a binding. Nothing is recorded after leadership is lost.
         """
         if not self.writer.leads():
@@ -492,8 +492,9 @@ class GangReports:
         members += shared_claims.all_followers(workload, self.cache) if len(members) < PODS_WITH_EVENTS else ()
         # A standalone pod owns itself.
         if has_owner := bool(workload.owner.uid) and workload.owner.uid not in {pod.uid for pod in members}:
-            owner = kubernetes_events.Subject.owner(workload.identity.namespace, workload.owner)
-            self.recorder.record(owner, reason, text)
+            space = workload.identity.namespace
+            for owner in (workload.owner, *owner_chains.controllers(self.cache.gangs.objects, space, workload.owner)):
+                self.recorder.record(kubernetes_events.Subject.owner(space, owner), reason, text)
         for pod in members[: 1 if routine and has_owner else PODS_WITH_EVENTS]:
             self.recorder.record(kubernetes_events.Subject.pod(pod), reason, text)
         for pool, pod in inference_pools.serving(self.cache, members[:PODS_WITH_EVENTS]):

@@ -186,8 +186,32 @@ class QueuePosition(Value, frozen=True):
     why: list[str]
 
 
+class WorkloadGang(Value, frozen=True):
+    """A gang of a workload, with the fields of `GangLine`. `pod` is "" unless the gang is a standalone pod."""
+
+    name: str
+    pod: str
+    state: str
+    reason: str
+    placed: int
+    wanted: int
+    gpus: int
+    nodes: list[str]
+
+
+class Workload(Value, frozen=True):
+    """An object that owns `total` gangs, such as a Deployment. Gangs that are not running come first in `gangs`."""
+
+    kind: str
+    name: str
+    total: int
+    gangs: list[WorkloadGang]
+
+
 class Gang(Value, frozen=True):
     """The full description of one gang.
+
+    If the request names a workload that has gangs now, `workload` lists them, and the other fields describe the first.
 
     `compared` lists the chosen domain and then the runners-up. `passed_over` lists the domains where the gang does not
     fit, the closest fit first. `refusal` is null unless the gang waits for capacity or cannot run. `kept` lists the
@@ -213,6 +237,7 @@ class Gang(Value, frozen=True):
     run_time: RunTime | None = None
     blockers: list[str] = []
     blocked_by: list[str] = []
+    workload: Workload | None = None
     charge: str = ""
 
 

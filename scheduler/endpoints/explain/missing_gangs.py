@@ -6,7 +6,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.controller.messages import workload_names
 from scheduler.core.model import names, reasons
 from scheduler.inputs.cluster import caches
-from scheduler.inputs.workloads import observed_gangs, operators
+from scheduler.inputs.workloads import observed_gangs, operators, services
 
 NAMED = 8
 """The maximum number of other workloads that are listed."""
@@ -30,6 +30,11 @@ def why(
         if item is not None and kind.lower() in ("gang", known.lower()):
             return _of_existing(
                 observed_gangs.called(known, namespace, name), f"{known.lower()} {name} -n {namespace}", item
+            )
+    for store, known in services.STORES.items():
+        if (namespace, name) in cache.store[store] and kind.lower() in ("gang", known.lower()):
+            return _of_existing(
+                observed_gangs.called(known, namespace, name), f"{known.lower()} {name} -n {namespace}", {}
             )
     return f"{missing}; check the name and -n. Workloads in this namespace: {reasons.some(others, NAMED) or 'none'}"
 

@@ -44,6 +44,8 @@ class ServiceSpec:
         The object's own annotation `names.HOLD`.
     consent : tuple of (str, str)
         The object's own annotations among `CONSENT`.
+    controller : Owner
+        The object that created this one, such as an InferenceService.
     """
 
     api_version: str
@@ -62,6 +64,7 @@ class ServiceSpec:
     settled: bool = True
     hold: str = ""
     consent: tuple[tuple[str, str], ...] = ()
+    controller: pods.Owner = pods.Owner()
 
     @property
     def enough(self) -> int:
@@ -88,6 +91,7 @@ def read(item: JsonObject) -> ServiceSpec:
         templates=templates,
         hold=notes.get(names.HOLD, ""),
         consent=tuple((key, notes[key]) for key in CONSENT if key in notes),
+        controller=pods.controller(metadata),
         template=template if templates else None,
         created=timestamps.seconds(stamp) if (stamp := metadata.get("creationTimestamp")) else 0.0,
     )

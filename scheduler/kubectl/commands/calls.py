@@ -109,6 +109,14 @@ observer_option = click.option(
 )
 
 
+def joined(words: Sequence[str]) -> str:
+    """Return the arguments ``KIND/NAME`` or ``KIND NAME`` as ``KIND/NAME``."""
+    text = "/".join(words)
+    if text.count("/") > 1:
+        raise click.UsageError(f"{' '.join(words)}: name one workload, as KIND/NAME or KIND NAME")
+    return text
+
+
 class Call:
     """The shared options of one command invocation, with methods to query the scheduler and print the response."""
 
@@ -117,6 +125,7 @@ class Call:
         self.where = scheduler_client.Location(**{name: values.pop(name) for name in names})
         self.output: str | None = values.pop("output")
         self._namespace: str = values.pop("namespace", "")
+        self._has_fallen_back = False
 
     @property
     def json(self) -> bool:
@@ -154,15 +163,17 @@ class Call:
     async def _ask(
         self, path: str, body: bytes | None, fallback: Fallback | None, params: Mapping[str, str]
     ) -> scheduler_client.Answer:
-        try:
-            async with scheduler_client.scheduler(self.where) as asked:
-                return await asked.ask(path, body, **params)
-        except scheduler_client.Unreachable as problem:
-            if fallback is None:
-                raise
-            click.echo(f"kubectl-muster: {problem}; showing data from GangPlacements and Events instead", err=True)
-            async with scheduler_client.api_server(self.where) as api:
-                return await fallback(api)
+        if fallback is None or not self._has_fallen_back:
+            try:
+                async with scheduler_client.scheduler(self.where) as asked:
+                    return await asked.ask(path, body, **params)
+            except scheduler_client.Unreachable as problem:
+                if fallback is None:
+                    raise
+                click.echo(f"kubectl-muster: {problem}; showing data from GangPlacements and Events instead", err=True)
+                self._has_fallen_back = True
+        async with scheduler_client.api_server(self.where) as api:
+            return await fallback(api)
 
     def write(self, answer: scheduler_client.Answer, view: Callable[[tables.Paper], None]) -> None:
         """Print a response as JSON or YAML if `-o` was given, else through `view`, with a note if a standby served it."""

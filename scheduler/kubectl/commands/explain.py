@@ -6,7 +6,6 @@ import contextlib
 import functools
 import io
 from typing import Any
-from urllib import parse
 
 import click
 
@@ -14,13 +13,7 @@ from scheduler.common import lazy_imports, scheduler_client
 from scheduler.kubectl.commands import calls
 
 with lazy_imports.deferred():
-    from scheduler.kubectl import (
-        records,
-        views,
-    )
-
-KINDS = {"deploy": "deployment", "sts": "statefulset", "po": "pod", "podgroup": "", "podgroups": ""}
-"""Other names of kinds for ``explain``. Several kinds are called PodGroup, so that name selects none."""
+    from scheduler.kubectl import workload_lookups, workload_views
 
 
 class Explain(click.Group):
@@ -38,7 +31,7 @@ class Explain(click.Group):
 def explain() -> None:
     """Explain why a workload is waiting, or where it is running.
 
-    KIND/NAME, such as job/train, is short for: gang KIND/NAME
+    KIND/NAME or KIND NAME, such as job/train or lws llama, is short for: gang KIND/NAME
     """
 
 
@@ -64,7 +57,7 @@ def _names(context: click.Context, _parameter: click.Parameter, begun: str) -> l
 
 
 @explain.command("gang")
-@click.argument("name", shell_complete=_names)
+@click.argument("name", metavar="[KIND/]NAME", nargs=-1, required=True, shell_complete=_names)
 @click.option(
     "--kind",
     default="gang",
@@ -72,46 +65,36 @@ def _names(context: click.Context, _parameter: click.Parameter, begun: str) -> l
 )
 @calls.namespaced
 @functools.partial(calls.common, formats=("wide", *calls.FORMATS))
-def explain_gang(name: str, kind: str, **values: Any) -> None:
-    """Show why a gang was placed on its nodes, or why it is pending.
+def explain_gang(name: tuple[str, ...], kind: str, **values: Any) -> None:
+    """Show why a workload was placed on its nodes, or why it is pending.
 
-    NAME is the name of its GangPlacement or of its owner, such as a JobSet. For a Deployment, it shows a waiting replica.
-    It can begin with the kind, as in job/train.
+    Name the workload as you would for kubectl get, such as job/train or deploy chat. Without a kind, NAME can be that
+    of a workload, a pod or a GangPlacement. For a workload with several gangs, it lists them, and explains one that is
+    waiting.
 
     -o wide adds the reasons for its position, its pods and devices, the scores, the rejected domains and its history.
     """
-    call = calls.Call(values)
-    if all(parts := name.partition("/")):
-        written = parts[0].partition(".")[0]  # kubectl prints job.batch/train
-        kind, name = KINDS.get(written.lower(), written.removesuffix("s")) or kind, parts[2]
-    is_wide, space = call.output == "wide", call.namespace
-    call.output = None if is_wide else call.output
-    path = f"/explain/gangs/{_quoted(space)}/{_quoted(kind)}/{_quoted(name)}"
-    try:
-        answer = call.ask(path, fallback=lambda api: records.gang(api, space, name))
-    except scheduler_client.Refused as refused:
-        if not refused.missing or kind.lower() != "pod":
-            raise
-        _explain_pod(call, name)  # It is no gang of its own.
-        return
-    call.write(answer, lambda paper: (views.gang if is_wide else views.gang_briefly)(paper, answer))
+    written, has_kind, own = calls.joined(name).rpartition("/")
+    if not own.strip(".") or (has_kind and not written.partition(".")[0]):
+        raise click.UsageError(f"{' '.join(name)!r}: write the workload as KIND/NAME, such as job/train")
+    _explain(written or kind, own, values)
 
 
 @explain.command("pod")
 @click.argument("name")
 @calls.namespaced
-@calls.common
+@functools.partial(calls.common, formats=("wide", *calls.FORMATS))
 def explain_pod(name: str, **values: Any) -> None:
-    """Show a pod's gang and node, or the nodes that it can use."""
-    _explain_pod(calls.Call(values), name)
+    """Show a pod's node and devices, or why it is pending. The same as: explain pod/NAME"""
+    _explain("pod", name, values)
 
 
-def _explain_pod(call: calls.Call, name: str) -> None:
-    space = call.namespace
-    path = f"/explain/pods/{_quoted(space)}/{_quoted(name)}"
-    answer = call.ask(path, fallback=lambda api: records.pod(api, space, name))
-    call.write(answer, lambda paper: views.pod(paper, answer))
-
-
-def _quoted(name: str) -> str:
-    return parse.quote(name, safe="")
+def _explain(kind: str, name: str, values: dict[str, Any]) -> None:
+    call = calls.Call(values)
+    is_wide = call.output == "wide"
+    call.output = None if is_wide else call.output
+    pod, gang = workload_lookups.Lookup(call).find(kind, name)
+    if pod:
+        call.write(gang | pod, lambda paper: workload_views.pod(paper, pod, gang, is_wide))
+    else:
+        call.write(gang, lambda paper: workload_views.workload(paper, gang, is_wide))

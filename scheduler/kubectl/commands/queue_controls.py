@@ -21,44 +21,46 @@ def _control(call: calls.Call, change: calls.Fallback) -> None:
 
 
 @click.command()
-@click.argument("workload", metavar="KIND/NAME")
+@click.argument("workload", metavar="KIND/NAME", nargs=-1, required=True)
 @calls.namespaced
 @calls.common
-def hold(workload: str, **values: Any) -> None:
+def hold(workload: tuple[str, ...], **values: Any) -> None:
     """Keep a waiting workload, such as job/train, from starting.
 
     It keeps its position in the queue, and reserves nothing. Running pods are not affected.
     """
-    call = calls.Call(values)
-    _control(call, lambda api: controls.hold(api, call.namespace, workload))
+    call, named = calls.Call(values), calls.joined(workload)
+    _control(call, lambda api: controls.hold(api, call.namespace, named))
 
 
 @click.command()
-@click.argument("workload", metavar="KIND/NAME")
+@click.argument("workload", metavar="KIND/NAME", nargs=-1, required=True)
 @calls.namespaced
 @calls.common
-def release(workload: str, **values: Any) -> None:
+def release(workload: tuple[str, ...], **values: Any) -> None:
     """Let a held workload, such as job/train, start again."""
-    call = calls.Call(values)
-    _control(call, lambda api: controls.release(api, call.namespace, workload))
+    call, named = calls.Call(values), calls.joined(workload)
+    _control(call, lambda api: controls.release(api, call.namespace, named))
 
 
 @click.command(context_settings={"ignore_unknown_options": True})  # for negative numbers
 @click.argument("workload", metavar="KIND/NAME")
-@click.argument("value", type=click.IntRange(-(10**9), 10**9), required=False)
+@click.argument("value", metavar="[VALUE]", nargs=-1)
 @click.option("--reset", is_flag=True, help="Restore the workload's original priority.")
 @calls.namespaced
 @calls.common
-def priority(workload: str, value: int | None, reset: bool, **values: Any) -> None:
+def priority(workload: str, value: tuple[str, ...], reset: bool, **values: Any) -> None:
     """Change a workload's priority (administrators).
 
     VALUE is a number like that of a PriorityClass, and higher values go first. If you raise it, the workload can
     preempt workloads of lower priority, as it could with such a PriorityClass.
     """
-    if reset == (value is not None):
+    if "/" not in workload and value:
+        workload, value = calls.joined((workload, value[0])), value[1:]
+    if len(value) != (0 if reset else 1):
         raise click.UsageError("give either a VALUE or --reset, as in: kubectl muster priority job/train 1000")
-    call = calls.Call(values)
-    _control(call, lambda api: controls.set_priority(api, call.namespace, workload, value))
+    call, number = calls.Call(values), None if reset else click.IntRange(-(10**9), 10**9)(value[0])
+    _control(call, lambda api: controls.set_priority(api, call.namespace, workload, number))
 
 
 def _one_scope(tenant: str, cluster: bool) -> None:

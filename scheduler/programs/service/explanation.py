@@ -26,6 +26,7 @@ from scheduler.endpoints.explain import (
     explain_services,
     explain_usage,
     explain_whatif,
+    explain_workloads,
     history,
     manifest,
     recorded_gangs,
@@ -116,7 +117,7 @@ class Explainer:
         """Return the definitions of all explain endpoints, with namespace access control applied."""
         at_most = explain_routes.Parameter("limit", "Maximum number of gangs to list.", int, 500, MANY)
         kind = explain_routes.Parameter(
-            "kind", "Kind of the owner (JobSet, Job, ...), Annotated, Pod, or `gang` for any."
+            "kind", "Kind of an owner (Deployment, Job.batch, ...), Annotated, Pod, or `gang` for any."
         )
         asked = (
             explain_routes.Question(
@@ -303,11 +304,17 @@ class Explainer:
         return await listing.answer(await self._slow.run(lambda: {each.name: each.number for each in positions}))
 
     async def _gang(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
-        explainer, words = self._explainer(asked), asked.words
+        explainer = self._explainer(asked)
+        wanted = explain_workloads.wanted(explainer.loop.cache, **asked.words)
+        if job := explain_workloads.explain(explainer, wanted, MANY):
+            return await self._slow.run(job)
+        kind, name = explain_workloads.gang_owner(explainer.loop.cache, wanted)
         try:
-            job = explainer.gang(words["namespace"], words["kind"], words["name"])
+            job = explainer.gang(wanted.namespace, kind, name)
         except problems.NotFound as error:
-            return await self._recorded(explainer, words, str(error))
+            if not explain_workloads.defines_gangs(kind):
+                raise
+            return await self._recorded(explainer, {**asked.words, "kind": kind, "name": name}, str(error))
         return await self._slow.run(job)
 
     async def _recorded(

@@ -1,0 +1,47 @@
+"""Prints the reports of `explain`: a workload with its gangs, and a pod with its gang."""
+
+from collections import Counter
+
+from scheduler.core.model import reasons
+from scheduler.kubectl import tables, views
+
+ROWS = 8
+"""The number of gangs that are listed without -o wide."""
+
+
+def workload(paper: tables.Paper, answer: views.Answer, is_wide: bool) -> None:
+    """Print a summary of the workload's gangs if it has several, and then the report on the first gang."""
+    if (whole := answer.get("workload")) and whole["total"] > 1:
+        parts = whole["gangs"]
+        shown = parts if is_wide else parts[:ROWS]
+        states = [f"{count} {state}" for state, count in Counter(each["state"] for each in parts).items()]
+        states += [f"{left} not counted"] if (left := whole["total"] - len(parts)) else []
+        what = "pods that start separately" if all(each["pod"] for each in parts) else "groups of pods (gangs)"
+        called = f"{whole['kind']} {answer['gang']['namespace']}/{whole['name']}"
+        paper.line(f"{called} has {whole['total']} {what}: {', '.join(states)}", "bold")
+        paper.table(["NAME", "STATE", "PODS", "GPUS", "NODES", "REASON"], map(_row, shown))
+        if len(shown) < len(parts):
+            paper.line(f"{len(parts) - len(shown)} more not shown; to list all, use -o wide.")
+        paper.line()
+        paper.line(f"Details of {_argument(parts[0])} follow. For another row, run: kubectl muster explain NAME")
+    (views.gang if is_wide else views.gang_briefly)(paper, answer)
+
+
+def _row(part: views.Answer) -> list[object]:
+    pods = f"{part['placed']}/{part['wanted']}"
+    return [_argument(part), part["state"], pods, part["gpus"], reasons.some(part["nodes"], 2), part["reason"]]
+
+
+def _argument(part: views.Answer) -> str:
+    return f"pod/{part['pod']}" if part["pod"] else f"gang/{part['name']}"
+
+
+def pod(paper: tables.Paper, answer: views.Answer, gang: views.Answer, is_wide: bool) -> None:
+    """Print the report on a pod. That on its `gang`, if any, follows while the gang waits, or with `is_wide`."""
+    if not gang or not (is_wide or gang["gang"]["state"] != "Running"):
+        views.pod(paper, answer)
+        return
+    text = "" if answer["text"] == answer["gang"]["why"] else answer["text"]
+    views.pod(paper, {**answer, "text": text, "gang": None})  # The gang's report has these.
+    paper.line()
+    workload(paper, {**gang, "nodeTrees": [], "links": None}, is_wide)  # The report on the pod has these.
