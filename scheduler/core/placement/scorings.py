@@ -12,8 +12,8 @@ from scheduler.core.placement.pricing import machine_demand, speed_prices, targe
 from scheduler.core.placement.score import (
     broken_domains,
     cost_rows,
+    known_costs,
     kubernetes,
-    openings,
     opportunity,
     published,
     tables,
@@ -90,7 +90,7 @@ class Scoring:
     seed: int = 0
     _demands: dict[requests.PodRequest, demands.Demand] = field(default_factory=dict)
     _rows: dict[requests.PodRequest, cost_rows.Row] = field(default_factory=dict)
-    _opened: openings.Openings | None = None
+    _known: known_costs.KnownCosts = field(default_factory=known_costs.KnownCosts, init=False)
     slower: NDArray[np.int64] = field(init=False)
     speeds_differ: bool = field(init=False)
     assignment: scoring_policies.Assignment = field(default_factory=scoring_policies.Assignment, kw_only=True)
@@ -175,15 +175,16 @@ class Scoring:
     ) -> NodeChoice | None:
         """Return the best node in ``[low, high)`` for one pod, None if it fits nowhere. It is the first in `order`."""
         row = self.row(snapshot, wanted)
-        cost = self._full_costs(row)[low:high]
-        least = int(cost.min(initial=cost_rows.INFEASIBLE))
-        if least >= cost_rows.INFEASIBLE:
+        able = low + (row.cost[low:high] < cost_rows.INFEASIBLE).nonzero()[0]
+        if not len(able):
             return None
-        ties = low + np.flatnonzero(cost == least)
-        keys = self._rack_keys(row, ties)
-        ties = ties[keys == keys.min()]
-        node = int(ties[self.topology.tie[ties].argmin()])
-        return NodeChoice(node, int(row.gpu[node]), least)
+        cost = self._full_costs(row)[able]
+        least = cost.item(cost.argmin())
+        if len(ties := able[cost == least]) > 1:
+            keys = self._rack_keys(row, ties)
+            ties = ties[keys == keys.min()]
+        node = ties.item(self.topology.tie[ties].argmin())
+        return NodeChoice(node, row.gpu.item(node), least)
 
     def order(self, row: cost_rows.Row) -> NDArray[np.intp]:
         """Return all nodes, the best for a pod first: by cost, then by `broken_domains.keys`, then by tie rank."""
@@ -286,8 +287,10 @@ class Scoring:
             row = self._rows[wanted.request] = cost_rows.new_row(snapshot, wanted)
         if self.policy.spec.pods.rule == "random":
             row.version = -1  # The random costs of all nodes change with every snapshot version.
-        rule = self.policy.spec.pods.rule
-        row.refresh(RULES.get(rule) or _added_rules[rule], self.tables)
+        if (rule := self.policy.spec.pods.rule) == "opportunity-cost":
+            self._known.refresh(row, self.tables)
+        else:
+            row.refresh(RULES.get(rule) or _added_rules[rule], self.tables)
         return row
 
     def scarcity(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> NDArray[np.int64]:
@@ -297,15 +300,12 @@ class Scoring:
 
     def _openings(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> Iterator[NDArray[np.int64]]:
         """Yield per-node penalties for putting the pod on a scarce empty node, one array for each node size above the pod's."""
-        if not self._prices_gpus(wanted):
-            return
-        if self._opened is None or self._opened.snapshot is not snapshot:
-            self._opened = openings.new_openings(snapshot)
-        self._opened.refresh()
-        for size, price in opportunity.prices_of(self.tables, self._opened.free, self._opened.whole).items():
-            smaller = wanted.kind is not requests.RequestKind.WHOLE or wanted.gpus < size
-            if price and smaller:
-                yield price * (self._opened.opens & (self.topology.gpus == size))
+        is_whole = wanted.kind is requests.RequestKind.WHOLE
+        larger = [size for size in self.tables.prices.whole if not is_whole or wanted.gpus < size]
+        if larger and self._prices_gpus(wanted) and (empty := opportunity.untouched(snapshot)).any():
+            for size, price in opportunity.opening_prices(self.tables, snapshot).items():
+                if price and size in larger:
+                    yield price * (empty & (self.topology.gpus == size))
 
 
 def add_rule(name: str, rule: cost_rows.Rule) -> scoring_policies.ScoringPolicy:

@@ -35,19 +35,21 @@ class Row:
     version: int = -1
 
     def refresh(self, rule: Rule, tables_: tables.Tables) -> None:
-        """Rescore the nodes that changed since the last refresh. Finding them takes 3 us for 5,000 nodes."""
+        """Rescore the nodes that changed since the last refresh."""
         if self.version == self.snapshot.version:
             return
-        changed = np.flatnonzero(self.snapshot.changed > self.version)
-        self._score(rule, tables_, changed)
+        self.score(rule, tables_, self.changed_nodes())
         self.version = self.snapshot.version
 
-    def _score(self, rule: Rule, tables_: tables.Tables, nodes: NDArray[np.int64]) -> None:
+    def changed_nodes(self) -> NDArray[np.int64]:
+        """Return the nodes that changed since the last refresh. This takes 3 us for 5,000 nodes."""
+        return (self.snapshot.changed > self.version).nonzero()[0]
+
+    def score(self, rule: Rule, tables_: tables.Tables, nodes: NDArray[np.int64]) -> None:
         fits = feasible.feasible(self.snapshot, self.wanted, nodes)
         self.cost[nodes] = INFEASIBLE
         self.gpu[nodes] = -1
-        if fits.any():
-            chosen = nodes[fits]
+        if len(chosen := nodes[fits]):
             self.cost[chosen], self.gpu[chosen] = rule(tables_, self.snapshot, self.wanted, chosen)
 
 

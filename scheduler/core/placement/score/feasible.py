@@ -9,7 +9,10 @@ from scheduler.core.snapshot import demands, snapshots
 
 
 def feasible(s: snapshots.Snapshot, w: demands.Demand, nodes: NDArray[np.int64]) -> NDArray[np.bool_]:
-    """Return for each of `nodes` whether one pod fits there now, devices and all, shape (n,)."""
+    """Return for each of `nodes` whether one pod fits there now, devices and all, shape (n,).
+
+    Whatever this reads for a pod of only whole GPUs, CPU and memory must be part of the keys of `known_costs`.
+    """
     ok = s.up[nodes] & (s.pods_free[nodes] >= 1)
     if w.cpu_milli:  # Free CPU is negative on a node that resized pods have overcommitted.
         ok &= s.cpu_free[nodes] >= w.cpu_milli

@@ -39,7 +39,8 @@ MICRO = price_tables.MICRO
 def opportunity_cost(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
     """Score each node for a pod by the capacity that later pods would lose; return the costs and any shared GPU chosen.
 
-    Lower is better. The caller adds the penalty for using one of the last empty nodes.
+    Lower is better. The caller adds the penalty for using one of the last empty nodes. Whatever this reads for a pod
+    of whole GPUs without NICs must be part of the keys of `known_costs`.
     """
     if w.kind is requests.RequestKind.CPU:
         return _cpu_only(t, s, w, nodes), np.full(len(nodes), -1, dtype=np.int8)
@@ -68,7 +69,7 @@ def stranded(t: tables.Tables, cpu: Ints, free: Ints) -> Ints:
     return np.asarray(np.maximum(over, 0).sum(axis=1) // (len(kappa) * price_tables.STRANDED_SCALE))
 
 
-def untouched(s: snapshots.Snapshot, nodes: Ints) -> NDArray[np.bool_]:
+def untouched(s: snapshots.Snapshot, nodes: Ints | slice = slice(None)) -> NDArray[np.bool_]:
     """Return which nodes have GPUs and all of them wholly free."""
     every = s.topology.all_gpus[nodes]
     return np.asarray((s.free_mask[nodes] == every) & (every > 0))
@@ -84,19 +85,9 @@ def opening_prices(t: tables.Tables, s: snapshots.Snapshot) -> dict[int, int]:
     later whole-node pod. The price is ``(D F / E) ** 4`` GPUs times the weight, so it is negligible while empty nodes
     are plentiful and rises smoothly but steeply as they run short.
     """
-    fleet = s.topology
-    every = np.arange(len(fleet.nodes))
-    whole = np.bincount(fleet.gpus[untouched(s, every)], minlength=33)
-    return prices_of(t, int(s.gpu_free.sum()), whole)
-
-
-def prices_of(t: tables.Tables, free: int, whole: Ints) -> dict[int, int]:
-    """Return the scoring penalty for using an empty node, by its GPU count.
-
-    The cluster has `free` milli-GPUs free, and ``whole[size]`` empty nodes of each size.
-    """
     if not t.prices.whole or not t.weights["scarcity"]:
         return {}
+    free, whole = int(s.gpu_free.sum()), np.bincount(s.topology.gpus[untouched(s)], minlength=33)
     return {
         size: opening_price(t.weights["scarcity"], share, free, size * snapshots.FULL * int(whole[size]))
         for size, share in t.prices.whole.items()
