@@ -9,8 +9,6 @@ from collections.abc import Container, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-import numpy as np
-
 from scheduler.core.accounting import accounts
 from scheduler.core.accounting.accounts import Key, State
 from scheduler.core.gang import effects, events, state_views
@@ -18,7 +16,7 @@ from scheduler.core.gang.parts import holdings
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.model import gangs, nodes
 from scheduler.core.model.activities import Activity
-from scheduler.core.snapshot import snapshots, topologies
+from scheduler.core.snapshot import fleet_caches, snapshots, topologies
 
 Use = tuple[str, str, State]
 """A tenant, a workload and a state."""
@@ -136,6 +134,8 @@ class Meter:
         """Read the nodes that have changed, and return whether any rate has."""
         self._find_stale()
         self._find_withheld(now)
+        if not self._stale:
+            return False
         change, rows = defaultdict[Key, int](int), self._snapshot.topology.row
         shares: dict[str, dict[int, list[Share]]] = {}
         for node in sorted(self._stale):
@@ -156,7 +156,7 @@ class Meter:
                 change[key] += milli
         self._stale.clear()
         self.account.measure_idle(bool(self._measured), self.epoch_s + now)
-        self.account.omit(frozenset(+self._nodes_of_kind), self.epoch_s + now)
+        self.account.omit(frozenset(+self._nodes_of_kind if self._kinds else ()), self.epoch_s + now)
         self.account.change(change, self.epoch_s + now)
         return any(change.values())
 
@@ -169,7 +169,7 @@ class Meter:
     def _find_stale(self) -> None:
         before, after = self._snapshot, self.machine.snapshot
         if before.version != self._version:
-            rows = np.flatnonzero(before.changed > self._version).tolist()
+            rows = (before.changed > self._version).nonzero()[0].tolist()
             self._stale.update(before.topology.nodes[row].name for row in rows)
             self._version = before.version
         if after is not before:
@@ -244,15 +244,21 @@ class Meter:
         if failed := int(snapshot.failed_gpus[row]):
             shares.append((UNAVAILABLE, snapshots.Grant(row, failed, snapshots.FULL)))
         rates = defaultdict[Key, int](int)
-        for model, mask in _models(node).items():
+        shares.sort(key=lambda share: PRECEDENCE[share[0][2]])
+        for model, mask in _models_in_row(snapshot.topology, row).items():
             left = mask.bit_count() * snapshots.FULL
-            for (tenant, workload, state), grant in sorted(shares, key=lambda share: PRECEDENCE[share[0][2]]):
+            for (tenant, workload, state), grant in shares:
                 milli = min(left, _milli(grant, mask))
                 rates[Key(tenant, workload, model, state)] += milli
                 left -= milli
             tenant, workload, state = self._spare.get(node.name, FREE) if snapshot.up[row] else UNAVAILABLE
             rates[Key(tenant, workload, model, state)] += left
         return rates
+
+
+@fleet_caches.per_fleet(8192)
+def _models_in_row(fleet: topologies.Topology, row: int) -> Mapping[str, int]:
+    return _models(fleet.nodes[row])
 
 
 def _models(node: nodes.NodeTopology) -> dict[str, int]:

@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from scheduler.core.model import devices, gangs, nodes, requests
 from scheduler.core.placement.feasibility import partitions
 from scheduler.core.placement.pricing import targets
-from scheduler.core.snapshot import demands, node_masks, topologies
+from scheduler.core.snapshot import demands, fleet_caches, node_masks, topologies
 
 PERIOD = 128
 """The mix is reviewed after 1, 2, 4, ... submissions, and from this number on after each multiple of it."""
@@ -152,11 +152,12 @@ def schedule(
 
 def weights_of(gang: gangs.Gang, fleet: topologies.Topology) -> Weights:
     """Return what a gang adds to the mix. Pods that can run on none of the GPU nodes add nothing."""
-    kinds = ((_kind(role.request, fleet), role.count) for role in gang.roles)
+    kinds = ((_kind(fleet, role.request), role.count) for role in gang.roles)
     return tuple((kind, POD * min(count, MAX_PODS)) for kind, count in kinds if kind and count)
 
 
-def _kind(pod: requests.PodRequest, fleet: topologies.Topology) -> Kind | None:
+@fleet_caches.per_fleet(256)
+def _kind(fleet: topologies.Topology, pod: requests.PodRequest) -> Kind | None:
     """Reduce a request to its kind. Node selectors and taints count by the GPU models that they leave."""
     allowed = node_masks.admitted(fleet, pod.nodes).lasting
     capacity = _partition_capacity(pod, fleet) if pod.mig else fleet.gpus

@@ -95,4 +95,4 @@ class Placement:
     @property
     def nodes(self) -> tuple[int, ...]:
         """Return the distinct nodes in rank order."""
-        return tuple(dict.fromkeys(grant.node for grant in self.grants))
+        return tuple({grant.node: None for grant in self.grants})

@@ -49,5 +49,5 @@ class Search:
         return replace(self, within=domain)
 
     def on(self, snapshot: snapshots.Snapshot) -> Search:
-        """Return a copy of the search that uses another snapshot of the same topology."""
-        return replace(self, snapshot=snapshot)
+        """Return the same search in another snapshot of the same topology."""
+        return self if snapshot is self.snapshot else replace(self, snapshot=snapshot)

@@ -63,12 +63,13 @@ class Grant:
     @property
     def gpus(self) -> tuple[int, ...]:
         """The indices of the pod's GPUs in the order of its local ranks, or ascending if no order was chosen."""
-        return self.order or tuple(i for i in range(self.mask.bit_length()) if self.mask >> i & 1)
+        return self.order or _indices(self.mask)
 
     @property
     def gpu_milli(self) -> int:
         """Return the allocated milli-GPUs. Each memory slice of a MIG partition counts as an eighth of a GPU."""
-        return self.milli * self.mask.bit_count() + 125 * sum(slices.bit_count() for _, slices in self.partitions)
+        milli = self.milli * self.mask.bit_count()
+        return milli + 125 * sum(slices.bit_count() for _, slices in self.partitions) if self.partitions else milli
 
     def on(self, node: int) -> Grant:
         """Return a copy of this pod allocation for another node.
@@ -87,6 +88,11 @@ class Grant:
     def __str__(self) -> str:
         """Format the pod's allocation as decision logs have since 0.1.0, omitting newer fields that are empty."""
         return repr(self).replace(", resources=()", "").replace(", sharing=''", "")
+
+
+@lru_cache(maxsize=1024)
+def _indices(mask: int) -> tuple[int, ...]:
+    return tuple(i for i in range(mask.bit_length()) if mask >> i & 1)
 
 
 class _UnfrozenGrant:
@@ -195,7 +201,7 @@ class Snapshot:
     @property
     def free_gpus(self) -> int:
         """Return the number of wholly free GPUs."""
-        return int(self.free_in[0])
+        return self.free_in.item(0)
 
     def take(self, grant: Grant) -> None:
         """Mark a pod's devices and other resources as allocated.
@@ -321,7 +327,7 @@ class Snapshot:
                 for kind, count in grant.accelerators
             )
             and all(self._resource_used(name, n) >= amount for name, amount in grant.resources)
-            and (not grant.milli or all(self._shares_held(n, g) >= grant.milli for g in grant.gpus))
+            and (not grant.milli or self._are_gpus_held(grant))
             and all(int(self.slices_used[n, gpu]) & slices == slices for gpu, slices in grant.partitions)
         )
         if not held:
@@ -334,10 +340,12 @@ class Snapshot:
     def _resource_used(self, name: str, n: int) -> int:
         return int(self.resources_used[name][n]) if name in self.resources_used else 0
 
-    def _shares_held(self, n: int, gpu: int) -> int:
-        """Return the allocated thousandths of a GPU, or 0 if it is missing, failed or partitioned."""
-        exists = gpu < self.topology.gpus[n] and not int(self.failed_gpus[n]) >> gpu & 1
-        return FULL - int(self.gpu_free[n, gpu]) if exists and not self.slices_used[n, gpu] else 0
+    def _are_gpus_held(self, grant: Grant) -> bool:
+        """Return whether the grant's thousandths are allocated on its GPUs, none being missing, failed or partitioned."""
+        n = grant.node
+        free, slices = self.gpu_free[n].tolist(), self.slices_used[n].tolist()
+        working = self.topology.all_gpus.item(n) & ~self.failed_gpus.item(n)
+        return all(working >> g & 1 and not slices[g] and FULL - free[g] >= grant.milli for g in grant.gpus)
 
     def _apply(self, grant: Grant, sign: int) -> None:
         """Add a pod's allocation to the free resources if `sign` is +1, or subtract it if `sign` is -1."""
@@ -374,14 +382,14 @@ class Snapshot:
         if self.up[n]:
             for g, free in enumerate(self.gpu_free[n].tolist()):
                 mask |= (free == FULL) << g
-        difference = mask.bit_count() - int(self.free_mask[n]).bit_count()
+        difference = mask.bit_count() - self.free_mask.item(n).bit_count()
         self.free_mask[n] = mask
         if difference:
             parent = self.topology.tree.parent
-            vertex = int(self.topology.tree.vertex[n])
+            vertex = self.topology.tree.vertex.item(n)
             while vertex >= 0:
                 self.free_in[vertex] += difference
-                vertex = int(parent[vertex])
+                vertex = parent.item(vertex)
         self.version += 1
         self.changed[n] = self.version
 

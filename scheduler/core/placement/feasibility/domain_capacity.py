@@ -165,7 +165,7 @@ def capacity(fabric_tree: trees.CompiledTree, counts: node_capacity.Counts | Int
     """
     pods = _only_within(fabric_tree, counts.astype(np.int64), limit)
     before = np.zeros(len(pods) + 1, dtype=np.int64)
-    np.cumsum(pods, out=before[1:])
+    pods.cumsum(out=before[1:])
     per_domain = before[fabric_tree.last_node] - before[fabric_tree.first_node]
     size = limit.segment_size
     steps = [(level, 0, pods) for level, pods in limit.spreads]
@@ -224,10 +224,10 @@ def largest(fabric_tree: trees.CompiledTree, held: Capacity, within: int = 0) ->
 
     Ties go to the first domain. The vertex is -1 if the level has no domain.
     """
-    end = int(fabric_tree.end[within])
-    level = fabric_tree.level[within:end]
-    top = max(held.bounds.required, int(level[0])) if held.bounds.required else int(level[0])
-    vertices = np.flatnonzero(level == top) + within
+    if held.bounds.required <= fabric_tree.level.item(within):
+        return within, held.whole.item(within)
+    level = fabric_tree.level[within : fabric_tree.end[within]]
+    vertices = np.flatnonzero(level == held.bounds.required) + within
     if not len(vertices):
         return -1, 0
     best = int(vertices[np.argmax(held.whole[vertices])])

@@ -106,20 +106,22 @@ def limits(snapshot: snapshots.Snapshot, pod: demands.Demand) -> Iterator[Limit]
     if pod.groups is not None:
         sets = device_capacity.sets_that_fit(snapshot, pod) * up
         yield Limit(reasons.Reason.SHAPE, device_capacity.spelled(pod), 1, sets.astype(np.int64), sets)
-    nics = np.bitwise_count(pod.suiting_nics(snapshot.nic_mask, ALL)).astype(np.int64)
     plain = [
         (reasons.Reason.CPU, "milli-CPU", pod.cpu_milli, snapshot.cpu_free),
         (reasons.Reason.MEMORY, "MiB of memory", pod.memory_mib, snapshot.memory_free),
-        (reasons.Reason.NICS, "NICs", pod.nics, nics),
-        (reasons.Reason.PODS, "pod slots", 1, snapshot.pods_free),
     ]
+    if pod.nics:
+        nics = np.bitwise_count(pod.suiting_nics(snapshot.nic_mask, ALL)).astype(np.int64)
+        plain.append((reasons.Reason.NICS, "NICs", pod.nics, nics))
+    plain.append((reasons.Reason.PODS, "pod slots", 1, snapshot.pods_free))
     for kind, count in pod.request.accelerators:
         plain.append((reasons.Reason.ACCELERATORS, kind, count, _accelerators(snapshot, kind)))
     for name, count in pod.request.resources:
         plain.append((reasons.Reason.RESOURCE, name, count, snapshot.resource_free(name)))
+    is_open = np.logical_and(pod.eligible, up).astype(np.int64)
     for reason, unit, each, amount in plain:
         if each:
-            usable = np.where(pod.eligible > 0, np.maximum(amount, 0) * up, 0)
+            usable = np.maximum(amount, 0) * is_open
             yield Limit(reason, unit, each, usable, np.minimum(usable // each, UNLIMITED).astype(np.int32))
 
 

@@ -59,10 +59,10 @@ def refuse(
 
 def permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a permanent rejection if the gang provably does not fit the empty cluster, otherwise None."""
-    anonymous = replace(gang, name="", tenant="", priority=0, expected_s=0.0, decision_id="", template="")
-    if node_masks.tainted(fleet) or any(_passes(role.request.nodes) for role in gang.roles):
-        anonymous = lasting(anonymous)
-    block = _never(fleet, anonymous)
+    roles = gang.roles
+    if node_masks.tainted(fleet) or any(_passes(role.request.nodes) for role in roles):
+        roles = tuple(replace(role, request=role.request.with_nodes(lambda nodes: nodes.lasting)) for role in roles)
+    block = _never(fleet, roles, gang.constraint, gang.min_member, gang.balances)
     return None if block is None else block.of(gang, permanent=True)
 
 
@@ -121,8 +121,15 @@ def parts(gang: gangs.Gang) -> Iterator[list[int]]:
 
 
 @fleet_caches.per_fleet(4096)
-def _never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
-    """Return why the gang does not fit the empty cluster, or None if counts do not rule it out."""
+def _never(
+    fleet: topologies.Topology,
+    roles: tuple[gangs.Role, ...],
+    constraint: gangs.TopologyConstraint,
+    min_member: int,
+    balances: tuple[gangs.Balance, ...],
+) -> reasons.Rejection | None:
+    """Return why a gang does not fit the empty cluster, or None if counts do not rule it out."""
+    gang = gangs.Gang("", roles, constraint=constraint, min_member=min_member, balances=balances)
     wanted = [demands.compile_demand(fleet, role.request) for role in gang.roles]
     block = _block(node_capacity.empty_fleet(fleet), gang, wanted)
     if block and not block.level and block.reason in reasons.SCARCE and block.resource != "pods":
@@ -210,7 +217,9 @@ def role_block(
     The result is exact: the role on its own has a placement if and only if this returns None.
     """
     fabric_tree = snapshot.topology.tree
-    counts = node_capacity.pods_that_fit(snapshot, pod) * short_resources.inside(snapshot, within)
+    counts = node_capacity.pods_that_fit(snapshot, pod)
+    if within:
+        counts *= short_resources.inside(snapshot, within)
     if before is not None:
         counts = (counts - before).astype(np.int32)
     held = domain_capacity.capacity(fabric_tree, counts, limit)
@@ -222,7 +231,8 @@ def role_block(
         return unsuited_nodes.refused(snapshot.topology, pod, level, need)
     nearest = fabric_tree.names[vertex] if vertex >= 0 else ""
     if int(counts.sum(dtype=np.int64)) < need:
-        block = replace(short_resources.short(snapshot, pod, need, vertex, within, before), level=level)
+        block = short_resources.short(snapshot, pod, need, vertex, within, before)
+        block = block if block.level == level else replace(block, level=level)
     else:
         block = reasons.Rejection("", _topology_reason(snapshot, counts, limit, need), level, nearest, need - most)
     return block.followed_by(*unsuited_nodes.exclusions(snapshot.topology, pod))

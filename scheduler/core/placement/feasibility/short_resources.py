@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 from scheduler.core.model import reasons, requests
 from scheduler.core.model.causes import Cause
 from scheduler.core.placement.feasibility import node_capacity
-from scheduler.core.snapshot import demands, snapshots
+from scheduler.core.snapshot import demands, fleet_caches, snapshots, topologies
 
 Limits = Sequence[node_capacity.Limit]
 
@@ -48,24 +48,23 @@ def short(
             replace(each, free=each.free - before * each.each, pods=(each.pods - before).astype(np.int32))
             for each in free_limits
         ]
-    empty = _limits(node_capacity.empty_fleet(snapshot.topology), pod, within)
-    if not within and (oversized := _oversized(snapshot, empty)):
+    empty, oversized = _when_empty(snapshot.topology, pod, within)
+    if oversized:
         return oversized
     alone = [int(limit.pods.sum(dtype=np.int64)) for limit in free_limits]
     enough = min(alone) >= need
     row = _best_to_free(free_limits, empty) if enough else alone.index(min(alone))
     limit, nearest = free_limits[row], tree.names[domain] if domain >= 0 else ""
     held = None if limit.reason in DEVICES else _short_node(snapshot, free_limits, empty, row, domain)
-    together = int(
-        np.minimum.reduce([each.pods for each in free_limits])[inside(snapshot, domain) > 0].sum(dtype=np.int64)
-    )
+    rows = slice(tree.first_node[domain], tree.last_node[domain]) if domain >= 0 else slice(0)
+    together = int(np.minimum.reduce([each.pods[rows] for each in free_limits]).sum(dtype=np.int64))
     if held is not None:
         return held.followed_by(Cause.of("MorePods", pods=need - together)) if need - together > 1 else held
     if enough:
         others = [other.unit for other in free_limits if (other.pods < limit.pods).any()]
         causes = (Cause.of("OnDifferentNodes", units=(limit.unit, *others)),) if others else ()
         return reasons.Rejection("", limit.reason, nearest=nearest, missing=need - together, causes=causes)
-    free, pods = _amounts(snapshot, limit, domain)
+    free, pods = int(limit.free[rows].sum()), int(limit.pods[rows].sum(dtype=np.int64))
     if limit.reason is reasons.Reason.GPUS and int(limit.free.sum()) >= need * limit.each:
         causes = () if pods else (_scattered(pod, limit),)
         return reasons.Rejection("", reasons.Reason.SHAPE, nearest=nearest, missing=need - pods, causes=causes)
@@ -99,6 +98,16 @@ def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> Cause:
     if is_share:
         return Cause.of("ScatteredShare", each=limit.each)
     return Cause.of("ScatteredGPUs", each=limit.each, most=int(limit.free.max()))
+
+
+@fleet_caches.per_fleet(16)
+def _when_empty(
+    fleet: topologies.Topology, pod: demands.Demand, within: int
+) -> tuple[Limits, reasons.Rejection | None]:
+    """Return a pod's limits in the empty cluster, which callers must not change, and why it fits no node at all."""
+    idle = node_capacity.empty_fleet(fleet)
+    limits = _limits(idle, pod, within)
+    return limits, None if within else _oversized(idle, limits)
 
 
 def _oversized(snapshot: snapshots.Snapshot, empty: Limits) -> reasons.Rejection | None:
@@ -161,9 +170,3 @@ def _short_node(
     node = int(missing.argmin())
     name = snapshot.topology.nodes[int(nodes[node])].name
     return reasons.Rejection("", limit.reason, nearest=name, missing=int(missing[node]), resource=limit.unit)
-
-
-def _amounts(snapshot: snapshots.Snapshot, limit: node_capacity.Limit, domain: int) -> tuple[int, int]:
-    """Return the units of a resource free in a domain, and the pods that it alone allows there."""
-    part = inside(snapshot, domain) > 0
-    return int(limit.free[part].sum()), int(limit.pods[part].sum(dtype=np.int64))

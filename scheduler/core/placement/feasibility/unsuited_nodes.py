@@ -8,7 +8,7 @@ import numpy as np
 
 from scheduler.core.model import gangs, node_constraints, reasons, requests
 from scheduler.core.model.causes import Cause, Source
-from scheduler.core.snapshot import demands, node_masks, topologies, trees
+from scheduler.core.snapshot import demands, fleet_caches, node_masks, topologies, trees
 
 NAMED = 3
 """How many nodes or domains a message lists. A cause carries one extra name to indicate that there are more."""
@@ -106,8 +106,13 @@ def _of_balance(rule: gangs.Balance) -> Cause:
 
 def _suits(fleet: topologies.Topology, pod: demands.Demand) -> node_masks.Mask:
     """Return a mask of the nodes with devices that match the pod, ignoring its node constraints."""
-    anywhere = demands.compile_demand(fleet, replace(pod.request, nodes=node_constraints.EVERYWHERE))
-    return np.asarray(anywhere.eligible > 0)
+    return _with_devices_for(fleet, replace(pod.request, nodes=node_constraints.EVERYWHERE))
+
+
+@fleet_caches.per_fleet(64)
+def _with_devices_for(fleet: topologies.Topology, pod: requests.PodRequest) -> node_masks.Mask:
+    """The mask is shared, so callers must not change it."""
+    return np.asarray(demands.compile_demand(fleet, pod).eligible > 0)
 
 
 def _taints(
