@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from scheduler.core.gang import decision_machine, effects, events, queue_config
-from scheduler.core.gang.queries import resumable_gangs
+from scheduler.core.gang.queries import evictable_backfill
 from scheduler.programs.service import config, queue_settings
 
 MOST_REPORTS = 200
@@ -28,7 +28,7 @@ def queue(**changes: Any) -> queue_config.QueueConfig:
 def reports(machine: decision_machine.Machine) -> Iterator[events.Event]:
     """Yield the events that the control loop would now send by itself in a healthy cluster. Each may outdate the next.
 
-    The pods of every start are bound, those of an evicted gang are recreated, and a resumable job can restart anywhere.
+    The pods of every start are bound, those of an evicted gang are recreated, and a job can restart anywhere.
     """
     for holding in machine.held:
         if holding.expires < math.inf:
@@ -37,7 +37,9 @@ def reports(machine: decision_machine.Machine) -> Iterator[events.Event]:
         if entry.absent:
             yield events.GangChanged(entry.gang)
     for each in (*machine.held, *machine.queue.waiting.values()) if machine.config.awaits_pods else ():
-        if resumable_gangs.is_resumable(machine, each.gang) and machine.records.of(each.gang.name).restarts_on is None:
+        record, is_waiting = machine.records.of(each.gang.name), each.gang.name not in machine.held
+        may_be_asked = is_waiting or record.hosts or each.resumable
+        if may_be_asked and record.restarts_on is None and evictable_backfill.is_eligible(machine, each.gang):
             yield events.RestartChecked(each.gang.name)
 
 

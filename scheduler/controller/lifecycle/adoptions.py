@@ -90,7 +90,8 @@ def _take_over(
     # The first leader of a release that keeps tasks within their quota has also begun today's charge.
     was_checked = any(map(_is_ours, running.members)) and now - adopted.ran_s >= ctx.machine.config.charged_from
     is_unchecked = running.gang.avoids_borrowing and not was_checked
-    adopted = replace(adopted, deadline_percent=ctx.places.fix_deadline_percent(gang.key), is_unchecked=is_unchecked)
+    percent, evictions = ctx.places.fix_deadline_percent(gang.key), ctx.places.evictions(gang.key)
+    adopted = replace(adopted, deadline_percent=percent, is_unchecked=is_unchecked, evictions=evictions)
     yield Decide(replace(adopted, before_moves_s=_before_moves_s(ctx, running, ctx.epoch_s + now - adopted.ran_s)))
     if (holding := ctx.holding(gang)) is not None:
         gang.placement = holding.placement

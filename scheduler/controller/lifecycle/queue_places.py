@@ -5,7 +5,7 @@ its position but gets new pods.
 """
 
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
 from scheduler.common.apiserver import timestamps
@@ -68,14 +68,14 @@ class QueuePlaces:
     ----------
     began : str
         When this replica became the leader. Gangs with older pods were already waiting then.
-    _evicted : set of int
-        The positions whose gangs Muster has evicted. A new workload of the same name has another position.
+    _evictions : dict of int to int
+        By position, how often Muster has evicted its gang. A new workload of the same name has another position.
     """
 
     began: str = field(default_factory=timestamps.timestamp)
     _taken: dict[str, int] = field(default_factory=dict)
     _kept: dict[str, _Kept] = field(default_factory=dict)
-    _evicted: set[int] = field(default_factory=set, kw_only=True)
+    _evictions: dict[int, int] = field(default_factory=dict, kw_only=True)
     _last_us: int = 0
     _last_lone_us: int = 0
     _unrecorded: int = 0
@@ -93,13 +93,13 @@ class QueuePlaces:
         for key in held_at.keys() & self._kept.keys():
             self._kept[key] = replace(self._kept[key], held_at=held_at[key], until=math.inf)
 
-    def note_evicted(self, keys: Iterable[str]) -> None:
-        """Remember for as long as some gangs keep their positions that Muster has evicted them."""
-        self._evicted.update(filter(None, map(self._position_us, keys)))
+    def store_evictions(self, counts: Mapping[str, int]) -> None:
+        """Remember how often Muster has evicted some gangs, for as long as they keep their positions."""
+        self._evictions |= {at_us: count for key, count in counts.items() if (at_us := self._position_us(key))}
 
-    def was_evicted(self, key: str) -> bool:
-        """Return whether Muster has evicted a gang since it got its queue position."""
-        return self._position_us(key) in self._evicted
+    def evictions(self, key: str) -> int:
+        """Return how often Muster has evicted a gang since it got its queue position."""
+        return self._evictions.get(self._position_us(key) or 0, 0)
 
     def _position_us(self, key: str) -> int | None:
         return self._taken.get(key) or (self._kept[key].queued_us if key in self._kept else None)
@@ -142,11 +142,6 @@ class QueuePlaces:
         """Store `percent` with the position that a gang has just taken, unless that came with one. Return the stored one."""
         return self._percents.setdefault(key, percent)
 
-    def set_deadline_percent(self, key: str, percent: int) -> None:
-        """Replace what is stored with the position of a gang that is in the decision machine."""
-        if key in self._taken:
-            self._percents[key] = percent
-
     def deadline_percent(self, key: str) -> int:
         """Return the `MachineState.deadline_percent` that belongs to a gang's position."""
         percent = self._percents.get(key, self._kept[key].deadline_percent if key in self._kept else None)
@@ -183,8 +178,8 @@ class QueuePlaces:
     def _after_hold(self, kept: _Kept) -> _Kept:
         lost_s = max(0.0, self.wall_clock() - kept.held_at - HOLD_COUNTS_S)
         queued_us = kept.queued_us + round(lost_s * MICROS)
-        if kept.queued_us in self._evicted:
-            self._evicted.add(queued_us)
+        if kept.queued_us in self._evictions:
+            self._evictions[queued_us] = self._evictions[kept.queued_us]
         return replace(kept, queued_us=queued_us, held_at=math.inf)
 
     def held_at(self, key: str) -> float:
@@ -210,8 +205,9 @@ class QueuePlaces:
     def expire(self, now: float, exists: Callable[[str], bool]) -> None:
         """Drop the expired saved queue positions of gangs that no longer exist."""
         self._kept = {key: kept for key, kept in self._kept.items() if now < kept.until < math.inf or exists(key)}
-        if self._evicted:
-            self._evicted &= {*self._taken.values(), *(kept.queued_us for kept in self._kept.values())}
+        if self._evictions:
+            in_use = {*self._taken.values(), *(kept.queued_us for kept in self._kept.values())}
+            self._evictions = {at_us: count for at_us, count in self._evictions.items() if at_us in in_use}
 
     def leave(self, key: str) -> None:
         """Forget the queue position of a gang that was removed from the decision machine."""

@@ -84,6 +84,7 @@ class Topic(Enum):
     HUNG_WARNING = auto()
     INVALID_CHECKPOINT = auto()
     BORROWS_WITHOUT_RESTART = auto()
+    BACKFILLS = auto()
 
     # Missing pods, and the end.
     PODS_MISSING = auto()

@@ -130,6 +130,8 @@ class Status:
         Whether the report of why the gang is waiting was postponed until the gang has been read again.
     is_loan_reported : bool
         Whether an Event has warned that the gang is borrowing although it cannot restart.
+    backfill_reported_for : float
+        The start of the latest run for which an Event has warned that the gang is using reserved nodes.
     """
 
     message: str = ""
@@ -155,6 +157,7 @@ class Status:
     inactivity: tuple[activities.Activity, float] | None = None
     is_reason_due: bool = False
     is_loan_reported: bool = False
+    backfill_reported_for: float = -math.inf
 
 
 @dataclass(slots=True)

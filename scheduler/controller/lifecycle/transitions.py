@@ -21,7 +21,7 @@ from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views.planning import plan_builder, write_checks
 from scheduler.core.gang import events
-from scheduler.core.gang.queries import node_pools, resumable_gangs, unplanned_victims
+from scheduler.core.gang.queries import evictable_backfill, node_pools, unplanned_victims
 from scheduler.core.gang.reservations import reserved_nodes, reserved_quotas
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import plans
@@ -60,11 +60,9 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
         waited_s = ctx.waited_s(key, now) if resumes or predates_leader else 0.0
     else:
         waited_s = max(0.0, -ctx.seconds_until(created)) if predates_leader else 0.0
-    was_evicted = ctx.places.was_evicted(key)
     percent = ctx.places.fix_deadline_percent(key, ctx.machine.deadline_percent(workload.gang))
-    yield Decide(
-        events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of, absent, was_evicted, percent)
-    )
+    submitted = events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of, absent)
+    yield Decide(replace(submitted, deadline_percent=percent, evictions=ctx.places.evictions(key)))
     if is_recovering or (waited_s and _lacks_its_nodes(ctx, key)):  # Only a scheduling pass reserves nodes.
         yield Decide(events.QueueAged())
 
@@ -120,7 +118,7 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     plan = ctx.pins.loosened(plan, gang.workload, ctx.machine.foreign.short)
     if (holding := ctx.holding(gang)) is not None:
         own, keys = f"{plan.identity.namespace}/", ctx.machine.records.of(gang.key).hosts
-        hosts = " ".join(key if key.startswith(own) else resumable_gangs.alias(key) for key in keys)
+        hosts = " ".join(key if key.startswith(own) else evictable_backfill.alias(key) for key in keys)
         start, first = (
             timestamps.micro_timestamp(ctx.epoch_s + at) for at in (holding.started_at, holding.covered_from)
         )

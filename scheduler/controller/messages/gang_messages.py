@@ -530,7 +530,7 @@ def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> 
     if not lost_gpu_s:
         return reason.rule.why
     since = f"{work(lost_gpu_s)} since its last checkpoint or start"
-    # Where only resumable gangs were candidates, others may have been cheaper.
+    # Where only backfillers or resumable gangs were candidates, others may have been cheaper.
     if reason in (effects.Eviction.MOVED, effects.Eviction.BACKFILL, effects.Eviction.YIELDED):
         return f"{reason.rule.why}; it has used {since}"
     return f"{reason.rule.why}, and {SPARED[spared]}; it has used {since}"

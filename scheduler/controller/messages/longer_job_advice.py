@@ -11,7 +11,7 @@ from scheduler.core.model.causes import Cause
 
 wording.define(
     LongerJobsYield=lambda ends: (
-        "it can preempt much longer resumable jobs, but only after they have run for at least an hour: "
+        "it can preempt much longer resumable jobs, but only after they have run undisturbed for at least an hour: "
         + reasons.some([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], eviction_advice.NAMED)
     )
 )

@@ -21,7 +21,8 @@ from scheduler.controller.messages import (
 )
 from scheduler.core.gang.parts import reserved_capacity
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.model import names, reasons
+from scheduler.core.gang.queries import gang_times
+from scheduler.core.model import names, reasons, time_limits
 from scheduler.inputs.cluster import ownership
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import operators
@@ -67,6 +68,16 @@ def borrows_without_restart(ctx: Context, report: Report) -> str:
     return (
         f"this workload is borrowing GPUs, because tenant {gang.tenant} {why}. It cannot restart, so a reclaim would "
         f"end it: raise the tenant's nominal quota, or run the workload as a Job"
+    )
+
+
+def backfills(ctx: Context, report: Report) -> str:
+    """Format the warning for a job that has started on reserved nodes. The other gang may be another team's."""
+    notice_s = gang_times.notice_s(ctx.machine, ctx.machine.held[report.gang.key].gang)
+    notice = f", after a notice of {time_limits.duration(notice_s)}" if notice_s else ""
+    return (
+        "this job has started on nodes that are reserved for a workload that has been waiting for a long time. Muster "
+        f"may evict the job when that lets the other workload start{notice}. The job then keeps its position in the queue"
     )
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from scheduler.controller.messages import waits, wording
 from scheduler.core.gang.parts import sweeps
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.gang.queries import exclusions, gang_times
+from scheduler.core.gang.queries import exclusions
 from scheduler.core.model.causes import Cause
 
 wording.define(BehindLaterJob="{gang} goes first, because this job is one of many waiting jobs with similar names")
@@ -21,7 +21,7 @@ def behind_later_job(wait: waits.Wait) -> Iterator[Cause]:
     for other in filter(None, map(machine.queue.waiting.get, (*behind, *(each.owner.name for each in reserved)))):
         gang = other.gang
         competes = gang.priority == own.priority and (gang.tenant == own.tenant or not machine.ledger.quotas)
-        is_early = machine.deadline_percent(gang) < sweeps.USUAL_PERCENT and not gang_times.awaits_return(machine, gang)
+        is_early = machine.deadline_percent(gang) < sweeps.USUAL_PERCENT
         if competes and is_early and other.number > entry.number and gang.template != own.template:
             yield Cause.of("BehindLaterJob", gang=gang.name)
             return

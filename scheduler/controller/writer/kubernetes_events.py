@@ -286,6 +286,15 @@ class Reason(enum.Enum):
         set `muster.dev/may-borrow: "true"`.
     """
 
+    BACKFILLS = ("BackfillStarted", "Normal", "Following")
+    """The job has started on nodes that are reserved for a gang that has waited for a long time. Muster evicts the job
+    with the reason `BackfillEnded` if that lets the other gang start.
+
+    Object: workload and pods
+    Remedy: None is needed, but save checkpoints if the job runs for long. With `muster.dev/preemptible: "false"`, a job
+        is never evicted in this way, and may have to wait for other nodes instead.
+    """
+
     QUOTA_EXCEEDED = ("QuotaExceeded", "Warning", "Following")
     """This pod takes its tenant above its quota. Either it bypassed Muster's queue, or a shared ResourceClaim is now
     charged to it, because the pod that first used the claim is gone. The message says if Muster is going to evict it.

@@ -43,8 +43,8 @@ class PlacementWriter:
         Returns the expected run time that determines a gang's deadline.
     held_at : callable
         Returns when a gang was held, or infinity.
-    was_evicted : callable
-        Returns whether Muster has evicted a gang.
+    evictions : callable
+        Returns how often Muster has evicted a gang.
     deadline_percent : callable
         Returns how sweeps have changed a gang's deadline.
     lost_nodes : callable
@@ -74,8 +74,8 @@ class PlacementWriter:
     counts: Callable[[str], gang_placement.PodCounts | None] = field(default=lambda _: None, kw_only=True)
     held_at: Callable[[str], float] = field(default=lambda _: math.inf, init=False)
     _holds: dict[str, float] = field(default_factory=dict, init=False)
-    was_evicted: Callable[[str], bool] = field(default=lambda _: False, init=False)
-    _evicted: list[str] = field(default_factory=list, init=False)
+    evictions: Callable[[str], int] = field(default=lambda _: 0, init=False)
+    _evictions: dict[str, int] = field(default_factory=dict, init=False)
     deadline_percent: Callable[[str], int] = field(default=lambda _: sweeps.USUAL_PERCENT, init=False)
     _percents: dict[str, int] = field(default_factory=dict, init=False)
     lost_nodes: Callable[[str], tuple[str, ...]] = field(default=lambda _: (), init=False)
@@ -98,7 +98,8 @@ class PlacementWriter:
         """Load queue positions, stopped jobs, start estimates and pod counts from the listed GangPlacements."""
         self.inherited = gang_placement.read_queued(listed)
         self._holds = gang_placement.read_holds(listed)
-        self._evicted = [_identity(item).key for item in listed if item["spec"].get("wasEvicted")]
+        evicted = (item for item in listed if item["spec"].get("wasEvicted"))
+        self._evictions = {_identity(item).key: item["spec"].get("evictions", 1) for item in evicted}
         self._percents = gang_placement.read_deadline_percents(listed)
         self._losses = gang_placement.read_lost_nodes(listed)
         self._owned = list(gang_placement.read_owned(listed))
@@ -116,10 +117,10 @@ class PlacementWriter:
         holds, self._holds, self.held_at = self._holds, {}, held_at
         return holds
 
-    def follow_evictions(self, was_evicted: Callable[[str], bool]) -> list[str]:
-        """Store `was_evicted` of each gang from now on, and return the gangs that had it when this leader began."""
-        evicted, self._evicted, self.was_evicted = self._evicted, [], was_evicted
-        return evicted
+    def follow_evictions(self, evictions: Callable[[str], int]) -> dict[str, int]:
+        """Store the `evictions` of each gang from now on, and return what was stored when this leader began."""
+        stored, self._evictions, self.evictions = self._evictions, {}, evictions
+        return stored
 
     def follow_deadline_percents(self, deadline_percent: Callable[[str], int]) -> dict[str, int]:
         """Store `deadline_percent` of each gang from now on, and return what was stored when this leader began."""
@@ -368,8 +369,8 @@ class PlacementWriter:
             body["spec"]["heldAt"] = timestamps.timestamp(held_at)
         if lost := self.lost_nodes(key):
             body["spec"]["lostNodes"] = list(lost)
-        if self.was_evicted(key):
-            body["spec"]["wasEvicted"] = True
+        if count := self.evictions(key):
+            body["spec"] |= {"wasEvicted": True, "evictions": count}
         if stop := self.stopped.get(key, gang.owner.uid):
             body["spec"][gang_placement.STOPPED] = stop.reason
             if stop.limit_s < math.inf:

@@ -17,9 +17,9 @@ constraints      -- rules between pods, around the engine
 parts            -- the queue, the holdings and the other owners of state
 tenants          -- the tree of quotas, their use and cover, fair shares
 
-`queries/resumable_gangs.py` says who backfills and who may move, and `queries/longer_jobs.py` who yields to
-a shorter job. A starving gang evicts its backfillers like any preemptor, and `ways/moves.py` counts GPUs
-before it searches for moves. In a cluster, none of this happens until
+`queries/evictable_backfill.py` says who backfills, `queries/resumable_gangs.py` who may move, and
+`queries/longer_jobs.py` who yields to a shorter job. A starving gang evicts its backfillers like any preemptor, and
+`ways/moves.py` counts GPUs before it searches for moves. In a cluster, none of this happens until
 `scheduler/controller/lifecycle/detectors/resumable_jobs.py` has found that the job survives it.
 
 `tenants/` resolves the Tenant objects and the file of quotas into one tree, and a check of a quota walks

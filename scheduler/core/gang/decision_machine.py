@@ -26,7 +26,15 @@ from scheduler.core.gang.parts import handovers, outboxes
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.passes import scheduling_pass
 from scheduler.core.gang.preemption import eviction_offers
-from scheduler.core.gang.queries import competing_pods, demands, earlier_charges, exclusions, longer_jobs, share_claims
+from scheduler.core.gang.queries import (
+    competing_pods,
+    demands,
+    earlier_charges,
+    evictable_backfill,
+    exclusions,
+    longer_jobs,
+    share_claims,
+)
 from scheduler.core.gang.reservations import calendars, idle_budget, nominal_quotas
 from scheduler.core.gang.ways import moves, preemptions, victims
 from scheduler.core.model import reasons
@@ -179,6 +187,10 @@ class Machine(machine_state.MachineState):
                 return eviction_offers.of(search.context, found.evicted, found.moves, placement)
         return None
 
+    def _restarts_for_others(self, name: str) -> bool:
+        """Return whether a running job may be restarted for gangs that do not outrank it."""
+        return name in self.held.resumable or (name in self.records.hosts and name in self.held)
+
     # Each event goes to its handler, which returns whether capacity may have been freed.
 
     def _note(self, event: events.Event, now: float) -> bool:
@@ -265,11 +277,12 @@ class Machine(machine_state.MachineState):
                 return cluster_events.supply_changed(self, supply)
             case events.BudgetAllows(budget, pods):
                 self.disruptions.allow(budget, pods)
-                return any(name in self.held.resumable for name in self.records.covers)
+                return any(map(self._restarts_for_others, self.records.covers))
             case events.BudgetsChanged(name, broken, cover):
                 known = self.knows(name)
                 self.records.set_budgets(name, broken if known else 0, cover if known else ())
-                return name in self.held.resumable or any(name in each for each in self.disruptions.movable.values())
+                is_replica = any(name in each for each in self.disruptions.movable.values())
+                return is_replica or self._restarts_for_others(name)
             case events.CheckpointWritten(name, ago_s):
                 if name in self.held:
                     self.held.saved(name, now - ago_s)
@@ -294,10 +307,12 @@ class Machine(machine_state.MachineState):
             case events.GangLacksRetries(name, lacks):
                 if name in self.held:
                     self.held.set_lacks_retries(name, lacks, self.lacks_pods(name))
-                return (self.config.defragment or name in self.held.resumable) and not lacks
+                return (self.config.defragment or self._restarts_for_others(name)) and not lacks
             case events.RestartChecked(name, nodes):
                 self.records.set_restarts_on(name, nodes if self.knows(name) else None)
-                return bool(self.queue.waiting)
+                if (entry := self.queue.waiting.get(name)) is None:
+                    return bool(self.queue.waiting) and self._restarts_for_others(name)
+                return evictable_backfill.may_gain(self, entry)
             case events.ServiceChecked(service, replicas, vacated):
                 self.disruptions.set_movable(service, replicas, vacated)
                 return bool(replicas and self.queue.waiting)

@@ -190,17 +190,16 @@ class Eviction(Enum):
     BACKFILL = (
         "BackfillEnded",
         EvictionRule(
-            "it can resume from a checkpoint and was running on nodes that are reserved for another gang, which can "
-            "start now",
+            "it was running on nodes that are reserved for another gang, which can start now",
             chosen=True,
             preempts=True,
             for_capacity=True,
         ),
     )
-    """The gang can resume from a checkpoint, so it was allowed to start on nodes that were reserved for a long-waiting
-    gang. That gang can start now. The evicted gang is queued again at its former position.
+    """The job can restart, so it was allowed to start on nodes that were reserved for a long-waiting gang. That gang can
+    start now. The evicted job is queued again at its former position.
 
-    Remedy: None is needed. With `muster.dev/resumable: "false"`, a gang waits for other nodes instead.
+    Remedy: None is needed. With `muster.dev/preemptible: "false"`, a job waits for other nodes instead.
     """
 
     YIELDED = (
@@ -216,7 +215,8 @@ class Eviction(Enum):
     )
     """The gang was preempted for a much shorter job that had no other way to start. This happens only to a gang that
     can resume from a checkpoint, has run for at least an hour since its last start, and is expected to keep running for
-    at least three times as long as that job. The gang is queued again at its former position.
+    at least three times as long as that job. Each eviction doubles that hour. The gang is queued again at its former
+    position.
 
     Remedy: None is needed. To prevent it, set `muster.dev/resumable: "false"`, or give the gang a higher priority.
     """

@@ -30,9 +30,11 @@ class GangSubmitted:
     absent : bool
         Whether its pods have yet to be recreated. Like an evicted gang, it may not preempt until a `GangChanged`.
     was_evicted : bool
-        Whether Muster has evicted it since it got its queue position, perhaps under an earlier leader.
+        Logs of 0.7.0 have this instead of `evictions`. It counts as one.
     deadline_percent : int or None
         The `MachineState.deadline_percent` from when it was first queued. With None, that is now.
+    evictions : int
+        How often Muster has evicted it since it got its queue position, perhaps under an earlier leader.
     """
 
     gang: gangs.Gang
@@ -43,6 +45,7 @@ class GangSubmitted:
     absent: bool = False
     was_evicted: bool = False
     deadline_percent: int | None = None
+    evictions: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,14 +153,14 @@ class Adopted:
         Whether some pods have lost their devices. The gang then gets replacements or is evicted as a whole.
     ran_s : float
         How long it has already run.
-    waited_s, queued_us, lasts_s, deadline_percent
+    waited_s, queued_us, lasts_s, deadline_percent, evictions
         As in `GangSubmitted`. They restore its queue position after an eviction.
     crowded : bool
         Whether `Occupied` holders legitimately overlap with its grants. They are then charged only for the rest.
     lacks_retries : bool
         See `GangLacksRetries`. A waiting gang may preempt this one at once.
     hosts : tuple of str
-        The starving gangs on whose reserved nodes it has started as a resumable gang.
+        The starving gangs on whose reserved nodes it has started; see `evictable_backfill`.
     before_moves_s : float
         How long before its latest start it had first started, if it was moved.
     is_unchecked : bool
@@ -179,6 +182,7 @@ class Adopted:
     before_moves_s: float = 0.0
     deadline_percent: int | None = None
     is_unchecked: bool = False
+    evictions: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -438,7 +442,7 @@ class RecoveryChanged:
 
 @dataclass(frozen=True, slots=True)
 class RestartChecked:
-    """Reports whether the job of a waiting or running resumable gang would outlive an eviction.
+    """Reports whether the job of a waiting or running gang would outlive an eviction.
 
     `nodes` is None if it would not. Otherwise it has the constraints of recreated pods that running ones lack, such as
     those of their volumes.

@@ -38,6 +38,7 @@ from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.preemption import eviction_contexts
 from scheduler.core.gang.queries import (
     earlier_charges,
+    evictable_backfill,
     exclusions,
     gang_times,
     longer_jobs,
@@ -246,8 +247,8 @@ class MachineState:
             notices=self.notices.given,
             node_gpus=self.scoring.topology.gpus.item,
             has_waited=share_claims.has_waited(self, waits, now),
-            was_evicted=waits is not None and self.records.of(waits.name).was_evicted,
-            backfillers=resumable_gangs.backfillers(self, waits.name) if waits and is_starving else frozenset(),
+            was_evicted=waits is not None and self.records.of(waits.name).evictions > 0,
+            backfillers=evictable_backfill.backfillers(self, waits.name) if waits and is_starving else frozenset(),
             is_longer=partial(longer_jobs.LongerJobs(self).yields_to, waits) if waits else lambda _: False,
         )
 
@@ -353,7 +354,7 @@ class MachineState:
         return deadlines.deadline(submitted, gang, own_s, self.config, self.deadline_percent(gang)), lasts_s
 
     def deadline_percent(self, gang: gangs.Gang) -> int:
-        """Return the delay until a gang's deadline in percent. Sweeps fix it at its submission, and a yield ends it."""
+        """Return the delay until a gang's deadline in percent. Sweeps fix it at its submission."""
         if not self.config.rules.by_deadline:
             return sweeps.USUAL_PERCENT
         if (recorded := self.records.of(gang.name).deadline_percent) is not None:
@@ -494,8 +495,6 @@ class MachineState:
         if keeps:
             self.keep_only(holding, keeps, why, by)
             return
-        if why is effects.Eviction.YIELDED:
-            self.records.set_deadline_percent(holding.gang.name, deadlines.YIELDED_PERCENT)
         self.evict(holding, why, now, spared, by=by)
 
     def keep_only(
@@ -526,7 +525,7 @@ class MachineState:
 
     def _queue_again(self, holding: holdings.Holding, now: float) -> None:
         self.records.set_first_start(holding.gang.name, math.inf)
-        self.records.set_evicted(holding.gang.name)
+        self.records.count_eviction(holding.gang.name)
         if holding.resumable:
             self.records.add_run(holding.gang.name, holding.ran_s(now))
         self.enqueue(holding.gang, holding.number, now)

@@ -325,9 +325,9 @@ Values: `"true"` or `"false"`
 
 RESUMABLE = "muster.dev/resumable"
 """With `"true"`, declares that the job can resume from a checkpoint. The job may then start early on nodes that are
-reserved for another gang, and run there until that gang can start. Muster may also move the job so that a gang with
-larger pods fits. With `--preempt execute`, Muster also preempts the job for a much shorter one, once the job has run
-for at least an hour since its last start.
+reserved for another team's gang, even within its own quota, and run there until that gang can start. Muster may also
+move the job so that a gang with larger pods fits. With `--preempt execute`, Muster also preempts the job for a much
+shorter one, once the job has run for at least an hour since its last start.
 
 Kind: annotation
 Object: workload, pod template or Pod
@@ -604,8 +604,8 @@ Values: a time in RFC 3339
 """
 
 BACKFILLS_FOR = "muster.dev/backfills-for"
-"""Shows that this resumable gang has started on nodes that are reserved for the listed gangs, which have waited for a
-long time. Muster evicts the resumable gang when that allows those gangs to start.
+"""Shows that this job has started on nodes that are reserved for the listed gangs, which have waited for a long time.
+Muster may evict the job when that allows those gangs to start.
 
 Kind: annotation
 Object: Pod, GangPlacement

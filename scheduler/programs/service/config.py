@@ -114,7 +114,7 @@ class Config(pydantic.BaseModel):
             "Preemption of lower-priority gangs and of gangs that borrow quota: disabled (never), only reported in "
             "Events (offer), or carried out (execute). Unless this is never, gangs that can resume from a checkpoint "
             "may be moved, and may run on reserved nodes until those are needed. With execute, they are also "
-            "preempted for much shorter jobs."
+            "preempted for much shorter jobs, and every job that can restart may run on reserved nodes."
         ),
     )
     defragment: Way = pydantic.Field(

@@ -34,6 +34,11 @@ def is_resumable(gang: gangs.Gang) -> bool:
     return bool(gang.resumable) and gang.preemptible and not gang.serves
 
 
+def can_restart(gang: gangs.Gang) -> bool:
+    is_stage = gang.parents or any(role.followers for role in gang.roles)
+    return gang.movable and gang.preemptible and not (gang.serves or is_stage)
+
+
 class Pod(NamedTuple):
     """What a pod holds; `milli` is of each GPU, `partitions` are (GPU, mask of memory slices)."""
 
@@ -73,7 +78,7 @@ class Ledger:
     submitted_at: dict[str, float] = field(default_factory=dict)
     queued_again_at: dict[str, float] = field(default_factory=dict)
     started_at: dict[str, float] = field(default_factory=dict)
-    evicted: set[str] = field(default_factory=set)
+    evicted: Counter[str] = field(default_factory=Counter)
     absent: set[str] = field(default_factory=set)
     restart_checked: set[str] = field(default_factory=set)
     notices: set[str] = field(default_factory=set)
@@ -84,6 +89,7 @@ class Ledger:
 
     def submit(self, gang: gangs.Gang, now: float) -> None:
         self.known[gang.name], self.state[gang.name], self.submitted_at[gang.name] = gang, "waiting", now
+        del self.evicted[gang.name]
 
     def note_report(self, event: events.Event) -> None:
         """Take note of what an event says about a gang's pods."""
@@ -148,7 +154,7 @@ class Ledger:
             case effects.Evict(gang, _, reason, _, by=by):
                 assert self.state[name] == "running"
                 self._check_eviction(gang, reason, by, now)
-                self.evicted.add(name)
+                self.evicted[name] += 1
                 self.evictions[reason] += 1
                 self.leave(name, "waiting")
             case effects.Expire():
@@ -321,7 +327,11 @@ class Ledger:
                     assert used > self.nominal(gang.tenant)
             case effects.Eviction.BACKFILL:
                 owner = self.known[by.gang]
-                assert is_resumable(gang) and gang.priority <= owner.priority
+                assert gang.priority <= owner.priority
+                if not is_resumable(gang):
+                    assert self.reclaims and can_restart(gang), f"S17: {gang.name} cannot restart"
+                    is_loan = not self.has_quotas or self.spare(gang.tenant) < 0
+                    assert is_loan or gang.tenant == owner.tenant, f"S16: {gang.name} is within its quota"
                 assert self.started_at[gang.name] >= self.submitted_at[owner.name]
             case effects.Eviction.YIELDED:
                 self._check_yield(gang, self.known[by.gang], now)
@@ -335,8 +345,9 @@ class Ledger:
                 )
 
     def _check_yield(self, gang: gangs.Gang, shorter: gangs.Gang, now: float) -> None:
-        """S20: a job yields only after an hour, to a job that was never evicted, and to another tenant only a loan."""
-        assert is_resumable(gang) and gang.priority <= shorter.priority and self.started_at[gang.name] + 3600 <= now
+        """S20: a job yields only after its time, to a job that was never evicted, and to another tenant only a loan."""
+        assert is_resumable(gang) and gang.priority <= shorter.priority
+        assert self.started_at[gang.name] + 3600 * 2 ** self.evicted[gang.name] <= now
         assert not shorter.serves and shorter.name not in self.evicted
         assert not self.has_quotas or gang.tenant == shorter.tenant or self.spare(gang.tenant) < 0
 

@@ -47,10 +47,16 @@ def forbids(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang, now: f
         borrows = not book.guarantor(gang) and reserved.guarantor not in book.lineage(gang.tenant)
         return borrows and book.need(gang) > 0 and not (returns_at_once or ends_in_time)
     if reserved.purpose is Purpose.STARVING:
-        if ledger.is_resumable(gang):
+        if ledger.is_resumable(gang) or _could_be_evicted(book, gang, owner):
             return False  # S14 checks that it gives way.
         return now + _shortest_s(gang) > reserved.needed_at + 0.001 and is_behind(book, reserved, gang)
     return True
+
+
+def _could_be_evicted(book: ledger.Ledger, gang: gangs.Gang, owner: gangs.Gang) -> bool:
+    """Return whether a starving gang may evict a job that is not resumable: no quota protects it from another tenant."""
+    is_protected = gang.tenant != owner.tenant and book.guarantor(gang) not in ("", *book.lineage(owner.tenant))
+    return book.reclaims and ledger.can_restart(gang) and not is_protected
 
 
 def forbids_growth(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang, now: float) -> bool:

@@ -33,11 +33,12 @@ def under_new_leader(core, now, failed=()):
     for each in core.held:
         hosts = core.records.of(each.gang.name).hosts
         times = {"ran_s": each.ran_s(now), "waited_s": now - core.records.submitted(each.gang.name, now)}
+        times["evictions"] = core.records.of(each.gang.name).evictions
         times["before_moves_s"] = each.started_at - each.covered_from
         other.handle(events.Adopted(each.gang, each.placement.grants, queued_us=each.number, hosts=hosts, **times), now)
     for each in core.queue.in_order():
         record = core.records.of(each.gang.name)
-        stored = {"was_evicted": record.was_evicted, "deadline_percent": record.deadline_percent}
+        stored = {"evictions": record.evictions, "deadline_percent": record.deadline_percent}
         waited_s = now - core.records.submitted(each.gang.name, each.since)
         other.handle(events.GangSubmitted(each.gang, waited_s, each.number, **stored), now)
     other.handle(events.QueueAged(), now)

@@ -1,4 +1,4 @@
-"""A resumable job yields to a much shorter one, once it has run for an hour since its last start."""
+"""A resumable job yields to a much shorter one, once it has run for an hour, or for longer after evictions."""
 
 import math
 from dataclasses import replace
@@ -61,7 +61,7 @@ def test_the_short_job_starts_when_the_hour_since_the_last_start_is_over(new_lea
     assert first_eviction(core) == (HOUR_S, YIELDS)
     core.handle(events.GangFinished("short"), 4000)
     assert submit(core, short_job("next"), 4001) == []
-    assert first_eviction(core) == (4000 + HOUR_S, YIELDS)
+    assert first_eviction(core) == (4000 + 2 * HOUR_S, YIELDS)
 
 
 @pytest.mark.parametrize(
@@ -169,36 +169,37 @@ def test_a_job_that_kueue_has_admitted_yields_only_where_its_cluster_queue_allow
     assert submit(core, short_job(admitted_by=admitted), 2 * HOUR_S) == []
 
 
-@pytest.mark.regression
 @pytest.mark.parametrize("new_leader", [False, True])
-@pytest.mark.parametrize("notice_s", [0.0, 120.0])
-@pytest.mark.parametrize("gpus", [1, 4])
-@pytest.mark.parametrize("short_s", [5.0, 300.0])
-def test_a_job_that_could_not_have_displaced_the_long_one_does_not_follow_the_short_one(
-    short_s, gpus, notice_s, new_leader
-):
-    core = running(long_job(notice_s=notice_s))
-    submit(core, short_job("medium", gpus=gpus, expected_s=10 * HOUR_S), 200)
-    assert (submit(core, short_job(gpus=1, expected_s=short_s), 4000) or first_eviction(core)[1]) == YIELDS
-    core = under_new_leader(core, 4121) if new_leader else core
-    core.handle(events.GangFinished("short"), 4120 + short_s)
+def test_a_job_that_has_yielded_keeps_its_position_and_reserves_nothing(new_leader):
+    core = running(nodes=1)
+    for at, job in enumerate((long_job(), long_job("later"))):
+        submit(core, job, at)
+    assert submit(core, short_job(gpus=1), 4000) == YIELDS
+    core = under_new_leader(core, 4100) if new_leader else core
+    assert not core.reservations.starving and [each.gang.name for each in core.queue.in_order()] == ["long", "later"]
+    core.handle(events.GangFinished("short"), 4600)
     assert [each.gang.name for each in core.held] == ["long"]
 
 
 @pytest.mark.regression
-def test_a_stream_of_short_jobs_does_not_keep_the_long_one_out():
-    core = running(long_job())
-    assert submit(core, short_job("first", expected_s=3000.0), 3700) == YIELDS
-    submit(core, short_job("second", expected_s=3000.0), 6600)
-    core.handle(events.GangFinished("first"), 6700)
-    assert "long" in core.held and first_eviction(core) == (6700 + HOUR_S, YIELDS)
+@pytest.mark.parametrize("new_leader", [False, True])
+def test_the_undisturbed_time_doubles_with_each_eviction(new_leader):
+    """With an hour after every start, a colleague's tests evicted the job just before each of its hourly checkpoints."""
+    core, started_at, runs_h = running(long_job()), 0.0, []
+    for number in range(4):
+        submit(core, short_job(f"test{number}"), started_at + 1)
+        core = under_new_leader(core, started_at + 2) if new_leader else core
+        at, _ = first_eviction(core)
+        runs_h.append((at - started_at) / HOUR_S)
+        core.handle(events.GangFinished(f"test{number}"), started_at := at + 300)
+    assert runs_h == [1, 2, 4, 8]
 
 
-def test_a_job_that_ends_before_the_short_one_uses_the_other_freed_gpus():
+def test_any_job_uses_the_other_freed_gpus():
     core = running(long_job())
     assert submit(core, short_job(gpus=1, expected_s=3000.0), 4000) == YIELDS
-    submit(core, short_job("brief", gpus=1), 4100)
-    assert "brief" in core.held
+    submit(core, short_job("medium", gpus=1, expected_s=10 * HOUR_S), 4100)
+    assert "medium" in core.held
 
 
 @pytest.mark.regression

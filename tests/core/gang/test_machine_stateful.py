@@ -666,6 +666,31 @@ def test_the_invariants_hold_while_long_jobs_yield_to_short_ones(seed: int) -> N
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 16))])
+def test_the_invariants_hold_while_teams_preempt_and_backfill(seed: int) -> None:
+    """The quotas add up to the cluster, and large gangs of all priorities borrow, starve and take each other's starts."""
+    dice, state = random.Random(seed), Fleet()
+    queue = {"patience_s": 5.0, "reservation_idle_percent": 50.0, "awaits_pods": bool(seed & 1)}
+    quotas = ((8, math.inf, 8, math.inf, None), (8, math.inf, 8, math.inf, None), (8, 8))[seed % 3]
+    state.start([[4]] * 4, queue, quotas, ("best-fit", "tas-best-fit"), [], progress_model.Stream(1, 60.0))
+    for _ in range(80):
+        wish = {
+            "pods": dice.choice([{"whole": 1}, {"whole": 1}, {"pair": 1}, {"node": 1}, {"node": 2}, {"node": 3}]),
+            "tenant": dice.choice(["ml", "web"]),
+            "priority": dice.choice([0, 0, 0, 1]),
+            "notice_s": dice.choice([0.0, 0.0, 120.0]),
+            "lasts_s": dice.choice([600.0, 2000.0, 9000.0]),
+        }
+        state.submit([wish], dice.choice([60, 1500]))
+        state.capacity_is_kept()
+        state.every_gang_is_in_one_place()
+        state.idle_gpus_are_explained()
+        state.reservations_end_in_a_start()
+        state.who_waits_has_to()
+    assert state.book.evictions[effects.Eviction.BACKFILL]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 8))])
 def test_the_invariants_hold_while_gangs_shrink_and_wait_for_better_places(seed: int) -> None:
     """Few of the drawn examples have gangs that fit only on slower links or on two GPU models."""

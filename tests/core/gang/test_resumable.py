@@ -50,7 +50,7 @@ def test_a_gang_moves_after_its_minimum_time_and_its_notice(settings):
 )
 def test_some_gangs_neither_move_nor_backfill(fields, settings):
     assert not submit(scattered(fields, **settings), gang("node", 1), 400)
-    core = reserved(**settings)
+    core = reserved(preempt=False, **settings)
     submit(core, guest(**fields), 2000)
     assert ("guest" in core.held) == ("priority" in fields)
     assert not evicted(core.handle(events.GangFinished("blocker"), 3000))

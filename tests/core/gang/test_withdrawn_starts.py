@@ -1,35 +1,72 @@
-"""A start that is taken back within its event evicts nobody, unless the gang that goes first needs the capacity."""
+"""A start that is taken back within its event evicts nobody, and no gang evicts others only to be evicted at once."""
 
 import pytest
 
 from scheduler.core.gang import decision_machine, effects, events, queue_config
 from scheduler.core.gang.handlers import commits
 from scheduler.core.gang.queries import demands
-from scheduler.core.gang.ways import victims
-from scheduler.core.model import gangs, requests
+from scheduler.core.gang.ways import free_capacity, victims
+from scheduler.core.gang.ways.proposals import Way
+from tests.core.gang.small_sites import evicted, machine, run_on, submit
+from tests.core.gang.tenants.teams import quota, tenant
 from tests.support import installed, small_core
 from tests.support.small_core import gang
 
+TENANTS = {"tenants": (tenant("a", quota(8)), tenant("b", quota(8)))}
+QUOTAS_FILE = {"quotas": (queue_config.Quota("a", 8, 8), queue_config.Quota("b", 8, 8))}
+
+
+def with_waiting_owner(covered, **settings):
+    """Three nodes are up. Tenant `a` uses exactly its quota, on two of them, and `b` waits for two within its own."""
+    core = machine(4, **settings)
+    core.handle(events.NodeCordoned(small_core.NAMES[3]), 0)
+    submit(core, covered, 0)
+    submit(core, gang("owner", 2, tenant="b"), 10)
+    assert "covered" in core.held and "owner" not in core.held
+    return core
+
 
 @pytest.mark.regression
-@pytest.mark.parametrize("scarce", ["nodes", "quota"])
-@pytest.mark.parametrize(("gpus", "later_gpus", "evictions"), [(4, 0, 1), (2, 2, 1), (4, 4, 2)])
-def test_victims_are_spared_unless_the_later_stage_needs_them(scarce, gpus, later_gpus, evictions):
-    """`wide` preempts two jobs of four GPUs, and `urgent` preempts `wide` before anybody hears of that."""
-    nodes, quotas = (2, ()) if scarce == "nodes" else (6, (queue_config.Quota("default", 8),))
-    machine = decision_machine.Machine(small_core.compiled(small_core.NAMES[:nodes]), installed.queue(quotas=quotas))
-    later = [gangs.Role("later", 1, requests.PodRequest(gpus=later_gpus))] if later_gpus else []
-    urgent = gangs.with_later_roles(gang("urgent", 1, gpus, priority=2), later)
-    for name in "ab":
-        machine.handle(events.GangSubmitted(gang(name, 1)), 0)
-    for each in gang("wide", 2, priority=1), urgent:
-        machine.handle(events.GangSubmitted(each, absent=True), 1)  # No pass lets them preempt.
-    for name in "wide", "urgent":
-        demand = demands.of_waiting(machine.queue.waiting[name])
-        assert commits.commit(machine, victims.VictimSearch(machine, demand).propose())
-    decided = machine.outbox.emitted
-    assert [each.gang.name for each in decided if isinstance(each, effects.Start)] == ["urgent"]
-    assert [each.by.gang for each in decided if isinstance(each, effects.Evict)] == ["urgent"] * evictions
-    assert len(machine.held) == 3 - evictions
-    assert not any(machine.records.of(each.gang.name).was_evicted for each in machine.held)
-    machine.check_invariants()
+@pytest.mark.parametrize("settings", [TENANTS, QUOTAS_FILE])
+@pytest.mark.parametrize("fields", [{}, {"notice_s": 120.0}, {"min_member": 1}, {"resumable": True}], ids=str)
+def test_a_covered_job_is_not_preempted_for_a_borrower_that_another_tenant_would_reclaim(settings, fields):
+    core = with_waiting_owner(gang("covered", 2, tenant="a", **fields), **settings)
+    answer = core.handle(events.GangSubmitted(gang("urgent", 3, tenant="a", priority=1)), 20)
+    answer += core.handle(events.QueueAged(), 600)
+    assert all(isinstance(each, effects.Wait) for each in answer)
+    assert len(core.held["covered"].placement.grants) == 2
+
+
+def test_the_borrower_preempts_once_the_other_tenant_no_longer_waits():
+    core = with_waiting_owner(gang("covered", 2, tenant="a"), **TENANTS)
+    submit(core, gang("urgent", 3, tenant="a", priority=1), 20)
+    assert evicted(core.handle(events.GangCancelled("owner"), 30)) == [("covered", effects.Eviction.PREEMPTED)]
+    assert "urgent" in core.held
+
+
+def test_a_covered_gang_preempts_although_another_tenant_waits():
+    core = with_waiting_owner(gang("covered", 2, tenant="a"), **TENANTS)
+    assert submit(core, gang("urgent", 2, tenant="a", priority=1), 20) == [("covered", effects.Eviction.PREEMPTED)]
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("running", ["", "ab"])
+def test_only_a_start_without_victims_is_withdrawn(running):
+    """`wide` starts, and `urgent` would preempt it before anybody hears of that."""
+    core = decision_machine.Machine(small_core.compiled(small_core.NAMES[:2]), installed.queue())
+    core.handle(events.BacklogBegan(), 0)  # No pass runs.
+    for node, name in enumerate(running):
+        run_on(core, node, gang(name, 1))
+    for each in gang("wide", 2, priority=1), gang("urgent", 1, priority=2):
+        core.handle(events.GangSubmitted(each), 1)
+
+    def search(name):
+        return victims.VictimSearch(core, demands.of_waiting(core.queue.waiting[name]))
+
+    wide = search("wide")
+    assert commits.commit(core, wide.propose() or free_capacity.propose(core, Way.START, wide.demand))
+    assert commits.commit(core, search("urgent").propose()) == (not running)
+    decided = core.outbox.emitted
+    assert [each.gang.name for each in decided if isinstance(each, effects.Start)] == ["wide" if running else "urgent"]
+    assert [each.by.gang for each in decided if isinstance(each, effects.Evict)] == ["wide"] * len(running)
+    core.check_invariants()

@@ -10,7 +10,7 @@ from scheduler.core.model import gangs
 from tests.core.gang import ledger, reservation_model
 from tests.support import installed
 
-OF_RESUMABLE_JOBS = effects.Eviction.BACKFILL, effects.Eviction.YIELDED
+WITHOUT_PRIORITY = effects.Eviction.BACKFILL, effects.Eviction.YIELDED
 
 LONGEST_S = 4 * 3600.0
 """No job runs for longer, whatever it declares."""
@@ -116,18 +116,16 @@ class Cluster:
                     continue
             book.apply(core.snapshot.topology, effect, self.now, core.config.reservation_s)
         assert not moved_for, f"S17: {moved_for} do not restart"
-        for each in answer:
-            if isinstance(each, effects.Evict) and each.reason in OF_RESUMABLE_JOBS and not each.requested:
-                assert each.by.gang in book.pods, f"S17, S20: {each.gang.name} is evicted in vain"
+        _check_nobody_is_evicted_in_vain(answer)
         book.note_reservations(core.reservations, self.now)
         return answer
 
     def _check_pods(self, eviction: effects.Evict) -> None:
-        """A gang without pods evicts nobody, and a job is evicted as resumable only if it is known to outlive that."""
+        """A gang without pods evicts nobody, and a job backfills, yields or moves only if it is known to outlive that."""
         name, book = eviction.gang.name, self.book
         assert not (eviction.by and eviction.by.gang in book.absent), f"{eviction.by.gang} evicts {name} without pods"
         is_moved_by_choice = eviction.reason is effects.Eviction.MOVED and not self.core.config.defragment
-        if is_moved_by_choice or eviction.reason in OF_RESUMABLE_JOBS:
+        if is_moved_by_choice or eviction.reason in WITHOUT_PRIORITY:
             assert name in book.restart_checked, f"S17: {name} may not outlive its eviction"
         book.absent.add(name)
 
@@ -168,6 +166,16 @@ class Cluster:
             else:
                 return
         raise AssertionError("a timer is still due after it has fired")
+
+
+def _check_nobody_is_evicted_in_vain(answer: list[effects.Effect]) -> None:
+    """S15: the next decision after an eviction gives devices to the gang for which it happens."""
+    for row, each in enumerate(answer):
+        is_preemption = isinstance(each, effects.Evict) and each.by and not each.requested
+        if (is_preemption and each.reason is not effects.Eviction.MOVED) or getattr(each, "shrunk", None):
+            decisions = (other for other in answer[row:] if isinstance(other, effects.Start | effects.Refill))
+            taker = next((other for other in decisions if not getattr(other, "shrunk", None)), None)
+            assert taker and taker.gang.name == each.by.gang, f"S15: {each.gang.name} is evicted in vain"
 
 
 def _without(reserved: Reservation, own: frozenset[str], now: float) -> Reservation:

@@ -37,15 +37,19 @@ def test_the_long_job_yields_once_and_returns(restart_s):
 
 
 @pytest.mark.regression
-@pytest.mark.parametrize("restart_s", [None, 100])
-def test_the_long_job_returns_before_a_job_that_could_not_have_displaced_it(restart_s):
+@pytest.mark.parametrize("restart_s", [None, 0, 40])
+def test_after_an_eviction_the_long_job_runs_undisturbed_for_twice_as_long(restart_s):
     async def play(site):
         long = await site.train("long", 1, 8, annotations=LONG)
-        medium = await site.train("medium", 1, 4, annotations={names.EXPECTED_S: "36000"})
-        short = site.add_job(cases.Workload("short", (1,), run_s=60, annotations=SHORT))
-        await site.wait_with_restart(190, restart_s)
-        assert short.end == "Completed" and long.running() and not medium.running()
-        assert site.cluster.get("gangplacements.muster.dev", "job-long")["spec"]["deadlinePercent"] == 0
+        first = site.add_job(cases.Workload("first", (1,), run_s=60, annotations=SHORT))
+        while not (first.end and long.running()):
+            await site.wait(1)
+        second = site.add_job(cases.Workload("second", (1,), run_s=60, annotations=SHORT))
+        await site.wait_with_restart(110, restart_s)
+        assert long.running() and not second.running()
+        await site.wait(50)
+        assert second.running()
+        assert site.cluster.get("gangplacements.muster.dev", "job-long")["spec"]["evictions"] == 2
 
     sites.run(play, "a", preempt="execute")
 

@@ -1,4 +1,7 @@
-"""Resumable Jobs are moved and backfill without preemption. None fails by that, and a new leader changes nothing."""
+"""Resumable Jobs are moved and backfill without preemption, and with it all Jobs backfill.
+
+None fails by that, and a new leader changes nothing.
+"""
 
 import pytest
 
@@ -120,6 +123,28 @@ def test_the_event_of_a_move_says_why_and_where():
 def test_the_event_of_a_backfiller_names_the_starving_gang():
     is_early, [message] = play(backfill)
     assert is_early and "was running on nodes that are reserved" in message and "for Job default/large" in message
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("restart_s", [None, 0, 26])
+@pytest.mark.parametrize("fields", [{}, {"retries": 0}, {"pods": 2}], ids=str)
+def test_with_preemption_a_plain_job_backfills_and_is_warned_at_its_start(fields, restart_s):
+    async def story(site):
+        found = await backfill(site, restart_s=restart_s, annotations={names.NOTICE_PERIOD: "20s"}, **fields)
+        return *found, set(site.events("BackfillStarted"))
+
+    is_early, [eviction], [warning] = play(story, preempt="execute")
+    assert is_early and "was running on nodes that are reserved" in eviction and "resume" not in eviction
+    assert "may evict the job when that lets the other workload start, after a notice of 20s" in warning
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "case", [{"annotations": {names.PREEMPTIBLE: "false"}}, {"prepare": with_budget}, {"retries": 1}]
+)
+@pytest.mark.usefixtures("without_suspension")
+def test_with_preemption_a_job_that_is_protected_or_could_fail_waits_for_other_nodes(case):
+    assert play(backfill, preempt="execute", **{"annotations": {}} | case) == (False, [])
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Reports to the decision machine whether a resumable gang's job would outlive an eviction, and where it could restart."""
+"""Reports to the decision machine whether a gang's job would outlive an eviction, and where it could restart."""
 
 from dataclasses import replace
 
@@ -9,7 +9,7 @@ from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views.eviction import disruption_budgets
 from scheduler.controller.lifecycle.views.planning import plan_members
 from scheduler.core.gang import events
-from scheduler.core.gang.queries import resumable_gangs
+from scheduler.core.gang.queries import evictable_backfill
 from scheduler.core.model import node_constraints
 from scheduler.inputs.cluster import gaps
 from scheduler.inputs.objects import pods, volumes
@@ -17,9 +17,12 @@ from scheduler.inputs.workloads import operators, replacements
 
 
 def applies_to(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether the decision machine has a gang as resumable."""
-    known = ctx.holding(gang) or ctx.machine.queue.waiting.get(gang.key)
-    return known is not None and resumable_gangs.is_resumable(ctx.machine, known.gang)
+    """Return whether a gang is resumable, or is a backfiller or could become one. Most running jobs need no check."""
+    machine, holding = ctx.machine, ctx.holding(gang)
+    if holding is not None and gang.key not in machine.records.hosts:
+        return holding.resumable
+    known = holding or machine.queue.waiting.get(gang.key)
+    return known is not None and evictable_backfill.is_eligible(machine, known.gang)
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:

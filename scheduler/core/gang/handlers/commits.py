@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from scheduler.core.gang import effects, machine_state
 from scheduler.core.gang.constraints import followed_gangs
-from scheduler.core.gang.handlers import gang_starts, notice_periods, withdrawn_starts
+from scheduler.core.gang.handlers import gang_starts, notice_periods
 from scheduler.core.gang.preemption import eviction_search, rights
 from scheduler.core.gang.queries import demands
 from scheduler.core.gang.ways.proposals import Proposal, Way
@@ -15,7 +15,8 @@ def commit(state: machine_state.MachineState, proposal: Proposal) -> bool:
     demand, now = proposal.demand, state.now
     if proposal.evicted and _has_to_wait(state, proposal):
         return False
-    inherited = _preempt(state, proposal) if proposal.victims else []
+    if proposal.victims:
+        _preempt(state, proposal)
     moved = [state.held[each.running.gang.name] for each in proposal.moves]
     for holding in moved:
         state.evict(holding, effects.Eviction.MOVED, now, by=effects.Claimant.of(demand.gang))
@@ -34,8 +35,6 @@ def commit(state: machine_state.MachineState, proposal: Proposal) -> bool:
     for each in proposal.moves:
         entry = state.queue.waiting[each.running.gang.name]
         gang_starts.start(state, entry, replace(each.placement, gang=entry.gang), now)
-    if inherited:
-        withdrawn_starts.spare(state, inherited)
     return True
 
 
@@ -44,13 +43,25 @@ def _has_to_wait(state: machine_state.MachineState, proposal: Proposal) -> bool:
     demand, evicted = proposal.demand, proposal.evicted
     if notice_periods.postpone(state, demand.gang, proposal.reason, evicted, proposal.needed if demand.entry else ()):
         return True
-    return any(each.keeps and each.gang.name in state.outbox.refilled() for each in evicted)
+    shrinks_again = any(each.keeps and each.gang.name in state.outbox.refilled() for each in evicted)
+    return shrinks_again or evicts_new_preemptor(state, proposal)
 
 
-def _preempt(state: machine_state.MachineState, proposal: Proposal) -> list[str]:
-    """Evict or shrink the victims. A start of this event is withdrawn instead; return the victims of those starts."""
+def evicts_new_preemptor(state: machine_state.MachineState, proposal: Proposal) -> bool:
+    """Return whether a proposal evicts a gang that this event has started by evicting, shrinking or moving others.
+
+    Such a start is never withdrawn, because its victims would then lose their devices to a gang that may have no right
+    to preempt them. `contested_starts` avoids most of these starts in the first place.
+    """
+    started = {each.gang.name for each in proposal.evicted} & state.outbox.started.keys()
+    evictions = (each for each in state.outbox.emitted if isinstance(each, effects.Evict | effects.Refill))
+    return bool(started) and any(each.by and each.by.gang in started for each in evictions)
+
+
+def _preempt(state: machine_state.MachineState, proposal: Proposal) -> None:
+    """Evict or shrink the victims. A start of this event is withdrawn instead, since nobody has heard of it."""
     gang, reason, context = proposal.request, proposal.reason, demands.eviction_context(state, proposal.demand)
-    left, inherited = {each.gang.name: each.keeps for each in proposal.victims}, []
+    left = {each.gang.name: each.keeps for each in proposal.victims}
     rivals = eviction_search.in_the_way(state.snapshot.topology, gang, proposal.candidates)
     why = {name: eviction_search.why_cheaper_were_spared(name, left, rivals, context) for name in left}
     reclaim = rights.Rights(gang, context) if reason is effects.Eviction.RECLAIMED else None
@@ -59,13 +70,17 @@ def _preempt(state: machine_state.MachineState, proposal: Proposal) -> list[str]
     if reason is effects.Eviction.FAIR_SHARE or displaces:
         state.records.set_claimed_share(gang.name)
     for name, keeps in left.items():
-        holding = state.held[name]
-        eviction = context.reason_for(holding.gang, gang, reason)
-        by = effects.Claimant(gang.name, gang.tenant, in_exchange=name in exchanged)
         if name in state.outbox.started:
-            inherited += withdrawn_starts.withdraw(state, name, eviction, by)
+            _withdraw_start(state, name)
             continue
-        if name not in map(state.foreign.members.get, proposal.gone_pods):
-            withdrawn_starts.note_victim(state, holding)
-        state.preempt(holding, keeps, eviction, state.now, why[name], by)
-    return inherited
+        holding, by = state.held[name], effects.Claimant(gang.name, gang.tenant, in_exchange=name in exchanged)
+        state.preempt(holding, keeps, context.reason_for(holding.gang, gang, reason), state.now, why[name], by)
+
+
+def _withdraw_start(state: machine_state.MachineState, name: str) -> None:
+    """Queue a gang again as it has waited before this event."""
+    holding = state.forget_holding(name)
+    state.capacity.give_back(holding.placement.grants)
+    waited = state.outbox.withdraw_start(name)
+    state.enqueue(holding.gang, holding.number, waited.since)
+    state.queue.waiting[name].absent = waited.absent

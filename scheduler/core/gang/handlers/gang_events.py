@@ -34,8 +34,7 @@ def submit(state: machine_state.MachineState, event: events.GangSubmitted, now: 
     freed = event.instead_of in state.held and forget(state, event.instead_of)
     if event.lasts_s is not None:
         state.records.set_estimate(event.gang.name, event.lasts_s)
-    if event.was_evicted:
-        state.records.set_evicted(event.gang.name)
+    state.records.restore_evictions(event.gang.name, event.evictions or int(event.was_evicted))
     state.records.set_deadline_percent(event.gang.name, event.deadline_percent)
     state.admit(event.gang, state.records.take_number(event.queued_us), now - event.waited_s)
     entry = state.queue.waiting.get(event.gang.name)
@@ -127,7 +126,7 @@ def evict_on_request(state: machine_state.MachineState, event: events.EvictionRe
             effects.Evict(gang, placement, reason, state.outbox.because, requested=True, detail=detail, by=event.by)
         )
         state.records.set_first_start(name, math.inf)
-        state.records.set_evicted(name)
+        state.records.count_eviction(name)
     return back_off(state, name, now)
 
 
@@ -220,7 +219,7 @@ def check_limits(state: machine_state.MachineState, now: float) -> bool:
             continue
         state.release(gang.name)
         state.records.back_off_until(holding, now + gang_memory.RETRY_MAX_S)
-        state.records.set_evicted(gang.name)
+        state.records.count_eviction(gang.name)
         why, limit = effects.Eviction.TIME_LIMIT, time_limits.duration(limits.limit_s)
         state.outbox.emit(effects.Evict(gang, holding.placement, why, state.outbox.because, detail=limit))
     evicted = calendars.on_tick(state, limits_reached=bool(reached))
@@ -287,6 +286,7 @@ def adopt(state: machine_state.MachineState, event: events.Adopted, now: float) 
         state.records.set_first_start(gang.name, holding.started_at - event.before_moves_s)
     state.keep(holding, event.confirmed)
     state.records.set_hosts(gang.name, event.hosts)
+    state.records.restore_evictions(gang.name, event.evictions)
     record = state.records.of(gang.name)
     if (
         event.waited_s

@@ -11,7 +11,7 @@ from scheduler.core.gang.constraints.label_values import Answer
 from scheduler.core.gang.constraints.replacements import Kept
 from scheduler.core.gang.parts import holdings, outboxes, queues, reserved_capacity
 from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.core.gang.queries import placing, refilling, resumable_gangs, unplanned_victims
+from scheduler.core.gang.queries import exclusions, placing, refilling, unplanned_victims
 from scheduler.core.gang.queries.trials import Trial
 from scheduler.core.gang.reservations import short_gangs, unlent_nodes
 from scheduler.core.gang.state_views import StateView
@@ -28,7 +28,7 @@ def start(
     if gang.stateful:
         placement = spread_placement.in_turns(state.scoring.topology, gang, placement)
     placement = replace(placement, policy=state.scoring.for_gang(gang).policy.metadata.name)
-    state.records.set_hosts(gang.name, resumable_gangs.hosts_at(state, entry, placement))
+    state.records.set_hosts(gang.name, exclusions.hosts_at(state, entry, placement))
     state.queue.remove(gang.name)
     for purpose in (Purpose.ABSENT, Purpose.RECOVERY):
         if state.reservations.remove(purpose, gang.name):

@@ -22,9 +22,6 @@ UNKNOWN_S = 3600.0
 PRIORITY_STRETCH = 4.0
 """How long lower priorities may overtake a gang, as a multiple of its expected run time."""
 
-YIELDED_PERCENT = 0
-"""The `MachineState.deadline_percent` of a job that has yielded to a shorter one. Nobody may overtake it any more."""
-
 NO_END_S = 1 << 40
 """The rounded run time of a service, which is too long for any backfill."""
 

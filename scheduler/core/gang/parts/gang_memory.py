@@ -14,7 +14,7 @@ RETRY_S = 1.0
 RETRY_MAX_S = 64.0
 
 DOUBLINGS = 16
-"""The cap on the back-off exponent. More has no effect, and about a thousand would overflow a float."""
+"""The cap on the exponent of a time that doubles. More has no effect, and about a thousand would overflow a float."""
 
 
 class BackOff(NamedTuple):
@@ -56,11 +56,11 @@ class Record(NamedTuple):
     resumed_s : float
         How long a resumable gang has run before its evictions.
     hosts : tuple of str
-        The starving gangs on whose reserved nodes a resumable gang has last started.
+        The starving gangs on whose reserved nodes it has last started; see `evictable_backfill`.
     first_start : float
         When a gang that was moved had started before its moves, or infinity. Any other eviction resets it.
-    was_evicted : bool
-        Whether Muster has ever evicted it. No longer job yields to it then.
+    evictions : int
+        How often Muster has evicted it; see `longer_jobs`.
     deadline_percent : int or None
         How the sweeps that were waiting at its first submission have changed its deadline; see `Sweeps`.
     """
@@ -77,7 +77,7 @@ class Record(NamedTuple):
     resumed_s: float = 0.0
     hosts: tuple[str, ...] = ()
     first_start: float = math.inf
-    was_evicted: bool = False
+    evictions: int = 0
     deadline_percent: int | None = None
 
 
@@ -226,7 +226,7 @@ class GangMemory:
     def set_claimed_share(self, name: str) -> None:
         self._set(name, "claimed_share", True)
 
-    # Resumable gangs.
+    # Restarts.
 
     def set_restarts_on(self, name: str, nodes: node_constraints.NodeConstraints | None) -> None:
         self._set(name, "restarts_on", nodes)
@@ -241,8 +241,11 @@ class GangMemory:
     def set_first_start(self, name: str, at: float) -> None:
         self._set(name, "first_start", at)
 
-    def set_evicted(self, name: str, was_evicted: bool = True) -> None:
-        self._set(name, "was_evicted", was_evicted)
+    def count_eviction(self, name: str) -> None:
+        self._set(name, "evictions", self.of(name).evictions + 1)
+
+    def restore_evictions(self, name: str, count: int) -> None:
+        self._set(name, "evictions", max(self.of(name).evictions, count))
 
     def add_run(self, name: str, ran_s: float) -> None:
         self._set(name, "resumed_s", self.of(name).resumed_s + ran_s)

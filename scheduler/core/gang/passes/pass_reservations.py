@@ -42,11 +42,11 @@ class PassReservations:
             reserved_quotas.give_up_overtaken(state)
         before, quota = state.reservations.starving, frozenset(state.reservations.of(Purpose.QUOTA))
         if is_first_round or self._is_new(len(state.queue.waiting), before, quota):
-            self.reserve_for_starving()
+            self._reserve_for_starving()
         notice_periods.reopen(state)
         absent_gangs.update(state)
 
-    def reserve_for_starving(self) -> None:
+    def _reserve_for_starving(self) -> None:
         """Reserve quota and nodes for the starving gangs.
 
         Quota is updated before and after the nodes: a gang gets no nodes if its quota is reserved for another, and

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import queues, run_limits
 from scheduler.core.gang.passes import pass_reservations
-from scheduler.core.gang.queries import added_nodes, longer_jobs, queue_order, unlent_swaps
+from scheduler.core.gang.queries import added_nodes, evictable_backfill, longer_jobs, queue_order, unlent_swaps
 from scheduler.core.model import reasons
 
 
@@ -155,7 +155,10 @@ def bars(state: state_views.StateView, entry: queues.Waiting) -> int:
     is_exempt = added_nodes.is_exempt(state, gang.name)
     displaces_none = bool(state.held.resumable and entry.shape.lasts_s) and not longer_jobs.may_displace(state, entry)
     awaits_swap = state.now < unlent_swaps.allowed_from(state, entry)
-    return has_overrun + 2 * is_paused + 4 * has_claimed + 8 * is_exempt + 16 * displaces_none + 32 * awaits_swap
+    has_own_host = any(each.owner.tenant == gang.tenant for each in state.reservations.starving)
+    lacks_hosts = has_own_host and not evictable_backfill.can_backfill(state, entry)
+    every = has_overrun, is_paused, has_claimed, is_exempt, displaces_none, awaits_swap, lacks_hosts
+    return sum(each << bit for bit, each in enumerate(every))
 
 
 def _is_unreported(entry: queues.Waiting) -> bool:

@@ -15,7 +15,7 @@ import itertools
 import math
 from collections.abc import Iterator, Set
 
-from scheduler.core.gang import effects, machine_state, queue_config
+from scheduler.core.gang import machine_state, queue_config
 from scheduler.core.gang.constraints import one_model
 from scheduler.core.gang.handlers import commits, gang_starts, notice_periods
 from scheduler.core.gang.parts import gang_endings, holdings, queues
@@ -31,6 +31,7 @@ from scheduler.core.gang.preemption import candidates, partial_victims, rights
 from scheduler.core.gang.queries import (
     backfill,
     demands,
+    evictable_backfill,
     exclusions,
     lending,
     placing,
@@ -99,8 +100,8 @@ class SchedulingPass:
                 self._walk(may_evict=False)
             if state.decisions >= self._decision_limit:
                 return False
-            # 4. Start resumable gangs that fit nowhere else on the nodes of starving gangs.
-            self._backfill_resumable()
+            # 4. Start jobs that can restart, and fit nowhere else, on the nodes of starving gangs.
+            self._backfill_on_reserved_nodes()
             # 5. Repeat if a reservation has ended, or if a waiting gang may preempt one that has just started.
             has_started = state.decisions != decisions and number < ROUNDS
             if not (self.reservations.have_opened() or (has_started and self._are_starts_contested())):
@@ -243,7 +244,7 @@ class SchedulingPass:
             return Outcome.NO_CAPACITY
         if self._may_search(entry) and not self._shares_victims(entry):
             proposal = next(filter(None, self._evictions(entry)), None)
-            self._plan_retries(entry, has_proposal=proposal is not None)
+            self._plan_retries(entry, proposal)
             if proposal and self._commit_evictions(entry, proposal):
                 return Outcome.TOOK_CAPACITY
         if name not in state.notices.postponed:
@@ -259,29 +260,21 @@ class SchedulingPass:
         if not commits.commit(self.state, proposal):
             return False
         self._has_evicted = self.reservations.owners_changed = True
-        if proposal.reason is effects.Eviction.YIELDED:
-            self._reserve_for_yielded(proposal)
         absent_gangs.update(self.state)
         if not entry.gone:  # Further moves or preemptions are to follow.
             self._retry_at(self.now + partial_victims.SETTLED_S)
         return True
 
-    def _reserve_for_yielded(self, proposal: Proposal) -> None:
-        """Reserve for the jobs that have yielded, before the next gangs take what the short job leaves over."""
-        for entry in filter(None, (self.state.queue.waiting.get(each.gang.name) for each in proposal.victims)):
-            if not self.reservations.is_blocked_by_quota(entry):
-                self._on_free_capacity(entry)  # Only a rejected gang gets nodes. One that fits starts in its turn.
-        self.reservations.reserve_for_starving()
-
-    def _plan_retries(self, entry: queues.Waiting, has_proposal: bool) -> None:
+    def _plan_retries(self, entry: queues.Waiting, proposal: Proposal | None) -> None:
         """Request a pass for when time alone may change the result of a gang's search."""
         state = self.state
         self._retry_at(one_model.waits_until(state, entry))
-        if not has_proposal and state.ledger.refusal_for_unlent(entry.gang):
+        if not proposal and state.ledger.refusal_for_unlent(entry.gang):
             self._retry_at(unlent_swaps.allowed_from(state, entry))
-        if any(each in state.held and state.held[each].can_shrink for each in state.outbox.refilled()):
+        has_refilled = any(each in state.held and state.held[each].can_shrink for each in state.outbox.refilled())
+        if has_refilled or (proposal and commits.evicts_new_preemptor(state, proposal)):
             self._retry_at(self.now + partial_victims.SETTLED_S)
-        if state.config.defragment and not has_proposal:
+        if state.config.defragment and not proposal:
             self._retry_at(entry.search_after)
 
     def _may_search(self, entry: queues.Waiting) -> bool:
@@ -356,22 +349,24 @@ class SchedulingPass:
 
     # Backfill.
 
-    def _backfill_resumable(self) -> None:
-        """Start resumable gangs on the nodes of starving gangs. This comes last, so they fit nowhere else."""
+    def _backfill_on_reserved_nodes(self) -> None:
+        """Start jobs on the nodes of starving gangs, which can evict them. This comes last, so they fit nowhere else."""
         state, failed = self.state, set[object]()
         reserved = frozenset[str]().union(*(each.nodes for each in state.reservations.starving))
         rows = [row for node in reserved if (row := state.scoring.topology.row.get(node)) is not None]
         if not (rows and state.snapshot.gpu_free[rows].any()):
             return
-        by_default = any(each.resumable for each in state.config.tenants)
-        opted_in = (each for each in state.queue.waiting.values() if each.gang.resumable or by_default)
-        small = (each for each in opted_in if each.shape.whole_gpus <= state.snapshot.free_gpus)
-        able = (each for each in small if resumable_gangs.is_resumable(state, each.gang))
-        for entry in queue_order.in_turn(state, sorted(able, key=lambda each: each.rank)):
-            same = entry.shape.key[:-1], entry.gang.priority, state.queue.by_run_time and entry.shape
+        shapes = (each for each in state.queue.shapes.values() if each.whole_gpus <= state.snapshot.free_gpus)
+        small = (entry for shape in shapes for _, _, entry in shape.heap if not entry.gone)
+        able = (each for each in small if evictable_backfill.is_eligible(state, each.gang))
+        for entry in queue_order.in_turn(state, sorted(able, key=lambda each: (each.rank, each.turn))):
+            if entry.shape.whole_gpus > state.snapshot.free_gpus:
+                continue
+            is_resumable = resumable_gangs.is_resumable(state, entry.gang)  # Such a job can have more hosts.
+            same = entry.shape.key[:-1], entry.gang.priority, state.queue.by_run_time and entry.shape, is_resumable
             if same in failed or entry.shape.declined or entry.gang.name in state.notices.postponed:
                 continue
-            hosts = [name for name in resumable_gangs.hosts(state, entry) if name not in state.notices.postponed]
+            hosts = evictable_backfill.hosts(state, entry)
             if not hosts or self.reservations.is_blocked_by_quota(entry) or self._is_next_victim(entry):
                 continue
             demand = demands.of_waiting(entry, hosts)

@@ -16,12 +16,12 @@ from scheduler.core.gang.passes import pass_reservations, queue_walks
 from scheduler.core.gang.preemption import prospects, rights
 from scheduler.core.gang.queries import (
     competing_pods,
+    evictable_backfill,
     exclusions,
     lending,
     longer_jobs,
     placing,
     queue_order,
-    resumable_gangs,
     unlent_swaps,
 )
 from scheduler.core.gang.queries.demands import Demand
@@ -117,7 +117,7 @@ class Shortcuts:
 
     def nobody_evicts(self) -> bool:
         """Return True if the settings and the running gangs rule out every eviction."""
-        return self.are_on and not (self._evicts_any() or self.state.held.resumable)
+        return self.are_on and not (self._evicts_any() or self._has_willing_victims())
 
     def note_failed_turn(self, entry: queues.Waiting) -> None:
         """Record that a gang has found no evictions."""
@@ -180,7 +180,7 @@ class Shortcuts:
         return proposal
 
     def _evicts_any(self) -> bool:
-        """Return whether gangs that are not resumable may be evicted, or an earlier leader's eviction goes on."""
+        """Return whether others than backfillers and resumable gangs may be evicted, or an earlier leader's eviction goes on."""
         state = self.state
         if state.now < state.notices.takes_ending_until:
             return True
@@ -200,13 +200,18 @@ class Shortcuts:
             self._outranks = state.held.removal_count, _outranks_any(state)
         return self._outranks[1]
 
-    def _may_evict_resumable(self, entry: queues.Waiting) -> bool:
-        """Return False if counts of GPUs prove that a gang cannot start by moving or evicting resumable gangs."""
+    def _has_willing_victims(self) -> bool:
+        """Return False if no running job is resumable, or is a backfiller of a starving gang."""
         state = self.state
-        if entry.gone or not state.held.resumable:
+        return bool(state.held.resumable or (state.records.hosts and state.reservations.of(Purpose.STARVING)))
+
+    def _may_evict_resumable(self, entry: queues.Waiting) -> bool:
+        """Return False if counts of GPUs prove that a gang cannot start by evicting backfillers or resumable gangs."""
+        state = self.state
+        if entry.gone or not self._has_willing_victims():
             return False
         if entry.gang.name in state.reservations.of(Purpose.STARVING):
-            gpus = sum(state.held[name].gang.gpus for name in resumable_gangs.backfillers(state, entry.gang.name))
+            gpus = sum(state.held[name].gang.gpus for name in evictable_backfill.backfillers(state, entry.gang.name))
             if gpus and (self._evicts_any() or entry.shape.whole_gpus <= state.snapshot.free_gpus + gpus):
                 return True
         return self._has_longer_jobs(entry) or bool(self.mover.candidates(entry))
@@ -226,11 +231,11 @@ class Shortcuts:
         owners = (each.owner for each in self.state.reservations.starving if tenant in ("", each.owner.tenant))
         starving = (self.state.queue.waiting.get(each.name) for each in owners)
         entries = filter(None, itertools.chain(starving, (each.head() for each in shapes)))
-        return bool(self.state.held.resumable) and any(map(self._may_evict_resumable, entries))
+        return self._has_willing_victims() and any(map(self._may_evict_resumable, entries))
 
     def _may_any_evict(self, line: queues.Line, milli: int) -> bool:
         """Return False if no gang of a line that needs at least `milli` of quota would search for victims."""
-        if self.state.held.resumable and self._may_any_evict_resumable(line.shapes, line.tenant):
+        if self._may_any_evict_resumable(line.shapes, line.tenant):
             return True
         if replica_moves.are_possible(self.state, line.tenant, milli):
             return True

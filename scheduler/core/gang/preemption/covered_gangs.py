@@ -34,6 +34,12 @@ class CoveredGangs:
             self._nearly[gang.tenant] = quota_cover.assign(demands, nominal, any_gives_way=True) if differs else {}
         return max(self.pods(gang), self._nearly[gang.tenant].get(gang.name, 0))
 
+    def is_open_to(self, tenant: str, victim: gangs.Gang) -> bool:
+        """Return whether a running job is a tenant's own, or only has a loan. A nearly covered job would reclaim at once."""
+        if not self.ledger.quotas or victim.tenant == tenant:
+            return True
+        return self.ledger.is_borrowed(victim, tenant) and not self.nearly_covered_pods(victim)
+
     def is_provisional(self, tenant: str) -> bool:
         """Return whether a gang of the tenant is covered only until the pods of a planned gang have started."""
         return self._of(tenant).is_provisional

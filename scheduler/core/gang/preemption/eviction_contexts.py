@@ -49,7 +49,7 @@ class EvictionContext:
     was_evicted : bool
         Whether Muster has evicted the preemptor before.
     backfillers : frozenset of str
-        The resumable gangs that use the nodes which are reserved for the preemptor.
+        The jobs that have started on the nodes which are reserved for the preemptor, and that it may evict.
     is_longer : callable
         Returns whether a resumable job yields to the preemptor because it has much longer to run; see `longer_jobs`.
     node_gpus : callable

@@ -9,10 +9,11 @@ from typing import NamedTuple
 from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation, Withheld
-from scheduler.core.gang.queries import gang_times, lending, queue_order
+from scheduler.core.gang.queries import evictable_backfill, gang_times, lending, queue_order
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs, reasons
 from scheduler.core.model.causes import Cause
+from scheduler.core.placement import placements
 
 
 class Against(NamedTuple):
@@ -49,7 +50,7 @@ def against(
     at : float, optional
         When the gang would start; by default now.
     hosts : collection of str
-        Starving gangs on whose nodes a resumable gang backfills, whatever its run time.
+        Starving gangs on whose nodes the gang backfills, whatever its run time.
     """
     if not state.reservations:
         return NOTHING
@@ -57,8 +58,7 @@ def against(
     withheld = lending.withheld(state, gang) if key is not None or gang.name in state.held else lending.NOTHING
     found = _against_growth(state, gang) if key is None else _ahead_of(state, gang, key, lasts_s, time)
     found = [each for each in (*found, *_booked(state, gang, time)) if at is None or each.until > at]
-    if hosts:
-        found = [each for each in found if each.purpose is not Purpose.STARVING or each.owner.name not in hosts]
+    found = _except_hosts(found, hosts)
     nodes = withheld.nodes.union(*(each.nodes for each in found)) if found else withheld.nodes
     return Against((*found, *withheld.reservations), nodes, withheld)
 
@@ -68,14 +68,29 @@ def _ahead_of(
 ) -> list[Reservation]:
     """Return the reservations of nodes that exclude a waiting gang because of its queue position."""
     entry = state.queue.waiting.get(gang.name)
+    hosts = evictable_backfill.hosts_within_quota(state, entry) if entry is not None and lasts_s != 0 else ()
     lasts_s = entry.shape.lasts_s if lasts_s is None and entry is not None else lasts_s
     place = functools.partial(queue_order.beside_starving, state, gang, key)
-    found = state.reservations.nodes_against(gang, key, lasts_s, at, place)
+    found = _except_hosts(state.reservations.nodes_against(gang, key, lasts_s, at, place), hosts)
     if state.reservations.of(Purpose.ABSENT) and state.ledger.quotas and state.ledger.entitled(gang):
         found = [each for each in found if each.purpose is not Purpose.ABSENT or each.owner.tenant == gang.tenant]
     if state.reservations.of(Purpose.RECOVERY) and state.ledger.quotas and state.ledger.entitled(gang):
         found = [each for each in found if each.purpose is not Purpose.RECOVERY or not _borrows_from(state, each, gang)]
     return [each for each in found if each.purpose is not Purpose.STARVING] if completes_leaders(state, gang) else found
+
+
+def _except_hosts(found: list[Reservation], hosts: Collection[str]) -> list[Reservation]:
+    return [each for each in found if each.purpose is not Purpose.STARVING or each.owner.name not in hosts]
+
+
+def hosts_at(state: state_views.StateView, entry: queues.Waiting, placement: placements.Placement) -> tuple[str, ...]:
+    """Return the starving gangs that could evict a job if it starts there, even if it is expected to end in time."""
+    gang = entry.gang
+    if not (state.reservations.of(Purpose.STARVING) and evictable_backfill.is_eligible(state, gang)):
+        return ()
+    nodes, reserved = state.capacity.nodes_of(placement.grants), against(state, gang, entry.key, lasts_s=0)
+    owners = (each.owner for each in reserved.of(Purpose.STARVING) if not each.nodes.isdisjoint(nodes))
+    return tuple(sorted(each.name for each in owners if evictable_backfill.could_evict(state, each, gang)))
 
 
 def _borrows_from(state: state_views.StateView, reserved: Reservation, owner: gangs.Gang) -> bool:

@@ -55,13 +55,7 @@ def allows_backfill(state: state_views.StateView, gang: gangs.Gang) -> bool:
 
     They may not if it goes before a sweep, whose jobs were mostly queued before any had run, with a guessed run time.
     """
-    return state.deadline_percent(gang) >= sweeps.USUAL_PERCENT or awaits_return(state, gang)
-
-
-def awaits_return(state: state_views.StateView, gang: gangs.Gang) -> bool:
-    """Return whether a waiting gang was evicted and may not be overtaken, as every job that has yielded."""
-    record = state.records.of(gang.name)
-    return record.was_evicted and record.deadline_percent == deadlines.YIELDED_PERCENT
+    return state.deadline_percent(gang) >= sweeps.USUAL_PERCENT
 
 
 def expected_end(state: state_views.StateView, holding: holdings.Holding, now: float = 0.0) -> float:

@@ -3,7 +3,7 @@
 No order of the queue helps a short job while long ones hold the nodes. So, as its last kind of preemption, a job that
 has never been evicted may preempt resumable jobs of its priority or below that have had their undisturbed time, and
 that belong to its tenant or borrow. The victims have been evicted then, so they displace nobody in turn.
-They starve at once instead, so that jobs which could not have displaced them do not take the freed GPUs.
+They keep their positions in the queue, like any victim.
 """
 
 import math
@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from scheduler.core.gang import state_views
-from scheduler.core.gang.parts import deadlines, holdings, queues
+from scheduler.core.gang.parts import deadlines, gang_memory, holdings, queues
 from scheduler.core.gang.preemption import covered_gangs, kueue_policies
 from scheduler.core.gang.queries import added_nodes, gang_times, resumable_gangs
 from scheduler.core.model import gangs
@@ -24,7 +24,11 @@ three and six.
 """
 
 UNDISTURBED_S = 3600.0
-"""How long a job runs after each start before it yields, so that its restarts cost it only a small part of its time."""
+"""How long a job runs after its first start before it yields, so that a restart costs it only a small part of its time.
+
+The time doubles with each eviction. A job that saves only periodically therefore reaches its checkpoints in the end,
+however far apart they are.
+"""
 
 TIMES_AS_LARGE = 8
 """Up to how many times the waiting job's GPUs `UNDISTURBED_S` holds, as for one usual node against one GPU.
@@ -47,18 +51,18 @@ class LongerJobs:
             return False
         if not (may_displace(state, entry) and resumable_gangs.gives_way(state, victim.gang, entry.gang)):
             return False
-        if max(at, state.now) < _undisturbed_until(victim, entry.gang.gpus):
+        if max(at, state.now) < _undisturbed_until(state, victim, entry.gang.gpus):
             return False
         if self._left_s(victim, max(at, state.now)) < TIMES_AS_LONG * entry.shape.lasts_s:
             return False
-        return self._is_open_to(gang.tenant, victim.gang) and not _awaits_nodes(state, entry)
+        return self._cover.is_open_to(gang.tenant, victim.gang) and not _awaits_nodes(state, entry)
 
     def may_yield_to(self, entry: queues.Waiting) -> bool:
         """Return False only if no job yields to a waiting gang, or to any gang with the same request and run time."""
         if not (entry.shape.lasts_s and self._able):
             return False
         if (tenant := entry.gang.tenant) not in self._longest_s:
-            open_to_it = (left_s for left_s, gang in self._able if self._is_open_to(tenant, gang))
+            open_to_it = (left_s for left_s, gang in self._able if self._cover.is_open_to(tenant, gang))
             self._longest_s[tenant] = next(open_to_it, 0.0)
         return self._longest_s[tenant] >= TIMES_AS_LONG * entry.shape.lasts_s
 
@@ -76,13 +80,6 @@ class LongerJobs:
             return 0.0
         return gang_times.left_s(state, victim.gang, victim.ran_s(at))
 
-    def _is_open_to(self, tenant: str, victim: gangs.Gang) -> bool:
-        """Return whether a job is a tenant's own, or only has a loan. A nearly covered job would reclaim at once."""
-        ledger = self.state.ledger
-        if not ledger.quotas or victim.tenant == tenant:
-            return True
-        return ledger.is_borrowed(victim, tenant) and not self._cover.nearly_covered_pods(victim)
-
     @cached_property
     def _cover(self) -> covered_gangs.CoveredGangs:
         return covered_gangs.CoveredGangs(self.state.held, self.state.ledger, self.state.records.hidden)
@@ -92,7 +89,7 @@ def may_displace(state: state_views.StateView, entry: queues.Waiting) -> bool:
     """Return whether a waiting gang is a job with an expected end that Muster has never evicted."""
     gang = entry.gang
     has_end = 0 < entry.shape.lasts_s < deadlines.NO_END_S and not (gang.serves or gang.resident)
-    return has_end and not (gang.keeps_order or state.records.of(gang.name).was_evicted)
+    return has_end and not (gang.keeps_order or state.records.of(gang.name).evictions)
 
 
 def yielding_times(state: state_views.StateView, gang: gangs.Gang) -> dict[str, float]:
@@ -101,15 +98,16 @@ def yielding_times(state: state_views.StateView, gang: gangs.Gang) -> dict[str, 
     if entry is None or not may_displace(state, entry):
         return {}
     gpus = entry.gang.gpus
-    times = {name: max(state.now, _undisturbed_until(state.held[name], gpus)) for name in state.held.resumable}
+    times = {name: max(state.now, _undisturbed_until(state, state.held[name], gpus)) for name in state.held.resumable}
     allowed = (name for name in times if kueue_policies.allows(gang, state.held[name].gang))
     return {name: times[name] for name in allowed if longer.yields_to(gang, state.held[name], times[name])}
 
 
-def _undisturbed_until(job: holdings.Holding, gpus: int) -> float:
+def _undisturbed_until(state: state_views.StateView, job: holdings.Holding, gpus: int) -> float:
     """Return from when a job yields to a gang of so many GPUs. An elastic job gives up its surplus pod by pod."""
     least = job.gang.gpus * job.gang.minimum / job.gang.size
-    return job.started_at + UNDISTURBED_S * max(1.0, least / (TIMES_AS_LARGE * max(1, gpus)))
+    doublings = min(state.records.of(job.gang.name).evictions, gang_memory.DOUBLINGS)
+    return job.started_at + UNDISTURBED_S * max(float(1 << doublings), least / (TIMES_AS_LARGE * max(1, gpus)))
 
 
 def _awaits_nodes(state: state_views.StateView, entry: queues.Waiting) -> bool:
@@ -136,7 +134,7 @@ def _next_review_of(
     It grows whenever the job outlasts one of the runs that predict it, and after the last of them it equals the time
     that the job has run; see `RunTimes.expected_s`. A second is added against rounding errors.
     """
-    ends = [_undisturbed_until(job, gpus) for gpus in sizes]
+    ends = [_undisturbed_until(state, job, gpus) for gpus in sizes]
     next_end = min((each for each in ends if each > state.now), default=math.inf)
     if all(each > state.now for each in ends):
         return next_end

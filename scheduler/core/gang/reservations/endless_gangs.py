@@ -12,7 +12,7 @@ from scheduler.core.gang.parts import holdings, queues, run_limits
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.preemption import eviction_contexts, rights, standings
 from scheduler.core.gang.preemption.rights import Ground
-from scheduler.core.gang.queries import exclusions, gang_times, resumable_gangs, unplanned_victims
+from scheduler.core.gang.queries import evictable_backfill, exclusions, gang_times, unplanned_victims
 from scheduler.core.gang.reservations import node_choice
 from scheduler.core.model import gangs
 
@@ -133,7 +133,7 @@ class EndlessGangs:
         quota that the gang does not have yet, since other jobs of its tenant can keep taking that.
         """
         state = self.state
-        yield from resumable_gangs.backfillers(state, gang.name)
+        yield from evictable_backfill.backfillers(state, gang.name)
         if not (state.config.preempt or state.held.past_soft_or_idle_limit or state.held.next_check() < math.inf):
             return
         grounds = {Ground.TIME_LIMIT}

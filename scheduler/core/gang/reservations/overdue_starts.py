@@ -14,7 +14,7 @@ from dataclasses import replace
 from scheduler.core.gang import machine_state, state_views
 from scheduler.core.gang.parts.reserved_capacity import Reservation
 from scheduler.core.gang.preemption import covered_gangs
-from scheduler.core.gang.queries import gang_times, resumable_gangs
+from scheduler.core.gang.queries import evictable_backfill, gang_times
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs
 
@@ -54,7 +54,7 @@ def _earliest_start(state: state_views.StateView, reserved: Reservation) -> floa
 
 def _earlier_jobs(state: state_views.StateView, reserved: Reservation, rows: set[int]) -> Iterator[tuple[float, int]]:
     """Yield the expected end of each job that may move the limit, with its whole GPUs on the reserved nodes."""
-    backfillers = resumable_gangs.backfillers(state, reserved.owner.name)
+    backfillers = evictable_backfill.backfillers(state, reserved.owner.name)
     for job in {each for row in rows for each in state.held.on_node(row)}:
         is_earlier = job.started_at < reserved.predicted_at or _may_overtake(state, job.gang, reserved.owner)
         if not is_earlier or job.ending or job.gang.name in backfillers:

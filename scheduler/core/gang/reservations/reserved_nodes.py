@@ -26,12 +26,12 @@ from scheduler.core.gang.constraints import followed_gangs, one_model
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose, Reservation
 from scheduler.core.gang.queries import (
+    evictable_backfill,
     exclusions,
     gang_times,
     node_pools,
     placing,
     queue_order,
-    resumable_gangs,
     unplanned_victims,
 )
 from scheduler.core.gang.reservations import endless_gangs, idle_budget, node_choice, overdue_starts, unlent_nodes
@@ -83,7 +83,7 @@ def _is_outranked(
         return False
     row, staying = state.scoring.topology.row, endless.staying(entry.gang)
     there = (each for node in reserved.nodes if node in row for each in state.held.on_node(row[node]))
-    staying |= resumable_gangs.backfillers(state, entry.gang.name)
+    staying |= evictable_backfill.backfillers(state, entry.gang.name)
     holders = (each for each in there if each.gang.name not in staying)
     return idle_budget.note_overtakers(state, entry, holders, reserved.predicted_at)
 
@@ -410,7 +410,7 @@ def _choose(
 
     The GPUs of the gang's backfillers, and of the unmanaged pods that it can preempt, count as free.
     """
-    backfillers = resumable_gangs.backfillers(state, gang.name)
+    backfillers = evictable_backfill.backfillers(state, gang.name)
     lent = [grant for name in sorted(backfillers) for grant in state.held[name].placement.grants]
     staying |= backfillers
     victims = unplanned_victims.unmanaged(state, gang)

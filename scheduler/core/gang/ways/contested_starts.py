@@ -1,25 +1,29 @@
-"""Whether a waiting gang would preempt a short job as soon as longer jobs have yielded to it.
+"""Whether a waiting gang would evict a preemptor as soon as that has evicted its victims and started.
 
-The longer jobs would then have been evicted for a gang that has no right to preempt them, and the short job would still
+The victims would then have been evicted for a gang that may have no right to preempt them, and the preemptor would still
 be waiting.
 """
 
 from collections.abc import Iterable
 from dataclasses import replace
 
+from scheduler.core.gang import effects
 from scheduler.core.gang.constraints import followed_gangs
 from scheduler.core.gang.parts import holdings, queues
-from scheduler.core.gang.preemption import prospects, rights
-from scheduler.core.gang.queries import demands, placing, resumable_gangs
+from scheduler.core.gang.preemption import prospects, rights, standings
+from scheduler.core.gang.queries import demands, evictable_backfill, exclusions, placing
 from scheduler.core.gang.state_views import StateView
 from scheduler.core.gang.ways.proposals import Proposal
 from scheduler.core.gang.ways.victims import VictimSearch
+from scheduler.core.model import gangs
 
 
 def is_contested(state: StateView, proposal: Proposal) -> bool:
-    """Return whether another waiting gang would preempt the gang that a proposal with victims starts."""
+    """Return whether another waiting gang would evict the gang that a proposal with victims starts."""
     if _lets_its_host_start(state, proposal):
         return True
+    if proposal.reason is not effects.Eviction.YIELDED and not _would_borrow(state, proposal.demand.gang):
+        return False  # Only its own tenant could take the devices, and a quota must not wait for that.
     gang, after = proposal.demand.gang, replace(proposal.trial(state), taken=proposal.needed).view
     placement = followed_gangs.leaders(gang, proposal.placement, state.scoring, state.tiers)
     started = holdings.Holding(gang, placement, state.queue.waiting[gang.name].number, state.decisions + 1, state.now)
@@ -36,15 +40,22 @@ def is_contested(state: StateView, proposal: Proposal) -> bool:
     return any(map(preempts_it, _rivals(after, started)))
 
 
+def _would_borrow(state: StateView, gang: gangs.Gang) -> bool:
+    return bool(state.ledger.quotas) and not standings.Standing(gang, state.eviction_context(state.now)).is_covered
+
+
 def _lets_its_host_start(state: StateView, proposal: Proposal) -> bool:
-    """Return whether the gang would backfill for a starving gang that fits without the victims, and so evicts it."""
-    entry, emptied = state.queue.waiting[proposal.demand.gang.name], proposal.trial(state).view
-    names = set(resumable_gangs.hosts_at(state, entry, proposal.placement)) & set(resumable_gangs.hosts(state, entry))
-    hosts = (state.queue.waiting[name] for name in names)
-    return any(
-        placing.fits(state, emptied.capacity.open_to(each.gang), placing.request_of_waiting(state, each))
-        for each in hosts
-    )
+    """Return whether the gang would backfill for a starving gang that can start without the victims, and so evicts it."""
+    entry = state.queue.waiting[proposal.demand.gang.name]
+    for name in exclusions.hosts_at(state, entry, proposal.placement):
+        if name in evictable_backfill.hosts(state, entry):
+            host, others = state.queue.waiting[name], evictable_backfill.backfillers(state, name)
+            others -= {each.gang.name for each in proposal.victims}
+            lent = [grant for other in sorted(others) for grant in state.held[other].placement.grants]
+            free = proposal.trial(state).view.capacity.open_to(host.gang, lent)
+            if placing.fits(state, free, placing.request_of_waiting(state, host)):
+                return True
+    return False
 
 
 def _rivals(state: StateView, started: holdings.Holding) -> Iterable[queues.Waiting]:

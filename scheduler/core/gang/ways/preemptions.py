@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from scheduler.core.gang import effects
 from scheduler.core.gang.preemption import eviction_search
 from scheduler.core.gang.queries import placing, unplanned_victims
 from scheduler.core.gang.queries.trials import Trial
@@ -44,8 +43,8 @@ def with_other_pods(search: VictimSearch) -> Proposal | None:
 
 
 def _uncontested(state: StateView, found: Proposal | None) -> Proposal | None:
-    """Return a proposal, unless jobs would yield to a shorter one that loses their GPUs at once."""
-    if found and found.victims and found.reason is effects.Eviction.YIELDED:
+    """Return a proposal, unless it starts a gang that would lose the GPUs of its victims at once."""
+    if found and found.victims and found.demand.entry:
         return None if contested_starts.is_contested(state, found) else found
     return found
 

@@ -18,7 +18,7 @@ class Way(enum.Enum):
     """How a demand gets its devices. ``tests/core/gang/test_every_way.py`` fails for a way that is not in its table."""
 
     START = "a waiting gang takes free capacity in its turn"
-    BACKFILL = "a resumable gang takes nodes that are reserved for a starving one"
+    BACKFILL = "a job that can restart takes nodes that are reserved for a starving one"
     HANDOVER = "a gang starts ahead of the queue, because capacity was set aside for it"
     REPAIR = "a running gang takes free capacity for new pods"
     TERMINATING = "a waiting gang takes what terminating pods will free"

@@ -126,8 +126,6 @@ def _deadline_rule(state: state_views.StateView, entry: queues.Waiting) -> str:
     after, stored_s = f"{run_times.span(delay_s)} after its submission", state.records.of(gang.name).lasts_s
     if delay_s >= bounds.longest_s:
         return f"{after}, which is the maximum"
-    if gang_times.awaits_return(state, gang):
-        return "at its submission, so that it gets its GPUs back after its eviction"
     if (percent := state.deadline_percent(gang)) < sweeps.USUAL_PERCENT:
         return (
             f"{after if delay_s else 'at its submission'}, because a large batch of other jobs was waiting at that time"

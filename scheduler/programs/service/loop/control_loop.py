@@ -562,7 +562,7 @@ class ControlLoop:
         )
         self.core.places.restore(records.inherited, self.clock() + patience.OWNER_S)
         self.core.places.restore_holds(records.follow_holds(core.places.held_at))
-        self.core.places.note_evicted(records.follow_evictions(core.places.was_evicted))
+        self.core.places.store_evictions(records.follow_evictions(core.places.evictions))
         self.core.places.restore_deadline_percents(records.follow_deadline_percents(core.places.deadline_percent))
         recovering_gangs.restore(core, records.follow_lost_nodes(core.recoveries.nodes_of))
         self._spare = spare_capacity.SpareCapacity(core)

@@ -12,8 +12,6 @@ from scheduler.controller.lifecycle import (
 )
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.gang.diagnosis import diagnoses
-from scheduler.core.gang.parts import deadlines
-from scheduler.core.gang.queries import gang_times
 from scheduler.programs.service.loop import budget_updates, executors, interpreter, mix_updates, reporters
 from scheduler.record import journals
 
@@ -78,11 +76,8 @@ class Decisions(context.Context):
         took_s = time.perf_counter() - began
         if isinstance(event, events.GangCancelled | events.GangFinished):
             self.places.leave(event.name)
-        evicted = [each.gang for each in follows if isinstance(each, effects.Evict)]
-        self.places.note_evicted(gang.name for gang in evicted)
-        for victim in evicted:
-            if gang_times.awaits_return(self.machine, victim):
-                self.places.set_deadline_percent(victim.name, deadlines.YIELDED_PERCENT)
+        evicted = (each.gang.name for each in follows if isinstance(each, effects.Evict))
+        self.places.store_evictions({name: self.machine.records.of(name).evictions for name in evicted})
         follows = [diagnoses.of_effect(self.machine, effect, event) for effect in follows]
         self.executor.observer.decided(event, self.reporter.as_reported(follows), took_s)
         self.capacity_appeared |= isinstance(event, ADDS_CAPACITY) or self.machine.reservations.has_opened(reserved)

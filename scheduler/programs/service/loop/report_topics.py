@@ -112,6 +112,9 @@ ROWS: dict[Topic, Row] = {
         lambda to, report, text: to.reports.record(report.gang, Reason.BORROWS_WITHOUT_RESTART, text),
         report_messages.borrows_without_restart,
     ),
+    Topic.BACKFILLS: Row(
+        lambda to, report, text: to.reports.record(report.gang, Reason.BACKFILLS, text), report_messages.backfills
+    ),
     # Missing pods, and the end.
     Topic.PODS_MISSING: Row(report_channels.INCOMPLETE, report_messages.pods_missing),
     Topic.GROUP_PODS_LOST: Row(report_channels.INCOMPLETE, report_messages.group_pods_lost),

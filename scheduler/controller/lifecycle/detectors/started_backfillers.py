@@ -1,0 +1,18 @@
+"""Warns a job that has started on reserved nodes that it may be evicted. Its name puts it after `resumable_jobs`."""
+
+from scheduler.controller.lifecycle.actions import Step
+from scheduler.controller.lifecycle.context import Context
+from scheduler.controller.lifecycle.reports import Report, Topic
+from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
+from scheduler.core.gang.queries import evictable_backfill
+
+
+def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
+    machine = ctx.machine
+    if gang.plan is None or gang.key not in machine.records.hosts or (holding := ctx.holding(gang)) is None:
+        return
+    hosts = (each.owner.name for each in machine.reservations.starving)
+    is_reported = gang.status.backfill_reported_for == holding.started_at
+    if not is_reported and any(gang.key in evictable_backfill.backfillers(machine, name) for name in hosts):
+        gang.status.backfill_reported_for = holding.started_at
+        yield Report(gang, Topic.BACKFILLS)

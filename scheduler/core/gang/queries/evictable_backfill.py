@@ -1,0 +1,128 @@
+"""Which jobs may start on the nodes of a starving gang, however long they run, because that gang can evict them.
+
+The starving gang is then a *host* of the job, and the job is its *backfiller*. With preemption, any job that can restart
+may backfill, but only a resumable one has agreed to lose GPUs within its quota to another tenant.
+"""
+
+import hashlib
+
+from scheduler.core.gang import state_views
+from scheduler.core.gang.parts import queues
+from scheduler.core.gang.parts.reserved_capacity import Purpose
+from scheduler.core.gang.preemption import covered_gangs, kueue_policies, standings
+from scheduler.core.gang.queries import gang_times, resumable_gangs
+from scheduler.core.gang.tenants import tenant_trees
+from scheduler.core.model import gangs
+
+
+def is_eligible(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether the settings and a gang's kind allow it to be evicted as a backfiller."""
+    if state.config.preempt:
+        return resumable_gangs.is_restartable_job(gang)
+    return resumable_gangs.is_resumable(state, gang)
+
+
+def can_backfill(state: state_views.StateView, entry: queues.Waiting) -> bool:
+    """Return whether a waiting gang is eligible, has its pods, and is known to outlive an eviction."""
+    gang = entry.gang
+    return not entry.absent and is_eligible(state, gang) and resumable_gangs.survives_restart(state, gang.name)
+
+
+def hosts(state: state_views.StateView, entry: queues.Waiting, tenant: str = "") -> list[str]:
+    """Return the starving gangs, of one or any tenant, on whose nodes a waiting job may start now."""
+    gang, waiting = entry.gang, state.queue.waiting
+    owners = [
+        waiting[name].gang
+        for name, each in state.reservations.of(Purpose.STARVING).items()
+        if tenant in ("", each.owner.tenant) and name != gang.name and name in waiting
+    ]
+    if not (owners and can_backfill(state, entry)) or gang_times.limits(state, gang).min_runtime_s:
+        return []
+    able = (each for each in owners if each.name not in state.notices.postponed and could_evict(state, each, gang))
+    return [each.name for each in able if not _would_lose_its_turn(state, each, gang)]
+
+
+def hosts_within_quota(state: state_views.StateView, entry: queues.Waiting) -> list[str]:
+    """Return the `hosts` of a job's own tenant, if the job is within its quota. It may even preempt on their nodes.
+
+    A team could otherwise not reclaim its quota from the borrowers on nodes that are reserved for its own large gang.
+    """
+    own = hosts(state, entry, entry.gang.tenant) if state.config.preempt and state.ledger.quotas else []
+    return own if own and state.ledger.entitled(entry.gang) else []
+
+
+def may_gain(state: state_views.StateView, entry: queues.Waiting) -> bool:
+    """Return False if the nodes of its hosts cannot let a waiting job start now."""
+    is_small = entry.shape.whole_gpus <= state.snapshot.free_gpus
+    return bool(hosts(state, entry) if is_small else hosts_within_quota(state, entry))
+
+
+def could_evict(state: state_views.StateView, host: gangs.Gang, gang: gangs.Gang) -> bool:
+    """Return whether a starving gang could evict a waiting job that starts on its nodes, if the job outlives that."""
+    if not (is_eligible(state, gang) and resumable_gangs.gives_way(state, gang, host)):
+        return False
+    if resumable_gangs.is_resumable(state, gang):
+        return True
+    return kueue_policies.allows(host, gang) and not _may_keep_for_quota(state, gang, host)
+
+
+def _may_keep_for_quota(state: state_views.StateView, gang: gangs.Gang, host: gangs.Gang) -> bool:
+    """Return whether a quota could protect a waiting job from a host, so that the job would delay it without a right.
+
+    Even a borrower gets cover when other jobs of its tenant end. That matters only to a host within its own quota,
+    because covered jobs overtake any other host in the first place.
+    """
+    ledger = state.ledger
+    if not ledger.quotas or gang.tenant == host.tenant:
+        return False
+    if ledger.entitled(host) or ledger.guarantor(gang) not in (tenant_trees.ROOT, *ledger.tree[host.tenant].path):
+        return True
+    return bool(standings.Standing(gang, state.eviction_context(state.now)).claims)
+
+
+def _would_lose_its_turn(state: state_views.StateView, host: gangs.Gang, backfiller: gangs.Gang) -> bool:
+    """Return whether a backfiller would use the quota of a starving gang, whose nodes then go to another tenant's owner.
+
+    The starving gang could no longer evict it, and neither could that owner.
+    """
+    if backfiller.tenant != host.tenant or not state.ledger.entitled(host):
+        return False
+    nodes, owners = state.reservations.of(Purpose.STARVING)[host.name].nodes, state.reservations.of(Purpose.NOMINAL)
+    if not any(each.owner.tenant != host.tenant and each.nodes & nodes for each in owners.values()):
+        return False
+    after = state.ledger.trial()
+    after.charge(backfiller, +1)
+    return not after.is_within_unused(host)
+
+
+def alias(name: str) -> str:
+    """Return what stands for a gang on the pods of another namespace that backfill for it. An alias stays as it is."""
+    return f"sha256-{hashlib.sha256(name.encode()).hexdigest()[:16]}" if "/" in name else name
+
+
+def backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
+    """Return the jobs that have started on a waiting gang's reserved nodes, and that it may evict now."""
+    entry = state.queue.waiting.get(name) if state.records.hosts else None
+    if entry is None:
+        return frozenset()
+    known_as = {name, alias(name)}  # A new leader has read the hosts from the pods.
+    guests = (other for other, own in state.records.hosts.items() if not known_as.isdisjoint(own))
+    there = (state.held[other] for other in guests if other in state.held)
+    able = (each.gang for each in there if is_eligible(state, each.gang) and resumable_gangs.may_restart(state, each))
+    willing = (gang for gang in able if resumable_gangs.gives_way(state, gang, entry.gang))
+    cover = covered_gangs.CoveredGangs(state.held, state.ledger, state.records.hidden)
+    return frozenset(gang.name for gang in willing if not _is_protected(state, cover, gang, entry.gang))
+
+
+def _is_protected(
+    state: state_views.StateView, cover: covered_gangs.CoveredGangs, gang: gangs.Gang, host: gangs.Gang
+) -> bool:
+    """Return whether a quota or Kueue's policy protects a running backfiller from its host.
+
+    A resumable job is spared only if it would take its GPUs back from a borrowing host at once.
+    """
+    if not state.held[gang.name].resumable:
+        return not (kueue_policies.allows(host, gang) and cover.is_open_to(host.tenant, gang))
+    if not (state.config.preempt and state.ledger.quotas and gang.preempts) or gang.tenant == host.tenant:
+        return False
+    return bool(cover.pods(gang)) and not state.ledger.entitled(host)

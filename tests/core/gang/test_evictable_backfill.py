@@ -1,0 +1,160 @@
+"""With preemption, any job that can restart uses the nodes of a starving gang until that gang evicts it."""
+
+import pytest
+
+from scheduler.core.forecast import futures
+from scheduler.core.gang import decision_machine, effects, events
+from scheduler.core.model import gangs, time_limits
+from tests.core.gang.small_sites import DAY_S, evicted, machine, run_on, submit, under_new_leader
+from tests.core.gang.tenants.teams import quota, tenant
+from tests.support import installed, small_core
+from tests.support.small_core import gang
+
+BACKFILL, RECLAIMED = effects.Eviction.BACKFILL, effects.Eviction.RECLAIMED
+
+
+def teams(**nominal):
+    return tuple(tenant(name, quota(gpus)) for name, gpus in nominal.items())
+
+
+def reserved(large=None, blocker=None, core=None, **settings):
+    """Two nodes that are reserved for `large`. One of them is empty."""
+    core = core or machine(**settings)
+    submit(core, gang("blocker", 1, expected_s=DAY_S, **blocker or {}), 0)
+    submit(core, gang("large", 2, **large or {}), 1)
+    core.handle(events.QueueAged(), 1500)
+    assert core.reservations.starving
+    return core
+
+
+def guest(name="guest", gpus=4, **fields):
+    return gang(name, 1, gpus, **{"expected_s": 5 * DAY_S} | fields)
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("settings", [{}, {"mode": "skip"}, {"tenants": teams(default=0, other=8)}], ids=str)
+@pytest.mark.parametrize("new_leader", [False, True])
+def test_a_job_runs_until_the_starving_gang_can_start_and_gets_its_notice(settings, new_leader):
+    core = reserved(**settings)
+    submit(core, guest(notice_s=120.0), 2000)
+    core = under_new_leader(core, 2500) if new_leader else core
+    assert "guest" in core.held and not core.notices.given
+    assert not evicted(core.handle(events.GangFinished("blocker"), 4000))
+    assert core.notices.given["guest"].reason is BACKFILL
+    assert evicted(core.handle(events.Tick(), 4120)) == [("guest", BACKFILL)] and "large" in core.held
+
+
+@pytest.mark.parametrize(
+    ("fields", "settings"),
+    [
+        ({"movable": False}, {}),
+        ({"preemptible": False}, {}),
+        ({"serves": True}, {}),
+        ({}, {"preempt": False}),
+        ({}, {"limits": time_limits.TimeLimits(min_runtime_s=600)}),
+    ],
+    ids=str,
+)
+def test_what_could_not_be_evicted_waits(fields, settings):
+    core = reserved(**settings)
+    submit(core, guest(**fields), 2000)
+    assert "guest" not in core.held
+
+
+def test_a_job_starts_only_once_it_is_known_to_outlive_an_eviction():
+    config = installed.queue(patience_s=1000.0)
+    core = reserved(core=decision_machine.Machine(small_core.compiled(small_core.NAMES[:2]), config))
+    for name in ("fails", "guest"):
+        submit(core, guest(name), 2000)
+    assert len(core.held) == 1
+    core.handle(events.RestartChecked("guest"), 2001)
+    assert "guest" in core.held
+
+
+@pytest.mark.parametrize(
+    ("protects", "ends"),
+    [
+        (events.BudgetsChanged("guest", 1), events.BudgetsChanged("guest", 0)),
+        (events.GangLacksRetries("guest"), events.GangLacksRetries("guest", False)),
+    ],
+)
+def test_a_backfiller_is_not_evicted_while_it_is_protected(protects, ends):
+    core = reserved()
+    submit(core, guest(), 2000)
+    core.handle(protects, 2001)
+    assert not evicted(core.handle(events.GangFinished("blocker"), 3000))
+    assert evicted(core.handle(ends, 3001)) == [("guest", BACKFILL)]
+
+
+@pytest.mark.parametrize("resumable", [False, True])
+def test_under_kueue_only_a_resumable_job_is_evicted_against_the_policy_of_its_cluster_queue(resumable):
+    admitted = gangs.QueueAdmission("team")
+    core = reserved({"admitted_by": admitted})
+    submit(core, guest(admitted_by=admitted, resumable=resumable), 2000)
+    assert ("guest" in core.held) == resumable
+
+
+def test_a_forecast_expects_the_starving_gang_before_its_backfiller_ends():
+    core = reserved()
+    submit(core, guest(), 2000)
+    assert next(futures.Future(core.copy(), core.runs.expected_s).starts()) == (DAY_S, "large")
+
+
+# With quotas.
+
+
+def test_a_borrower_is_evicted_for_another_tenant_until_its_quota_covers_it():
+    for nominal, victims in ((0, [("guest", BACKFILL)]), (4, [])):
+        core = reserved(tenants=teams(default=0, web=0, other=8))
+        submit(core, guest(tenant="web"), 2000)
+        core.handle(events.TenantsChanged(teams(default=0, web=nominal, other=4)), 2500)
+        assert "guest" in core.held and evicted(core.handle(events.GangFinished("blocker"), 3000)) == victims
+
+
+@pytest.mark.parametrize("nominal", [4, 8], ids=["would borrow", "within its quota"])
+@pytest.mark.parametrize("resumable", [False, True])
+def test_only_a_resumable_job_uses_the_nodes_of_another_tenant_within_its_quota(nominal, resumable):
+    """A borrower would get cover when the blocker ends, and could then delay the other tenant's gang for days."""
+    core = reserved(blocker={"tenant": "web"}, tenants=teams(default=8, web=nominal))
+    submit(core, guest(tenant="web", resumable=resumable), 2000)
+    assert ("guest" in core.held) == resumable
+
+
+def full_of_borrowers(**fields):
+    """Three nodes are reserved for `large` of the tenant `a`. Tenant `b` has them all, and borrows two."""
+    core = machine(3, tenants=teams(a=8, b=4))
+    for node in range(3):
+        run_on(core, node, gang(f"b{node}", 1, tenant="b", expected_s=DAY_S, **fields), now=node)
+    submit(core, gang("large", 3, tenant="a"), 10)
+    core.handle(events.QueueAged(), 1500)
+    assert len(core.reservations.starving[0].nodes) == 3
+    return core
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("new_leader", [False, True])
+def test_a_job_within_its_quota_reclaims_on_the_nodes_of_its_own_tenant(new_leader):
+    core = full_of_borrowers()
+    assert submit(core, guest(tenant="a"), 2000) == [("b2", RECLAIMED)] and "guest" in core.held
+    core = under_new_leader(core, 2500) if new_leader else core
+    core.handle(events.GangCancelled("b2"), 3000)
+    core.handle(events.GangFinished("b1"), 3000)
+    assert evicted(core.handle(events.GangFinished("b0"), 4000)) == [("guest", BACKFILL)] and "large" in core.held
+
+
+@pytest.mark.parametrize("notice_s", [0.0, 120.0])
+def test_small_jobs_share_one_victim_there_also_behind_one_that_cannot_restart(notice_s):
+    core = full_of_borrowers(notice_s=notice_s)
+    victims = submit(core, guest("task", 1, tenant="a", movable=False), 2000)
+    for name in "wxyz":
+        victims += submit(core, guest(name, 1, tenant="a"), 2000)
+    victims += evicted(core.handle(events.Tick(), 2120))
+    assert victims == [("b2", RECLAIMED)] and set(core.queue.waiting) == {"large", "task", "b2"}
+
+
+def test_a_job_does_not_reclaim_what_the_starving_gang_would_take_from_it_at_once():
+    core = machine(2, tenants=teams(a=4, b=4))
+    submit(core, gang("borrower", 2, tenant="b", expected_s=DAY_S), 0)
+    submit(core, gang("large", 2, tenant="a"), 10)
+    core.handle(events.QueueAged(), 1500)
+    assert core.reservations.starving and not submit(core, guest(tenant="a"), 2000)
