@@ -38,7 +38,10 @@ NAMES = ("smoke", "debug", "probe", "eval", "tune", "train", "pretrain")
 """A name hints at the decimal order of its burst's first run time, as people's names do."""
 
 CHECKPOINT_S, SAVE_S, RESTORE_S, NOTICE_S = HOUR_S, 90, 120, 300
-"""Every job saves periodically. A resumable one requests a notice, and saves before an eviction too."""
+"""Every job saves periodically. Most resumable ones request a notice, and save before an eviction too."""
+
+PERIODIC_SHARE = 0.25
+"""The share of the resumable jobs that have only their periodic checkpoints."""
 
 RESUMABLE_PERCENT = 32
 PLAIN_PERCENT = 20
@@ -68,6 +71,8 @@ class Job:
         If it still waits after so long, an administrator gives it the highest priority. 0 for never.
     memory_factor : int
         Its pods request so many times the cluster's ordinary memory for their GPUs.
+    handles_notice : bool
+        Whether it requests a notice and saves before an eviction, if it is resumable.
     """
 
     name: str
@@ -83,6 +88,11 @@ class Job:
     held_s: float = 0
     raised_after_s: float = 0
     memory_factor: int = 1
+    handles_notice: bool = True
+
+    @property
+    def saves_on_notice(self) -> bool:
+        return self.resumable and self.handles_notice
 
     @property
     def pod_blocks(self) -> int:
@@ -264,7 +274,7 @@ def _jobs(cluster: clusters.Cluster, burst: list[Arrival], resumable: int, dice:
     [retries] = dice.choices(("by index", "by job", "plain"), (40, 40, PLAIN_PERCENT))
     # People who have not even set a failure policy are the last to make their jobs resumable.
     first, last = (100 - PLAIN_PERCENT, 100) if retries == "plain" else (0, 100 - PLAIN_PERCENT)
-    resumes = dice.uniform(first, last) < resumable
+    habit = dice.uniform(first, last)
     order = round(math.log10(burst[0].run_s) + dice.gauss(0, 0.5))
     for submit_s, run_s, gpus in burst:
         yield Job(
@@ -276,7 +286,8 @@ def _jobs(cluster: clusters.Cluster, burst: list[Arrival], resumable: int, dice:
             pod_gpus=min(gpus, cluster.node_gpus),
             priority=priority,
             expected_s=max(600, round(run_s * dice.lognormvariate(0.3, 0.5))) if declares else 0,
-            resumable=resumes,
+            resumable=habit < resumable,
+            handles_notice=habit % 1 >= PERIODIC_SHARE,
             retries=retries,
             held_s=dice.uniform(0.5, 4) * HOUR_S if dice.random() < 0.01 else 0,
             raised_after_s=HOUR_S / 2 if dice.random() < 0.04 else 0,

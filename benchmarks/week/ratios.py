@@ -1,4 +1,4 @@
-"""The ratio of two schedulers' means over paired weeks, with its 95 % interval."""
+"""The ratio of two schedulers' means over paired weeks, and counts for each 1,000 jobs, with 95 % intervals."""
 
 import math
 import statistics
@@ -33,3 +33,10 @@ def of(ours: Sequence[float], theirs: Sequence[float]) -> Ratio:
         return Ratio(0 if their_mean else math.nan, math.nan)
     shares = compare.paired([each / our_mean for each in ours], [each / their_mean for each in theirs])
     return Ratio(our_mean / their_mean, shares.half_width)
+
+
+def per_thousand(counts: Sequence[float], jobs: Sequence[float]) -> compare.Interval:
+    """Pool the counts of some weeks. The jobs of one week are not independent, so the interval comes from the weeks."""
+    rate, mean_jobs = sum(counts) / sum(jobs), statistics.fmean(jobs)
+    errors = ((count - rate * own) / mean_jobs for count, own in zip(counts, jobs, strict=True))
+    return compare.interval([1000 * (rate + error) for error in errors])

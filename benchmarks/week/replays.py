@@ -8,14 +8,15 @@ import heapq
 import itertools
 import math
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import NamedTuple
 
 import yaml
 
-from benchmarks.week import clusters, demand, kueue, measures
-from scheduler.core.gang import tenant_specs
+from benchmarks.week import clusters, demand, kueue, long_waits, measures
+from scheduler.core.gang import effects, events, tenant_specs
 from scheduler.core.model import fabrics, gangs
 from scheduler.core.model.machine_models import catalog
 from scheduler.core.placement import scoring_policies
@@ -33,8 +34,15 @@ LEAST_STAY_S = 1
 """Kueue's rules let borrowers preempt and be reclaimed in a cycle. Time must pass meanwhile, or the replay never ends."""
 
 
-def under_muster(week: demand.Week) -> list[measures.Fate]:
-    cluster, trace = week.cluster, _trace(week)
+class Replayed(NamedTuple):
+    """`counts` has the number of jobs for each of `measures.COUNTS`."""
+
+    fates: list[measures.Fate]
+    counts: dict[str, float]
+
+
+def under_muster(week: demand.Week) -> Replayed:
+    cluster, trace, waits = week.cluster, _trace(week), _long_waits(week)
     installed = queue_settings.of(config.Config(**clusters.scheduler_settings()))
     truth = scoring_policies.RunTime(crossingPercent={LEVEL: cluster.split_percent})
     made = scenario.Scenario(
@@ -47,18 +55,32 @@ def under_muster(week: demand.Week) -> list[measures.Fate]:
         learns=True,
         crossing_costs=truth.crossings if cluster.split_percent else (),
     ).replay()
-    made.until_s = week.duration_s + demand.AFTERMATH_S
+
+    def observe(_: events.Event, decided: Sequence[effects.Effect], now: float) -> None:
+        machine, nodes = made.machine, made.scored.topology.nodes
+        evictions = (each for each in decided if isinstance(each, effects.Evict))
+        waits.count_evictions(each.gang.name for each in evictions if each.reason is not effects.Eviction.NODE_FAILED)
+        held = machine.held if machine.queue.waiting else ()
+        running = {each.gang.name: [nodes[grant.node].name for grant in each.placement.grants] for each in held}
+        unusable = {node.name for node, is_up in zip(nodes, machine.snapshot.up, strict=True) if not is_up}
+        waits.observe(now, machine.queue.waiting, running, unusable)
+
+    made.until_s, made.answered = week.duration_s + demand.AFTERMATH_S, observe
     ran, rows = made.run().jobs, {name: row for row, name in enumerate(trace.names.tolist())}
 
     def fate(job: demand.Job, row: int) -> measures.Fate:
         wait_s, run_s, lost_s = (float(column[row]) for column in (ran.wait_s, ran.run_s, ran.lost_s))
         return measures.Fate(job, wait_s, wait_s + run_s, lost_s, bool(ran.state[row] == outcomes.State.FINISHED))
 
-    return [fate(job, rows[job.key]) for job in week.jobs]
+    return Replayed([fate(job, rows[job.key]) for job in week.jobs], waits.counts())
 
 
-def under_kueue(week: demand.Week, model: str) -> list[measures.Fate]:
+def under_kueue(week: demand.Week, model: str) -> Replayed:
     return _KueueReplay(week, model).run()
+
+
+def _long_waits(week: demand.Week) -> long_waits.LongWaits:
+    return long_waits.LongWaits(week.cluster, _submissions(week), (job.key for job in week.jobs))
 
 
 def tenants_of(cluster: clusters.Cluster) -> tuple[tenant_specs.Tenant, ...]:
@@ -120,7 +142,7 @@ def _shape(job: demand.Job, cluster: clusters.Cluster) -> jobs.JobShape:
     elif job.tenant == clusters.NOTEBOOKS:
         gang = replace(shape.gang, preemptible=False, movable=False)
     else:
-        gang = replace(shape.gang, resumable=job.resumable, notice_s=demand.NOTICE_S * job.resumable)
+        gang = replace(shape.gang, resumable=job.resumable, notice_s=demand.NOTICE_S * job.saves_on_notice)
     return replace(shape, gang=gang)
 
 
@@ -147,7 +169,8 @@ class _KueueReplay:
         self._agenda: list[tuple[float, int, Callable[..., None], tuple[object, ...]]] = []
         self._order = itertools.count()
 
-    def run(self) -> list[measures.Fate]:
+    def run(self) -> Replayed:
+        waits = _long_waits(self._week)
         for each in self._progress.values():
             self._later(each.job.submit_s, self._submit, each.job)
         for node, span, _ in self._week.node_outages:
@@ -163,10 +186,13 @@ class _KueueReplay:
                 self._later(run_s, self._finish, each, progress.stops)
             for each in evicted:
                 progress = self._progress[each.key]
-                saves = progress.job.resumable
+                saves = progress.job.saves_on_notice
                 stops_s = max(COSTS.save_s * saves, each.admitted_s + LEAST_STAY_S - self._now)
                 self._later(stops_s, self._stop, each, progress.stops, saves)
-        return [self._fate(job) for job in self._week.jobs]
+            running = {key: each.nodes for key, each in self._kueue.workloads.items() if each.nodes}
+            waits.count_evictions(each.key for each in evicted)
+            waits.observe(self._now, self._kueue.workloads.keys() - running.keys(), running, self._kueue.unusable)
+        return Replayed([self._fate(job) for job in self._week.jobs], waits.counts())
 
     def _later(self, seconds: float, action: Callable[..., None], *arguments: object) -> None:
         heapq.heappush(self._agenda, (self._now + seconds, next(self._order), action, arguments))

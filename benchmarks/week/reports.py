@@ -13,15 +13,16 @@ from benchmarks.week.checker import estimates
 from benchmarks.week.checker.complaints import Rule
 from benchmarks.week.runs import FORECASTS, LIVED, MACHINE
 from benchmarks.week.schedulers import CONFIGURED, MUSTER, PREEMPTING
+from simulator import compare
 from simulator.report import sheet
 
-BOUNDED = (Rule.FAILS, Rule.HANGS, Rule.WITHIN_QUOTA, Rule.FITS, Rule.UNSAVED, Rule.IN_VAIN, runs.ANY)
+BOUNDED = (Rule.FAILS, Rule.HANGS, Rule.UNSAVED, Rule.IN_VAIN, runs.ANY)
 RELATIVE = (Rule.REPEATED, runs.ANY)
 TIMES: dict[str, Callable[[runs.Result], Iterable[int]]] = {
     "wait within the quota": lambda result: result.within_quota_s,
     "time to run again after a node has died": lambda result: result.recoveries_s,
 }
-QUANTILES = {"median": 0.5, "p99": 0.99, "longest": 1.0}
+QUANTILES = {"median": 0.5, "p99": 0.99}
 LEAST_PERCENT = 0.05
 """Causes below this share under every scheduler are shown together."""
 
@@ -30,6 +31,19 @@ def minutes_at(share: float, times_s: Iterable[float]) -> float:
     """Return the least of some times that a share of them does not exceed, or NaN if there are none."""
     ordered = sorted(times_s)
     return ordered[math.ceil(share * len(ordered)) - 1] / 60 if ordered else math.nan
+
+
+def _mean(weeks: list[Mapping[str, float]], measure: str) -> float:
+    weights = [measures.weight(week, measure) for week in weeks]
+    return statistics.fmean([week[measure] for week in weeks], weights) if any(weights) else math.nan
+
+
+def _text(count: compare.Interval) -> str:
+    return f"{count.mean:.1f}" + ("" if math.isnan(count.half_width) else f" ± {count.half_width:.1f}")
+
+
+def _noted(count: compare.Interval) -> figure.Measurement:
+    return lambda: (count.mean, _text(count))
 
 
 class Report:
@@ -46,9 +60,24 @@ class Report:
 
     def ratio(self, way: str, measure: str, peer: str, only_lived: bool = False) -> ratios.Ratio:
         """Return Muster's mean over a peer's, on the draws that both have played."""
+        both = self._paired(way, peer, only_lived)
+        return ratios.of(*([week[measure] * measures.weight(week, measure) for week in own] for own in both))
+
+    def count(self, scheduler: str, measure: str) -> compare.Interval:
+        """Return one of `measures.COUNTS` for each 1,000 jobs of the replayed weeks."""
+        weeks = [each.measures for each in self._draws[MACHINE][scheduler].values()]
+        return ratios.per_thousand([week[measure] for week in weeks], [week[measures.JOBS] for week in weeks])
+
+    def count_beyond(self, peer: str, measure: str) -> compare.Interval:
+        """Return Muster's `count` minus a peer's, on the draws that both have played."""
+        ours, theirs = self._paired(MACHINE, peer)
+        more = [own[measure] - other[measure] for own, other in zip(ours, theirs, strict=True)]
+        return ratios.per_thousand(more, [week[measures.JOBS] for week in ours])
+
+    def _paired(self, way: str, peer: str, only_lived: bool = False) -> list[list[Mapping[str, float]]]:
         ours, theirs = self._draws[way][MUSTER], self._draws[way][peer]
         draws = ours.keys() & theirs.keys() & (self._draws[LIVED][MUSTER] if only_lived else ours).keys()
-        return ratios.of(*([each[draw].measures[measure] for draw in sorted(draws)] for each in (ours, theirs)))
+        return [[each[draw].measures for draw in sorted(draws)] for each in (ours, theirs)]
 
     def rate(self, scheduler: str, rule: str) -> float:
         """Return the workloads with a complaint for each 1,000 jobs."""
@@ -68,6 +97,8 @@ class Report:
             yield sheet.sheet(f"{self._cluster}: expected starts", "<|count", rows)
         if self._peers(LIVED) or self._peers(MACHINE):
             yield self._ratios()
+        if self._draws[MACHINE]:
+            yield self._counts()
         if lived := self._draws[LIVED]:
             rows = [(rule, *(f"{self.rate(each, rule):.1f}" for each in lived)) for rule in (*Rule, runs.ANY)]
             yield sheet.sheet(
@@ -83,9 +114,15 @@ class Report:
             return ratio.value, str(ratio)
 
         for way, peer, measure in itertools.product(runs.WAYS, (CONFIGURED, PREEMPTING), measures.UNITS):
-            if peer in self._peers(way) and (peer == CONFIGURED or measure in (measures.WAIT, measures.LOST)):
+            if peer in self._peers(way) and (
+                peer == CONFIGURED or measure in (measures.WAIT, measures.LOST, measures.LARGE)
+            ):
                 name = measure if peer == CONFIGURED else f"{measure} beside the {peer}"
                 yield f"{name}: {self._cluster}, {way}", functools.partial(beside, way, measure, peer)
+        for measure in measures.COUNTS if MUSTER in self._draws[MACHINE] else ():
+            yield f"{measure}: {self._cluster}", _noted(self.count(MUSTER, measure))
+            if CONFIGURED in self._peers(MACHINE):
+                yield f"{measure}, beyond Kueue's: {self._cluster}", _noted(self.count_beyond(CONFIGURED, measure))
         if counts := self._estimates():
             # Only large changes are published, so the share of jumps among the revisions would say little.
             for part in (estimates.INSIDE, estimates.JUMPS) if (waits := counts[estimates.ESTIMATED]) else ():
@@ -136,12 +173,22 @@ class Report:
         units, rows = measures.UNITS | {measures.SHORT: "min"}, []
         for way, schedulers in self._draws.items():
             for scheduler, draws in schedulers.items():
-                means = (statistics.fmean(each.measures[name] for each in draws.values()) for name in units)
+                means = (_mean([each.measures for each in draws.values()], name) for name in units)
                 jobs = sum(each.measures[measures.JOBS] for each in draws.values())
                 rows.append((way, scheduler, str(len(draws)), f"{jobs:,}", *map("{:.1f}".format, means)))
         head = "<way|<scheduler|draws|jobs|" + "|".join(map(", ".join, units.items()))
         note = "The last column is the part of the mean wait that falls on jobs of under ten minutes."
         return sheet.sheet(f"{self._cluster}: means", head, rows, note)
+
+    def _counts(self) -> sheet.Sheet:
+        names, peers = self._draws[MACHINE], self._peers(MACHINE)
+        rows = [(name, *(_text(self.count(name, each)) for each in measures.COUNTS)) for name in names]
+        rows += (
+            (f"{MUSTER} minus {peer}", *(_text(self.count_beyond(peer, each)) for each in measures.COUNTS))
+            for peer in peers
+        )
+        title = f"{self._cluster}: of 1,000 jobs in the replayed weeks, with 95 % intervals"
+        return sheet.sheet(title, "|".join(("<scheduler", *measures.COUNTS)), rows)
 
     def _ratios(self) -> sheet.Sheet:
         rows = []

@@ -96,7 +96,8 @@ def play(run: Run, traces: Path) -> Result:
 
     week, peer, began = run.week(traces), run.scheduler if run.scheduler in PEERS else "", time.process_time()
     if run.way == MACHINE:
-        result = Result(measures.of(replays.under_kueue(week, peer) if peer else replays.under_muster(week)))
+        replayed = replays.under_kueue(week, peer) if peer else replays.under_muster(week)
+        result = Result(measures.of(replayed.fates) | replayed.counts)
     else:
         lived = weeks.run(week, peer, forecasts=run.way == FORECASTS)
         seen = lived.observer

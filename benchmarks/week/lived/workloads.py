@@ -35,14 +35,14 @@ def job_manifest(job: demand.Job, notices: bool = True, gpu_memory_gib: int = 0)
     """Return metadata and spec. Under a scheduler without `notices`, the time to save is the grace period."""
     notes = {"expected-seconds": str(job.expected_s)} if job.expected_s else {}
     notes |= {"safe-to-force-delete": "true"}
-    if job.resumable:
-        notes |= {"resumable": "true", "notice-period": f"{demand.NOTICE_S}s"}
+    notes |= {"resumable": "true"} if job.resumable else {}
+    notes |= {"notice-period": f"{demand.NOTICE_S}s"} if job.saves_on_notice else {}
     template = operator_manifests.template(
         job.pod_gpus,
         restartPolicy="Never",
         priority=job.priority,
         subdomain=job.name,
-        terminationGracePeriodSeconds=demand.NOTICE_S if job.resumable and not notices else GRACE_S,
+        terminationGracePeriodSeconds=demand.NOTICE_S if job.saves_on_notice and not notices else GRACE_S,
         **containers(job.pod_gpus, gpu_memory_gib * job.memory_factor),
     )
     ignores = {
@@ -101,7 +101,7 @@ class Training(sites.Workload):
     def shutdown_s(self, grace_s: float) -> float:
         """A checkpoint needs all pods, so the program saves on SIGTERM only if the whole Job is suspended."""
         run, whole = self._run, (self._cluster.get(JOBS, self.job.name) or {}).get("spec", {}).get("suspend")
-        if not (run and whole and self.job.resumable and grace_s > demand.SAVE_S):
+        if not (run and whole and self.job.saves_on_notice and grace_s > demand.SAVE_S):
             return 0
         run.saved_s = self._site.now - run.working_from_s
         self.lost_s += demand.SAVE_S / self.job.pods

@@ -30,11 +30,11 @@ def result_of(run):
     ours = run.scheduler == MUSTER
     found = dict.fromkeys((*measures.UNITS, measures.SHORT), 20 + run.draw * ours)
     found[measures.WAIT] *= 1 + (ours and run.way == runs.LIVED)
+    counts = {measures.JOBS: 500, measures.UNFINISHED: 0, measures.LARGE_JOBS: run.draw}
+    counts |= dict.fromkeys(measures.COUNTS, run.draw * (1 + ours))
     complaints = [Complaint(rule, "vision/train", 0) for rule in (Rule.FITS, Rule.FAILS, Rule.FAILS)] * ours
     waits_s = [60 * (1 + ours) * minutes for minutes in range(50 * run.draw + 1, 50 * run.draw + 51)]
-    return runs.Result(
-        found | {measures.JOBS: 500, measures.UNFINISHED: 0}, complaints, {"working": 1}, {}, [], 0, waits_s, {}, []
-    )
+    return runs.Result(found | counts, complaints, {"working": 1}, {}, [], 0, waits_s, {}, [])
 
 
 EVERY = [runs.Run(way, "nvl72", name, n) for way in runs.WAYS for name in (MUSTER, CONFIGURED) for n in range(4)]
@@ -52,7 +52,22 @@ def test_a_report_names_disagreements_and_missed_bounds():
 def test_waits_within_the_quota_are_pooled_over_the_draws_and_shown_beside_the_peers():
     report = reports.Report("nvl72", {run: result_of(run) for run in EVERY})
     found = [(each.value, each.note) for each in figure.take("week", report.measurements()) if each.bound.unit == "min"]
-    assert found[:3] == [(2 * minutes, f"configured Kueue {minutes}.0") for minutes in (100, 198, 200)]
+    assert found[:2] == [(2 * minutes, f"configured Kueue {minutes}.0") for minutes in (100, 198)]
+
+
+def test_counts_are_pooled_over_the_replayed_weeks():
+    report = reports.Report("nvl72", {run: result_of(run) for run in EVERY})
+    assert report.count(MUSTER, measures.BESIDE_IDLE).mean == pytest.approx(6)
+    assert report.count_beyond(CONFIGURED, measures.BESIDE_IDLE).mean == pytest.approx(3)
+
+
+def test_about_95_of_100_intervals_cover_the_true_count_although_jobs_complain_in_bursts():
+    dice, missed = np.random.default_rng(1), 0
+    for _ in range(400):
+        jobs = dice.choice([300, 1500], 96)
+        found = ratios.per_thousand((10 * dice.binomial(jobs // 10, 0.02)).tolist(), jobs.tolist())
+        missed += abs(found.mean - 20) > found.half_width
+    assert 10 <= missed <= 32
 
 
 def test_a_resumed_benchmark_plays_only_the_missing_runs(tmp_path, monkeypatch):

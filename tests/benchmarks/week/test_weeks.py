@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from benchmarks.week import clusters, demand, replays, runs
+from benchmarks.week import clusters, demand, measures, replays, runs
 from benchmarks.week.checker import estimates
 from benchmarks.week.checker.complaints import Rule
 from benchmarks.week.demand import HOUR_S, Job
@@ -37,13 +37,20 @@ every_way = pytest.mark.parametrize(
 def fates(way, peer, week):
     if way == runs.LIVED:
         return weeks.run(week, peer, checked=True).fates
+    return replayed(peer, week).fates
+
+
+def replayed(peer, week):
     return replays.under_kueue(week, peer) if peer else replays.under_muster(week)
 
 
 @every_way
-@pytest.mark.parametrize(("resumable", "owner_waits_s", "lost_s"), [(False, 0, 1400 + 120), (True, 90, 90 + 120)])
-def test_a_reclaim_costs_the_same(way, peer, resumable, owner_waits_s, lost_s):
-    jobs = Job("loan", "vision", 0, 6000, 12, resumable=resumable), Job("own", "speech", 5000, 500, 6)
+@pytest.mark.parametrize(
+    ("habits", "owner_waits_s", "lost_s"),
+    [({}, 0, 1400 + 120), ({"resumable": True}, 90, 90 + 120), ({"resumable": True, "handles_notice": False}, 0, 1520)],
+)
+def test_a_reclaim_costs_the_same(way, peer, habits, owner_waits_s, lost_s):
+    jobs = Job("loan", "vision", 0, 6000, 12, **habits), Job("own", "speech", 5000, 500, 6)
     borrower, owner = fates(way, peer, demand.Week(clusters.SIXTEEN, HOUR_S, jobs))
     found = owner.wait_s, borrower.wait_s, borrower.lost_s, borrower.completion_s
     expected = owner_waits_s, 500, lost_s, 6500 + lost_s
@@ -88,6 +95,22 @@ def test_a_job_on_a_dead_node_runs_again_or_hangs_until_the_node_returns(peer, r
     [recovery_s] = lived.observer.recoveries_s
     assert removed_s < recovery_s < removed_s + 40 and lived.fates[0].finished
     assert {each.rule for each in lived.complaints} == ({Rule.HANGS, Rule.HALF} if removed_s > 900 else set())
+
+
+@pytest.mark.parametrize("peer", ["", CONFIGURED])
+@pytest.mark.parametrize(("outage_s", "count"), [(800, 0), (1000, 1)])
+def test_a_wait_within_the_quota_counts_after_a_quarter_of_an_hour(peer, outage_s, count):
+    outages = tuple(demand.NodeOutage(node, demand.Span(0, outage_s), True) for node in clusters.SIXTEEN.rack_of)
+    jobs = Job("own", "vision", 1, 100, 6), Job("too-large", "vision", 1, 100, 7)
+    counts = replayed(peer, demand.Week(clusters.SIXTEEN, HOUR_S, jobs, node_outages=outages)).counts
+    assert counts == {measures.BESIDE_IDLE: 0, measures.WITHIN_QUOTA: count, measures.REPEATED: 0}
+
+
+@pytest.mark.parametrize("peer", ["", CONFIGURED])
+def test_a_wait_for_gpus_that_are_not_lent_is_one_beside_idle_gpus(peer):
+    jobs = Job("first", "vision", 0, 2000, 14), Job("second", "vision", 1, 100, 2)
+    counts = replayed(peer, demand.Week(clusters.LIMITED, HOUR_S, jobs)).counts
+    assert counts == {measures.BESIDE_IDLE: 1, measures.WITHIN_QUOTA: 0, measures.REPEATED: 0}
 
 
 OFFERED = [demand.Arrival(300 * n, 600 + n * 977 % 40_000, (1, 8, 12, 32, 128)[n % 5]) for n in range(2000)]
