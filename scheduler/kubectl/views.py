@@ -5,9 +5,9 @@ from typing import Any
 
 from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.short_times import age
-from scheduler.controller.messages import wording
+from scheduler.controller.messages import node_drawings, wording
 from scheduler.core.model import reasons
-from scheduler.kubectl import tables
+from scheduler.kubectl import link_views, tables
 
 Answer = Mapping[str, Any]
 
@@ -17,6 +17,9 @@ HELD = {
     "inMaintenance": "in maintenance",
 }
 """Labels for the counts of healthy GPUs that no gang can get."""
+
+DRAWN = 1
+"""`topology` draws the inside of the nodes if it lists no more than this many."""
 
 SHARE = (
     "SHARE decides which tenant may borrow next: the lowest goes first. It is the GPUs borrowed now plus a moving "
@@ -51,6 +54,7 @@ def gang_briefly(paper: tables.Paper, answer: Answer) -> None:
         ("placement" if is_placed and not cause else "cause", cause or gang["why"]),
         *(("also", each) for each in further),
         ("nodes", reasons.some(nodes, 4)),
+        *link_views.facts(answer),
         ("run time", (answer.get("runTime") or {}).get("text", "") if is_placed else ""),
         ("quota", answer.get("charge", "") if is_placed else ""),
         ("expected", _starts(gang)),
@@ -61,6 +65,7 @@ def gang_briefly(paper: tables.Paper, answer: Answer) -> None:
     for name, value in facts:
         if value:
             paper.hanging(f"  {name + ':':<11} ", value)
+    link_views.draw_selected(paper, answer, len(nodes))
 
 
 def _title(gang: Answer) -> str:
@@ -113,6 +118,7 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
             "requests": "; ".join(_role(each) for each in answer["roles"]),
             "domain": " ".join(dict.fromkeys((gang["level"], gang["domain"]))).strip(),
             "bandwidth": _bandwidth(gang),
+            **_links(answer),
             "policy": gang.get("policy", ""),
             "decision": str(answer["decision"] or ""),
             "decision id": answer["decisionId"],
@@ -126,7 +132,9 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
             paper.line(f"  {line}")
     _kept(paper, answer.get("kept", ()))
     _members(paper, answer["members"])
-    _compared(paper, answer["compared"])
+    link_views.draw_selected(paper, answer, gang["nodes"])
+    link_views.alternatives(paper, answer["compared"], "Other places that Muster compared")
+    link_views.alternatives(paper, answer.get("comparedNow", ()), "Other nodes, if the pod were placed again now")
     _passed_over(paper, answer["passedOver"])
     if answer["history"]:
         paper.line()
@@ -150,8 +158,11 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
             "rank": f"{member['rank']} (role: {member['role']})" if member else "",
             "chosen node": member["node"] if member else "",
             "devices": ", ".join(each["device"] for each in member["devices"]) if member else "",
+            "own links": answer.get("ownLinks", "") if gang and gang["placed"] > 1 else "",
+            **_links(answer),
         },
     )
+    link_views.draw_selected(paper, answer)
     _further_causes(paper, gang or {})
     if answer["nodes"]:
         paper.line()
@@ -168,9 +179,12 @@ def _gang_of_pod(gang: Answer, status: str) -> str:
 
 
 def topology(paper: tables.Paper, answer: Answer) -> None:
-    """Print the topology tree as an indented table with node and GPU counts."""
+    """Print the topology tree as an indented table with node and GPU counts, and who has each GPU."""
     depth: dict[str, int] = {}
     held = _held(answer["domains"])
+    trees = link_views.trees_of(answer)
+    holders = {tree.node: node_drawings.holders_by_gpu(tree) for tree in trees if len(trees) > DRAWN}
+    is_in_use = any(holders.values())
     rows = []
     for domain in answer["domains"]:
         depth[domain["name"]] = depth.get(domain["parent"], -1) + 1
@@ -186,11 +200,17 @@ def topology(paper: tables.Paper, answer: Answer) -> None:
                 domain["failed"],
                 domain["closed"],
                 *(domain[name] for name in held),
+                *[holders.get(domain["name"], "") if domain["level"] == answer["levels"][-1] else ""] * is_in_use,
             ]
         )
-    paper.table(
-        ["DOMAIN", "LEVEL", "NODES", "GPUS", "FREE", "USED", "FAILED", "UNSCHEDULABLE NODES", *held.values()], rows
-    )
+    heads = ["DOMAIN", "LEVEL", "NODES", "GPUS", "FREE", "USED", "FAILED", "UNSCHEDULABLE NODES", *held.values()]
+    paper.table(heads + ["GPU HOLDERS"] * is_in_use, rows)
+    if 0 < len(trees) <= DRAWN:
+        link_views.draw_holders(paper, trees)
+    elif trees:
+        paper.line("To see the sockets, switches, GPUs and NICs of a node, use --under NODE.")
+    elif "nodeTrees" in answer and not answer["cut"] and any(each["used"] for each in answer["domains"]):
+        paper.line("To see who has each GPU, choose a smaller domain with --under.")
     if answer["cut"]:
         paper.line("Lower levels are not shown; use --depth or --under to see them.")
     _left_out(paper, answer)
@@ -364,6 +384,14 @@ def _left_out(paper: tables.Paper, answer: Answer) -> None:
         paper.line()
         paper.line("Nodes that Muster can't use:", "bold")
         paper.table(["NODE", "WHY"], [[node["node"], node["why"]] for node in answer["leftOut"]])
+
+
+def _links(answer: Answer) -> dict[str, str]:
+    """Return `link_views.facts` with one line for each label."""
+    facts: dict[str, list[str]] = {}
+    for name, text in link_views.facts(answer):
+        facts.setdefault(name, []).append(text)
+    return {name: "; ".join(texts) for name, texts in facts.items()}
 
 
 def _bandwidth(gang: Answer) -> str:

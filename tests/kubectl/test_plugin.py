@@ -152,8 +152,11 @@ async def test_top_and_topology_are_shown(home: live.Cluster, server: str) -> No
     lines = plain(await plugin.call("topology", "--server", server))
     rows = {line.split()[0]: line.split()[1:] for line in lines[1:]}
     assert lines[1].split()[1:] == ["cluster", "4", "32", "8", "24", "0", "0"]
-    assert all(rows[node] == ["node", "1", "8", "0", "8", "0", "0"] for node in nodes.values())
-    assert lines[-1].startswith("  ")
+    used = ["node", "1", "8", "0", "8", "0", "0", "all:", "gang", "default/gang-first"]
+    assert all(rows[node] == used for node in nodes.values())
+    assert lines[-2].startswith("  ") and "--under NODE" in lines[-1]
+    inside = await plugin.call("topology", "--under", min(nodes.values()), "--server", server)
+    assert inside.out.count(": gang default/gang-first") == 8
     deepest = next(line.split()[0] for line in lines[1:] if "/" not in line.split()[0] and line.split()[1] == "rack")
     below = plain(await plugin.call("topology", "--under", deepest, "--server", server))
     assert below[1].split()[0] == deepest, "a name of the table is enough"

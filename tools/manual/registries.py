@@ -35,7 +35,7 @@ def labels(family: metrics_core.Metric) -> frozenset[str] | None:
 
 
 async def scheduler(folder: Path) -> list[metrics_core.Metric]:
-    """Return the metrics of a scheduler that has an idle gang, a waiting one, a quota and traces."""
+    """Return the metrics of a scheduler that has an idle gang, a waiting one, one without NVLink, a quota and traces."""
     async with live.cluster(folder) as home:
         await home.start(quotas=quota_file.give(folder / "quotas.yaml", 64))
         await home.create(*(live.pod(f"w-{i}", "g", 3) for i in range(3)))
@@ -43,6 +43,8 @@ async def scheduler(folder: Path) -> list[metrics_core.Metric]:
         assert home.scheduler is not None and home.scheduler.loop is not None
         [running] = home.scheduler.loop.machine.held
         home.scheduler.loop.send(events.ActivityChanged(running.gang.name, activities.Activity.IDLE))
+        await home.create(*(live.pod(f"s-{i}", "separate", 2, "one") for i in range(2)))
+        await home.bound("s-0", "s-1")
         await home.create(*(live.pod(f"x-{i}", "h", 2) for i in range(2)))
         registry = home.scheduler.meters.registry
 

@@ -45,6 +45,22 @@
       legend: "{{tenant}}"
       unit: s
       empty: No gang waits
+- title: Placements
+  panels:
+    - title: Placed gangs by the quality of their links
+      query: max by (quality) (muster_placement_links)
+      legend: "{{quality}}"
+      stacked: true
+    - title: What is worse than the best, and why
+      query: max by (kind, reason) (muster_placement_link_shortfalls)
+      legend: "{{kind}}: {{reason}}"
+      stacked: true
+      empty: No gang is known to have worse links than it could have
+    - title: Placed gangs by their smallest domain
+      query: max by (level) (muster_placed_gangs)
+      legend: "{{level}}"
+      stacked: true
+      empty: No gang has devices
 - title: Tenants and evictions
   panels:
     - title: GPUs of tenants

@@ -12,7 +12,20 @@ from prometheus_client import metrics_core, samples
 LABELS = frozenset(
     {
         # Muster's code defines all values of these.
-        *("cause", "code", "hook", "kind", "le", "method", "missing", "outcome", "part", "reason", "resource"),
+        *(
+            "cause",
+            "code",
+            "hook",
+            "kind",
+            "le",
+            "method",
+            "missing",
+            "outcome",
+            "part",
+            "quality",
+            "reason",
+            "resource",
+        ),
         *("result", "severity", "stage", "state", "statistic", "verb", "verdict", "waited"),
         # These describe the hardware, which belongs to no team. `model` is that of a GPU, and `value` that of a fault.
         *("level", "model", "value", "gpu", "UUID", "pci_bus_id", "device", "modelName", "Hostname"),

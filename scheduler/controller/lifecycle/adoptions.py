@@ -11,7 +11,7 @@ from scheduler.controller.lifecycle.actions import Decide, IndexPlan, Postpone, 
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
-from scheduler.controller.lifecycle.views import held_devices, running_parts
+from scheduler.controller.lifecycle.views import held_devices, link_records, running_parts
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.controller.lifecycle.views.planning import plan_members
 from scheduler.core.gang import effects, events
@@ -95,6 +95,7 @@ def _take_over(
     yield Decide(replace(adopted, before_moves_s=_before_moves_s(ctx, running, ctx.epoch_s + now - adopted.ran_s)))
     if (holding := ctx.holding(gang)) is not None:
         gang.placement = holding.placement
+        gang.links = link_records.restore(ctx.machine, gang)
         yield Report(gang, Topic.ADOPTED)
         yield from _restore_notice(ctx, gang)
     _note_conflict(ctx, gang.key, holding is None, now)

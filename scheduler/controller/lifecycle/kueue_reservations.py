@@ -33,6 +33,8 @@ def prepare(ctx: Context, workload: ObservedGang, reserver: str, now: float) -> 
         gang.see(workload)
         yield Decide(events.GangChanged(workload.gang))
         if holding := ctx.holding(gang):
+            if gang.placement is None or gang.placement.grants != holding.placement.grants:
+                gang.links = None
             gang.placement = holding.placement
         yield Do(Task.DROP_ANSWER, gang)
     if not (_moves(ctx, gang, workload) or _is_superseded(gang, workload)):

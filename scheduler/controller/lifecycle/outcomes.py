@@ -20,7 +20,7 @@ from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.holds import stopped_jobs
 from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
-from scheduler.controller.lifecycle.views import held_devices
+from scheduler.controller.lifecycle.views import held_devices, link_records
 from scheduler.controller.lifecycle.views.binding import refused_nodes
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.controller.lifecycle.views.planning import plan_members, write_checks
@@ -142,7 +142,8 @@ def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) 
             yield from _run_on(ctx, gang, effect)
         case effects.Start(_, placement, decision, because) | effects.Refill(_, placement, _, decision, because):
             since = gang.lacks_nodes_since
-            gang.placed(placement, decision, because)
+            links = link_records.compare_now(ctx.machine, gang.key, placement, isinstance(effect, effects.Refill))
+            gang.placed(placement, decision, because, links)
             if since is not None and len(placement.grants) < _count_asking(ctx, gang):
                 gang.refused(True, since)  # its remaining pods still need nodes
             yield from _start(ctx, gang, now)
@@ -223,7 +224,8 @@ def _run_on(ctx: Context, gang: TrackedGang, effect: effects.Refill) -> Step[Non
         yield Decide(events.Reconsidered(gang.key))
     else:
         unwritten = gang.unwritten
-        gang.placed(effect.placement, effect.decision, effect.because)
+        links = link_records.compare_now(ctx.machine, gang.key, effect.placement, had_running_pods=True)
+        gang.placed(effect.placement, effect.decision, effect.because, links)
         yield from _evict_nodeless_pods(ctx, gang)
         yield from transitions.narrow_plan(gang, before, left)
         if effect.shrunk is not None:

@@ -15,6 +15,7 @@ from scheduler.controller.lifecycle import gang_phases, scale_ups
 from scheduler.core.model import activities, reasons
 from scheduler.core.model.causes import Cause
 from scheduler.core.placement import placements
+from scheduler.core.placement.links import comparisons
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.objects.pods import Pod
 from scheduler.inputs.workloads import observed_gangs, plans, recreated_owners, replacements
@@ -175,6 +176,8 @@ class TrackedGang:
     ----------
     placement : Placement or None
         The nodes and devices that the decision machine assigned.
+    links : Comparison or None
+        How the links of `placement` compared with the best when it was chosen. It is outdated without a placement.
     plan : Plan or None
         The plan that is written, or being written, to the API server.
     decision : int
@@ -251,6 +254,7 @@ class TrackedGang:
     recovery: gang_phases.Recovery = field(default_factory=gang_phases.Recovery)
     status: Status = field(default_factory=Status)
     placement: placements.Placement | None = None
+    links: comparisons.Comparison | None = None
     plan: plans.Plan | None = None
     decision: int = 0
     because: str = ""
@@ -462,9 +466,12 @@ class TrackedGang:
 
     # Decisions of the decision machine.
 
-    def placed(self, placement: placements.Placement, decision: int, because: str) -> None:
+    def placed(
+        self, placement: placements.Placement, decision: int, because: str, links: comparisons.Comparison | None = None
+    ) -> None:
         """Store the placement that the decision machine chose. A gang without a plan becomes `RESERVED`."""
         self.placement = placement
+        self.links = links
         self.decision = decision
         self.because = because
         self.dry_run = None

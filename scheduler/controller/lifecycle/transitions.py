@@ -19,6 +19,7 @@ from scheduler.controller.lifecycle.actions import (
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
+from scheduler.controller.lifecycle.views import link_records
 from scheduler.controller.lifecycle.views.planning import plan_builder, write_checks
 from scheduler.core.gang import events
 from scheduler.core.gang.queries import evictable_backfill, node_pools, unplanned_victims
@@ -122,7 +123,9 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         start, first = (
             timestamps.micro_timestamp(ctx.epoch_s + at) for at in (holding.started_at, holding.covered_from)
         )
-        plan = plan.started(start, hosts, first if first != start else "")
+        plan = plan.started(
+            start, hosts, first if first != start else "", link_records.annotation(ctx.compiled.topology, gang)
+        )
         if victims := unplanned_victims.in_the_way(ctx.machine, holding.gang, (pod.node for pod in plan.pods)):
             plan = replace(plan, displaces=frozenset(holder.removeprefix("pod/") for holder in victims))
     before = gang.plan

@@ -7,12 +7,21 @@ from dataclasses import replace
 from scheduler.common import bad_input
 from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.controller.lifecycle.views.binding import scheduler_signs
-from scheduler.controller.messages import deciding_causes, refusal_messages, step_messages, wording, workload_names
+from scheduler.controller.messages import (
+    deciding_causes,
+    link_messages,
+    refusal_messages,
+    step_messages,
+    wording,
+    workload_names,
+)
 from scheduler.core.gang import effects
 from scheduler.core.gang.preemption import eviction_offers
 from scheduler.core.model import fabrics, names, plugin_resources, reasons, requests
 from scheduler.core.placement import placements
+from scheduler.core.placement.links import gang_links
 from scheduler.core.placement.packing import separate_shares
+from scheduler.core.snapshot import topologies
 from scheduler.inputs import policies
 from scheduler.inputs.cluster import fleet
 from scheduler.inputs.objects import pods
@@ -147,12 +156,32 @@ def planned(gang: tracked_gangs.TrackedGang) -> str:
     return gang.status.message or where(gang)
 
 
-def where(gang: tracked_gangs.TrackedGang, sharing: int = 0) -> str:
-    """Describe a gang's nodes and devices for an Event. `sharing` counts further pods that share its pods' devices."""
+def where(gang: tracked_gangs.TrackedGang, sharing: int = 0, topology: topologies.Topology | None = None) -> str:
+    """Describe a gang's nodes and devices for an Event. `sharing` counts further pods that share its pods' devices.
+
+    With the cluster's `topology`, the text also says how the devices are connected.
+    """
     more = f"; {reasons.counted(sharing, 'more pod shares', 'more pods share')} the devices" if sharing else ""
     if gang.placement is None:
         return "placed"
-    return placed(gang.placement) + more + _sharing(gang.placement) + _scored(gang.placement)
+    links = _links(topology, gang) if topology else ""
+    return placed(gang.placement) + links + more + _sharing(gang.placement) + _scored(gang.placement)
+
+
+def _links(topology: topologies.Topology, gang: tracked_gangs.TrackedGang) -> str:
+    """Return the suffix of a placement's Event: its links, their source, and how they compare with the best."""
+    if gang.placement is None:
+        return ""
+    described, pods = gang_links.describe(topology, gang.placement), gang.planned_pods
+    names = [row.device for claim in pods[0].claims for row in claim.rows] if len(pods) == 1 else []
+    if not (text := link_messages.of_gang(described, names)):
+        return ""
+    comparison = gang.links
+    if comparison is not None and comparison.quality == "single":
+        return "" if described.groups[0].links.by_kubelet else f"; {text}"
+    verdicts = link_messages.of_comparison(comparison, described) if comparison else []
+    prefix = "not the best links: " if comparison and comparison.shortfalls else ""
+    return "; " + "; ".join(filter(None, (text, link_messages.SOURCES[described.source], prefix + "; ".join(verdicts))))
 
 
 def _scored(placement: placements.Placement) -> str:

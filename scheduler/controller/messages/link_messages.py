@@ -2,15 +2,120 @@
 
 import math
 from collections import Counter
+from collections.abc import Sequence
 
 from scheduler.core.model import devices, reasons
-from scheduler.core.placement.links import pod_links
+from scheduler.core.placement.links import comparisons, gang_links, pod_links
 
 SOURCES: dict[pod_links.Source, str] = {
     "discovered": "links discovered by the driver",
     "assumed": "links assumed from the GPU model",
     "unknown": "links unknown",
 }
+
+NAMES = 16
+"""The maximum number of devices that a message names."""
+
+GROUPS = 2
+"""The maximum number of differently connected groups of pods that a message describes."""
+
+BETWEEN: dict[gang_links.Between, str] = {
+    "none": "",
+    "nvlink": "the pods are connected by NVLink, in one NVLink domain",
+    "network": "the pods communicate over the network",
+}
+
+QUALITIES: dict[comparisons.Quality, str] = {
+    "best": "no place in the cluster had better links for this request",
+    "unknown": "Muster cannot tell whether another place has better links",
+}
+
+REASONS: dict[comparisons.Reason, str] = {
+    "taken": "no such place was free at the time of the placement",
+    "reserved": "the free ones were reserved at the time of the placement",
+    "outweighed": "a better place was free{node}, but Muster also weighs packing, quotas and the workload's placement rules",
+    "running": "the gang was already running, and its running pods did not move",
+    "unrecorded": "Muster has no record of why this one was chosen",
+}
+
+RAIL_REASONS: dict[comparisons.Reason, str] = {
+    "taken": "the nodes had too few free rails in common at the time of the placement",
+    "outweighed": "Muster also weighs how close each NIC is to its GPU",
+}
+
+
+def of_gang(links: gang_links.GangLinks, names: Sequence[str] = ()) -> str:
+    """Describe the devices of a placement and their connections, or return "" if it has neither GPUs nor NICs.
+
+    `names` are the devices of a single pod.
+    """
+    if not links.groups:
+        return ""
+    first, *others = links.groups
+    if others:
+        clauses = [
+            f"{reasons.counted(each.pods, 'pod has', 'pods have')} {of_pod(each.links)}"
+            for each in links.groups[:GROUPS]
+        ]
+        if rest := sum(each.pods for each in links.groups[GROUPS:]):
+            clauses.append(f"{reasons.counted(rest, 'more pod is', 'more pods are')} connected in other ways")
+    elif first.pods > 1:
+        clauses = [f"each pod has {of_pod(first.links)}"]
+    else:
+        clauses = [(f"{reasons.some(names, NAMES)}: " if names else "") + of_pod(first.links)]
+    clauses.append(BETWEEN[links.between])
+    if by_kubelet := [each.links for each in links.groups if each.links.by_kubelet]:
+        is_open = any(each.path == "unknown" and each.source == "assumed" for each in by_kubelet)
+        doubt = ", and the predicted bandwidth may not hold" * is_open
+        clauses.append(f"the kubelet chooses the GPUs, so Muster does not know which ones{doubt}")
+    return "; ".join(filter(None, clauses))
+
+
+def of_comparison(comparison: comparisons.Comparison, links: gang_links.GangLinks) -> list[str]:
+    """Return one sentence for each group of shortfalls with a common reason, or else one about the quality, if any."""
+    inside: dict[tuple[comparisons.Reason, str, int], list[str]] = {}
+    sentences = []
+    for each in comparison.shortfalls:
+        if each.kind == "separate-pods":
+            sentences.append(
+                "separate pods cannot use the NVLinks of their node; with one pod for all its GPUs on a node, the gang "
+                f"would get {_speed(each.best_mb_s)}"
+            )
+        elif each.kind == "rails":
+            why = RAIL_REASONS.get(each.reason) or _reason(each.reason, "")
+            sentences.append(f"the pods' NICs are on different rails; {why}")
+        elif each.kind == "spread":
+            sentences.append(
+                f"the best place has all pods in one {each.level or 'smaller domain'}; {_reason(each.reason, '')}"
+            )
+        else:
+            inside.setdefault((each.reason, each.node, each.pods), []).append(_gain(each, links))
+    is_gang = sum(each.pods for each in links.groups) > 1
+    of_pods = [
+        f"{f'for {pods} of its pods, ' if is_gang else ''}the best place has {' and '.join(gains)}; {_reason(reason, node)}"
+        for (reason, node, pods), gains in inside.items()
+    ]
+    return of_pods + sentences or ([QUALITIES[comparison.quality]] if comparison.quality in QUALITIES else [])
+
+
+def _reason(reason: comparisons.Reason, node: str) -> str:
+    return REASONS.get(reason, REASONS["unrecorded"]).format(node=f" on node {node}" if node else "")
+
+
+def _gain(shortfall: comparisons.Shortfall, links: gang_links.GangLinks) -> str:
+    speed = f" ({_speed(shortfall.best_mb_s)})" if shortfall.best_mb_s else ""
+    if shortfall.kind == "sockets":
+        return (
+            f"the GPUs on fewer {'sockets' if any(each.links.has_sockets for each in links.groups) else 'NUMA nodes'}"
+        )
+    if shortfall.kind == "nvlink":
+        has_some = any(each.links.path == "mixed" for each in links.groups)
+        return f"NVLink between {'more of ' * has_some}the GPUs{speed}"
+    return "NICs closer to the GPUs" if shortfall.kind == "nics" else f"faster links between the GPUs{speed}"
+
+
+def _speed(mb_s: int) -> str:
+    return f"{mb_s / 1000:.0f} GB/s"
 
 
 def of_pod(links: pod_links.PodLinks) -> str:

@@ -1,5 +1,6 @@
 """Draw a node's tree of sockets, PCIe switches, GPUs and NICs as lines of text."""
 
+import string
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -41,9 +42,27 @@ def draw(tree: node_trees.NodeTree, with_holders: bool = False) -> list[str]:
     if tree.by_kubelet:
         lines.append("The kubelet chooses the GPUs of this node, so Muster does not know which ones a pod has.")
         if with_holders and tree.unlocated:
-            counts = Counter(map(_holder, tree.unlocated))
-            lines.append(f"In use: {', '.join(f'{reasons.counted(n, "GPU")} by {who}' for who, n in counts.items())}.")
+            lines.append(f"In use: {holders_by_gpu(tree)}")
     return lines
+
+
+def holders_by_gpu(tree: node_trees.NodeTree) -> str:
+    """Say in one line who has each GPU of a node, or how many each has where the kubelet chooses them."""
+    if tree.by_kubelet:
+        counts = Counter(map(_holder, tree.unlocated))
+        return "; ".join(f"{reasons.counted(count, 'GPU')}: {who}" for who, count in counts.items())
+    gpus: dict[str, list[str]] = {}
+    for device in tree.leaves():
+        if device.kind == "gpu" and device.holders:
+            gpus.setdefault(_holders(device.holders), []).append(device.name)
+    count = sum(device.kind == "gpu" for device in tree.leaves())
+    return "; ".join(f"{'all' if len(own) == count > 1 else _short(own)}: {who}" for who, own in gpus.items())
+
+
+def _short(names: Sequence[str]) -> str:
+    """List devices without repeating their prefix, as in "gpu-0,1,4"."""
+    prefix = names[0].rstrip(string.digits)
+    return ",".join([names[0], *(name.removeprefix(prefix) for name in names[1:])])
 
 
 def _title(tree: node_trees.NodeTree) -> str:
@@ -64,7 +83,7 @@ def _notes(branch: node_trees.TreeBranch, with_holders: bool) -> Iterator[str]:
             note = _holders(device.holders) or "free" * (device.kind == "gpu" and not device.failed)
         else:
             note = _listed(_part(holder) for holder in device.holders if holder.selected and _part(holder))
-        if note := ", ".join(filter(None, ("failed" * device.failed, note))):
+        if note := ", ".join(filter(None, ("unavailable" * device.failed, note))):
             names.setdefault(note, []).append(device.name)
     return (f"{', '.join(own)}: {note}" for note, own in names.items())
 
@@ -80,7 +99,7 @@ def _listed(items: Iterable[str]) -> str:
 def _holder(holder: node_trees.DeviceHolder) -> str:
     if holder.hidden:
         return HIDDEN
-    return holder.workload or holder.gang or (f"pod {holder.namespace}/{holder.pod}" if holder.pod else "in use")
+    return holder.workload or holder.gang or (f"pod {holder.namespace}/{holder.pod}" if holder.pod else "allocated")
 
 
 def _part(holder: node_trees.DeviceHolder) -> str:
@@ -98,4 +117,9 @@ def _nvlinks(tree: node_trees.NodeTree) -> str:
     fabric = ", and the other nodes of its NVLink domain" if tree.fabric else ""
     if [len(group) for group in tree.nvlinks] == [gpus]:
         return f"between all {gpus} GPUs{fabric}"
-    return (", ".join(" + ".join(group) for group in tree.nvlinks) + fabric) if tree.nvlinks else "none"
+    if len({name for group in tree.nvlinks for name in group}) == sum(map(len, tree.nvlinks)):
+        return (", ".join(" + ".join(group) for group in tree.nvlinks) + fabric) if tree.nvlinks else "none"
+    peers: dict[str, list[str]] = {}
+    for first, second in tree.nvlinks:
+        peers.setdefault(first, []).append(second)
+    return "; ".join(f"{gpu} to {_short(own)}" for gpu, own in peers.items()) + fabric

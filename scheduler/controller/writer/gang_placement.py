@@ -122,6 +122,8 @@ def body(
             metadata.setdefault("annotations", {})[names.BACKFILLS_FOR] = hosts
         if first_start := next((pod.first_start for pod in planned.pods), ""):
             metadata.setdefault("annotations", {})[names.FIRST_START] = first_start
+        if links := next((pod.links for pod in planned.pods), ""):
+            metadata.setdefault("annotations", {})[names.PLANNED_LINKS] = links
     return {"apiVersion": names.API_VERSION, "kind": names.KIND, "metadata": metadata, "spec": spec}
 
 
@@ -346,7 +348,9 @@ def read_plan(item: Mapping[str, Any]) -> plans.Plan | None:
         plan.get("bandwidthMBs", 0),
         links_assumed=plan.get("linksAssumed", False),
         policy=plan.get("policy", ""),
-    ).started(_start(metadata), notes.get(names.BACKFILLS_FOR, ""), notes.get(names.FIRST_START, ""))
+    ).started(
+        _start(metadata), *(notes.get(key, "") for key in (names.BACKFILLS_FOR, names.FIRST_START, names.PLANNED_LINKS))
+    )
 
 
 def _plan(plan: plans.Plan, term: int) -> JsonDict:

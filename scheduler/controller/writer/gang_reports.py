@@ -40,6 +40,7 @@ from scheduler.controller.writer.report_channels import Channel, Limit
 from scheduler.core.forecast import start_times
 from scheduler.core.gang.preemption import eviction_offers
 from scheduler.core.model import causes, names, reasons
+from scheduler.core.snapshot import topologies
 from scheduler.inputs.cluster import caches, shared_claims
 from scheduler.inputs.workloads import identities, operators, owner_chains
 
@@ -136,15 +137,15 @@ class GangReports:
         """Narrow the set of gangs reported as missing pods to `keys`, which still have unused devices reserved."""
         self.lacking = set(keys)
 
-    def report_planned(self, gang: tracked_gangs.TrackedGang) -> None:
-        """Record where the gang's pods were placed, unless the gang has only shrunk."""
+    def report_planned(self, gang: tracked_gangs.TrackedGang, fleet: topologies.Topology) -> None:
+        """Record where the gang's pods were placed and how they are connected, unless the gang has only shrunk."""
         at_once = not gang.status.wait_event_pods  # no pod has an earlier Event that this one has to supersede
         if gang.announce():
             sharing = len(shared_claims.all_followers(gang.workload, self.cache))
             identity = gang.workload.identity
             grouped = operators.of(identity).has_minimum or identity.kind == identities.ANNOTATED
             late = gang_messages.after_others(self.cache.gangs.members(gang.workload.identity.key)) if grouped else ""
-            text = gang_messages.where(gang, sharing) + late
+            text = gang_messages.where(gang, sharing, fleet) + late
             self.record(gang, kubernetes_events.Reason.GANG_PLANNED, text, routine=at_once)
             self._advise(gang)
 

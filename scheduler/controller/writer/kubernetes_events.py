@@ -34,7 +34,8 @@ class Reason(enum.Enum):
     """The reasons of Muster's Events. Each value holds the Event's `reason`, `type` and `action`."""
 
     GANG_PLANNED = ("GangPlanned", "Normal", "Planning")
-    """The gang has a placement. The message gives its nodes, its topology domain and the predicted bandwidth.
+    """The gang has a placement. The message gives its nodes, its topology domain and the predicted bandwidth. It also says
+    how the devices are connected, and whether the cluster has a better place.
 
     Object: workload and pods
     """

@@ -87,6 +87,7 @@ WRITTEN = (
     names.PLANNED_DEVICES,
     names.PLANNED_SIZE,
     names.PLANNED_START,
+    names.PLANNED_LINKS,
     names.FIRST_START,
     names.BACKFILLS_FOR,
     names.SUSPENDED_FOR,

@@ -593,6 +593,16 @@ Set by: Muster
 Values: a time in RFC 3339
 """
 
+PLANNED_LINKS = "muster.dev/planned-links"
+"""How the links of the pod's gang compared with the best in the cluster when it was placed. After a failover, the new
+leader reads the comparison from this annotation. Use `kubectl muster explain` to read it yourself.
+
+Kind: annotation
+Object: Pod, GangPlacement
+Set by: Muster
+Values: JSON
+"""
+
 FIRST_START = "muster.dev/first-start"
 """The original start time of a gang that Muster has moved. Muster uses this time when it decides which gangs are within
 the tenant's quota, so a move does not put the gang behind newer ones.

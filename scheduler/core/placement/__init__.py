@@ -5,4 +5,5 @@ packing     -- domain rules: the pods of a gang to nodes
 score       -- the cost of one pod on each node, one rule per function
 pricing     -- what free devices are worth to the expected workload
 evictions   -- which gangs would have to be preempted or moved; plans only
+links       -- how the chosen devices are connected, and whether better ones exist; decides nothing
 """

@@ -73,6 +73,22 @@ def explain(
     return Explanation(gang.name, score.policy.metadata.name, decision, compared, passed)
 
 
+def beside(
+    snapshot: snapshots.Snapshot, gang: gangs.Gang, grant: snapshots.Grant, score: scorings.Scoring
+) -> list[placements.Candidate]:
+    """Score the node of a standalone pod that holds `grant`, and then the best other nodes, as if it were not placed yet.
+
+    The result is empty if the pod could not be placed on its node again.
+    """
+    free, score, fleet = snapshot.copy(), score.for_gang(gang), snapshot.topology
+    free.release(grant)
+    wanted, name = score.demand(gang.roles[0].request), fleet.nodes[grant.node].name
+    if (own := score.choose(free, wanted, grant.node, grant.node + 1)) is None:
+        return []
+    others = (each for each in _nodes(free, gang, score) if each.domain != name)
+    return [placements.Candidate(name, fleet.tree.levels[-1], score.terms(free, wanted, own)), *others]
+
+
 def _nodes(snapshot: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring) -> Iterator[placements.Candidate]:
     """Yield the best nodes for a standalone pod, with the terms that make up their costs."""
     fleet = snapshot.topology

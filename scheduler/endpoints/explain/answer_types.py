@@ -7,6 +7,9 @@ from typing import Literal
 
 import msgspec
 
+from scheduler.core.placement.links import comparisons, gang_links, pod_links
+from scheduler.core.placement.links.node_trees import NodeTree
+
 
 class Value(msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True):
     """The base of all response types."""
@@ -208,6 +211,23 @@ class Workload(Value, frozen=True):
     gangs: list[WorkloadGang]
 
 
+class Links(Value, frozen=True):
+    """How the devices of a gang are connected, and how that compared with the best in the cluster when it was placed.
+
+    `text` says what `groups` and `between` hold, and `comparison` what `quality` and `shortfalls` hold. `between` is how
+    the pods reach each other: "nvlink", "network" or "none". `source` is "discovered" by a driver, "assumed" from the GPU
+    model, or "unknown". `quality` is "best", "worse", "unknown", or "single" if no two devices communicate.
+    """
+
+    text: str
+    source: pod_links.Source
+    between: gang_links.Between
+    groups: list[gang_links.LinkedPods]
+    quality: comparisons.Quality
+    shortfalls: list[comparisons.Shortfall]
+    comparison: list[str]
+
+
 class Gang(Value, frozen=True):
     """The full description of one gang.
 
@@ -220,6 +240,8 @@ class Gang(Value, frozen=True):
     without pods can be "Suspended" or "WaitsForKueue". `queue` is null unless the gang is in the queue.
     `blockers` are running gangs whose end gives a waiting one its quota and capacity, and `blockedBy` their
     workloads, as far as the caller may see them. `charge` says why the gang costs more quota than its GPUs, if it does.
+    `links` is null without a placement. `nodeTrees` has up to two of its nodes, with its devices selected. For a placed
+    standalone pod, `comparedNow` has the score terms of its node and of the best others if it were placed again now.
     """
 
     by: Replica
@@ -239,6 +261,9 @@ class Gang(Value, frozen=True):
     blocked_by: list[str] = []
     workload: Workload | None = None
     charge: str = ""
+    links: Links | None = None
+    node_trees: list[NodeTree] = []
+    compared_now: list[Candidate] = []
 
 
 class NodesByReason(Value, frozen=True):
@@ -253,7 +278,8 @@ class Pod(Value, frozen=True):
     """One pod: its gang and its place in the plan, or which nodes are open to it.
 
     `feasible` counts the nodes that the extender would let it go to, of `nodes` in the fleet; both are 0 where the pod has
-    its node already.
+    its node already. `links` are those of its gang, and `ownLinks` describes its own devices. `nodeTrees` has its node, with
+    its devices selected.
     """
 
     by: Replica
@@ -270,6 +296,9 @@ class Pod(Value, frozen=True):
     feasible: int
     best: list[str]
     refused: list[NodesByReason]
+    links: Links | None = None
+    own_links: str = ""
+    node_trees: list[NodeTree] = []
 
 
 class Domain(Value, frozen=True):
@@ -303,13 +332,17 @@ class LeftOut(Value, frozen=True):
 
 
 class Topology(Value, frozen=True):
-    """The fleet as a tree, coarsest level first; `cut` where deeper domains were left out to keep the answer short."""
+    """The fleet as a tree, coarsest level first; `cut` where deeper domains were left out to keep the answer short.
+
+    `nodeTrees` has the devices of the listed GPU nodes with their holders, unless more than 128 nodes are listed.
+    """
 
     by: Replica
     levels: list[str]
     domains: list[Domain]
     cut: bool
     left_out: list[LeftOut]
+    node_trees: list[NodeTree] = []
 
 
 class NodeUse(Value, frozen=True):

@@ -13,11 +13,14 @@ from scheduler.core.gang.queries import summaries
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import devices, gangs
 from scheduler.core.snapshot import snapshots
-from scheduler.endpoints.explain import answer_types, explain_free_gpus, explain_gangs, unavailable_gpus
+from scheduler.endpoints.explain import answer_types, explain_free_gpus, explain_gangs, explain_links, unavailable_gpus
 from scheduler.inputs.cluster import fleet
 
 MAX_DOMAINS = 10_000
 """The maximum number of domains in a response, about 2 MB."""
+
+MAX_TREES = 128
+"""The maximum number of nodes whose devices and holders a response has."""
 
 SIZES = (1, 2, 4, 8, 16)
 """Pod sizes, in GPUs, for which fragmentation is reported if a node is that large."""
@@ -125,12 +128,17 @@ def topology(explainer: explain_gangs.Explain, under: str, depth: int) -> answer
     wanted = [v for v in range(top, int(tree.end[top])) if tree.level[v] < lowest]
     unavailable = unavailable_gpus.of(compiled, snapshot, explainer.loop.machine.foreign)
     shown = domains(snapshot, wanted[:MAX_DOMAINS], with_maintenance(explainer, use_without(snapshot, unavailable)))
+    rows = [int(tree.first_node[v]) for v in wanted[:MAX_DOMAINS] if tree.level[v] == len(tree.levels) - 1]
+    rows = [row for row in rows if snapshot.topology.gpus[row]]
     return answer_types.Topology(
         by=explainer.by(),
         levels=list(tree.levels),
         domains=shown,
         cut=len(shown) < int(tree.end[top]) - top,
         left_out=_left_out(compiled),
+        node_trees=explain_links.node_trees_of(
+            explainer.loop, explainer.readable, rows if len(rows) <= MAX_TREES else []
+        ),
     )
 
 

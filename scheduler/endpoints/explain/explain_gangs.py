@@ -23,9 +23,9 @@ from scheduler.core.gang.diagnosis import blockers, verdicts
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.queries import gang_times
 from scheduler.core.model import gangs, names, reasons
-from scheduler.core.placement import explanations, placements, scorings
+from scheduler.core.placement import engine, explanations, placements, scorings
 from scheduler.core.snapshot import snapshots
-from scheduler.endpoints.explain import answer_types, callers, history, loop_views, missing_gangs
+from scheduler.endpoints.explain import answer_types, callers, explain_links, history, loop_views, missing_gangs
 from scheduler.endpoints.explain.queue import grounds, podless_gangs
 from scheduler.inputs.claims import needs
 from scheduler.inputs.cluster import caches, ownership, shared_claims
@@ -136,7 +136,14 @@ class Explain:
             kept=reserved_nodes(gang.key, self.loop, self.clock().timestamp() - self.loop.clock(), self.caller),
             run_time=self.run_time(gang),
             charge=charge_messages.describe(self.loop.machine, asked) if asked else "",
+            links=explain_links.of_gang(self.loop, gang),
+            node_trees=explain_links.node_trees_of(
+                self.loop, self.readable, explain_links.drawn_nodes(available.topology, gang.placement), gang.key
+            ),
         )
+        held = self.loop.machine.held
+        holding = held[gang.key] if gang.key in held and engine.lone(held[gang.key].gang) else None
+        alone = (holding.gang, holding.placement.grants[0]) if holding else None
         position = grounds.position(self.loop.machine, gang.key, self.loop.clock())
 
         def job() -> answer_types.Gang:
@@ -150,6 +157,9 @@ class Explain:
             return msgspec.structs.replace(
                 bare,
                 passed_over=passed,
+                compared_now=[candidate(each) for each in explanations.beside(available, *alone, score)]
+                if alone
+                else [],
                 refusal=blocks,
                 queue=position(),
                 blockers=self.caller.keys(keys),
@@ -170,6 +180,8 @@ class Explain:
             )
         gang = self._gang_of(pod)
         member = self._member(gang, pod)
+        grant = explain_links.grant_of(gang, pod)
+        rows = [grant.node] if grant and (grant.mask or grant.nic_mask) else []
         asks, problem = self._asks(pod)
         verdict = self._verdict(pod, member) if asks else NodeVerdicts((), {})
         asked = len(verdict.feasible) + len(verdict.refused)
@@ -191,6 +203,9 @@ class Explain:
             feasible=len(verdict.feasible),
             best=list(verdict.feasible[:EXAMPLES]),
             refused=list(_by_reason(verdict.refused)),
+            links=explain_links.of_gang(self.loop, gang) if gang and grant else None,
+            own_links=explain_links.of_pod(self.loop, grant) if grant else "",
+            node_trees=explain_links.node_trees_of(self.loop, self.readable, rows, gang.key if gang else "", name),
         )
 
     # Lookups.

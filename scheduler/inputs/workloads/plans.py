@@ -21,8 +21,9 @@ class PlannedPod:
 
     Unless it is `pinned`, only its claim's allocation ties it to the node.
 
-    `group_terms`, `start`, `hosts` and `first_start` are the values of the annotations `names.PLANNED_GROUP`,
-    `names.PLANNED_START`, `names.BACKFILLS_FOR` and `names.FIRST_START`, or "". The GangPlacement stores the last three.
+    `group_terms`, `start`, `hosts`, `first_start` and `links` are the values of the annotations `names.PLANNED_GROUP`,
+    `names.PLANNED_START`, `names.BACKFILLS_FOR`, `names.FIRST_START` and `names.PLANNED_LINKS`, or "". The GangPlacement
+    stores the last four.
     """
 
     rank: int
@@ -36,6 +37,7 @@ class PlannedPod:
     start: str = field(default="", compare=False)
     hosts: str = field(default="", compare=False)
     first_start: str = field(default="", compare=False)
+    links: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +74,10 @@ class Plan:
     policy: str = ""
     displaces: frozenset[str] = field(default=frozenset(), compare=False)
 
-    def started(self, start: str, hosts: str = "", first_start: str = "") -> Plan:
+    def started(self, start: str, hosts: str = "", first_start: str = "", links: str = "") -> Plan:
         return replace(
-            self, pods=tuple(replace(pod, start=start, hosts=hosts, first_start=first_start) for pod in self.pods)
+            self,
+            pods=tuple(
+                replace(pod, start=start, hosts=hosts, first_start=first_start, links=links) for pod in self.pods
+            ),
         )

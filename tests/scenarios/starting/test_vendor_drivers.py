@@ -1,15 +1,15 @@
 """Gangs on the devices of other vendors' DRA drivers, and claims that pair a GPU with a NIC of dranet."""
 
 import asyncio
-import contextlib
 
 import pytest
 
 from scheduler.common.apiserver import client, paths
 from scheduler.core.model import names
 from scheduler.core.model.machine_models import catalog
-from tests.support import fleets, live
+from tests.support import live
 from tests.support.cluster_nodes import SLICES
+from tests.support.vendor_clusters import add_node, cluster, gang, request, template
 from tests.testbed.fleet import vendor_slices
 from tests.testbed.fleet.vendor_slices import AMD, DRANET, GAUDI, INTEL, NVIDIA, ROOT, TPU
 
@@ -27,37 +27,6 @@ VENDORS = {
     TPU: (vendor_slices.tpu, "tpuGen == 'v6e'"),
     OTHER: (lambda node: [vendor_slices.device(f"npu-{i}", {"cores": 2}) for i in range(2)], "cores == 2"),
 }
-
-
-@contextlib.asynccontextmanager
-async def cluster(folder, *drivers, fleet=""):
-    async with live.cluster(folder, fleet) as home:
-        for driver in drivers:
-            await home.api.create(vendor_slices.CLASSES, vendor_slices.device_class(driver))
-        await home.manage()
-        yield home
-
-
-async def add_node(home, name, devices, labels=None, **allocatable):
-    await home.api.create("/api/v1/nodes", {"metadata": {"name": name, "labels": labels or {}}})
-    await home.api.patch(f"/api/v1/nodes/{name}/status", {"status": fleets.node_object(name, **allocatable)["status"]})
-    for driver, entries in devices.items():
-        await home.api.create(SLICES, vendor_slices.resource_slice(driver, name, entries))
-
-
-def request(name, device_class, *selectors, **exactly):
-    cel = {"selectors": [{"cel": {"expression": text}} for text in selectors]} if selectors else {}
-    return {"name": name, "exactly": {"deviceClassName": device_class, **cel, **exactly}}
-
-
-def template(name, *requests, constraints=()):
-    made = live.template(name, 1)
-    made["spec"]["spec"]["devices"] = {"requests": list(requests), "constraints": list(constraints)}
-    return made
-
-
-def gang(name, size, claim, **annotations):
-    return [live.pod(f"{name}-{rank}", name, size, claim, **annotations) for rank in range(size)]
 
 
 async def allocations(home):

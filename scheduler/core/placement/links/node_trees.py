@@ -9,7 +9,7 @@ from scheduler.core.model import devices, nodes, plugin_resources
 from scheduler.core.placement.links import pod_links
 
 
-class _Value(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class _Value(msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True):
     pass
 
 
@@ -32,7 +32,7 @@ class DeviceHolder(_Value, frozen=True):
 
 
 class TreeDevice(_Value, frozen=True):
-    """A GPU or NIC, by its name in the ResourceSlices. `numa` is -1 if unknown. A `failed` device is not allocated."""
+    """A GPU or NIC, by its name in the ResourceSlices. `numa` is -1 if unknown. A `failed` one is tainted or down."""
 
     name: str
     kind: Literal["gpu", "nic"]

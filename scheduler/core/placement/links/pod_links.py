@@ -25,7 +25,7 @@ SOURCES: dict[nodes.Links, Source] = {
 }
 
 
-class PodLinks(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
+class PodLinks(msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True):
     """How the GPUs and NICs of one pod are connected.
 
     `gpus` counts physical GPUs. The pod has `partitions` MIG partitions on them, or else `milli` thousandths of each.
@@ -33,7 +33,7 @@ class PodLinks(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
     connects none, and "none" for one GPU or for partitions. `sockets` and `numaNodes` count those of the GPUs, and are 0
     if unknown. `gpuReach` is what all GPUs share, and `nics` what each NIC shares with the GPU that it serves: a PCIe
     "switch", a PCIe "root", a "socket", or nothing ("remote"). Unless the node `hasSockets`, NUMA nodes take their place.
-    With `byKubelet`, a device plugin chooses the GPUs, and only what holds for every choice is stated.
+    With `byKubelet`, the kubelet chooses among the GPUs, and only what holds for every choice is stated.
     """
 
     source: Source
@@ -53,8 +53,7 @@ class PodLinks(msgspec.Struct, frozen=True, kw_only=True, rename="camel"):
 def describe(machine: nodes.NodeTopology, grant: snapshots.Grant) -> PodLinks:
     """Return how the devices of `grant` are connected on `machine`."""
     gpus = [machine.gpus[index] for index in grant.gpus]
-    by_kubelet = plugin_resources.is_plugin_node(machine)
-    is_exact = not by_kubelet or len(gpus) == len(machine.gpus)
+    is_exact = not plugin_resources.is_plugin_node(machine) or len(gpus) == len(machine.gpus)
     candidates = gpus if is_exact else machine.gpus
     path = _path(machine, candidates) if len(gpus) > 1 and not grant.partitions else "none"
     if path == "mixed" and not is_exact:
@@ -74,7 +73,7 @@ def describe(machine: nodes.NodeTopology, grant: snapshots.Grant) -> PodLinks:
         has_sockets=has_sockets(machine),
         gpu_reach=max(reaches, key=REACHES.index, default="unknown"),
         nics=_nic_reaches(machine, gpus if is_exact else [], grant.nic_mask),
-        by_kubelet=by_kubelet,
+        by_kubelet=not is_exact,
     )
 
 

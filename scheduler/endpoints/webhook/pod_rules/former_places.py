@@ -11,6 +11,7 @@ PLANNED = (
     names.PLANNED_RANK,
     names.PLANNED_SIZE,
     names.PLANNED_START,
+    names.PLANNED_LINKS,
     names.FIRST_START,
     names.BACKFILLS_FOR,
     names.PLANNED_DEVICES,

@@ -72,7 +72,7 @@ class Reporter:
         self.executor.observer.written(gang)
         if gang.promised:
             self.executor.reword(gang.promised, gang_messages.promised(gang))
-        self.reports.report_planned(gang)
+        self.reports.report_planned(gang, self.ctx.machine.scoring.topology)
 
     def report_failed(self, gang: tracked_gangs.TrackedGang, problem: str) -> None:
         """Report that the gang's plan could not be written, and was rolled back or left pods gated."""

@@ -1,6 +1,7 @@
 """Gauges for waiting and running gangs, and for their tenants."""
 
 import statistics
+import typing
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -13,6 +14,7 @@ from scheduler.core.gang.parts import holdings, queues
 from scheduler.core.gang.queries import summaries
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import queue_controls, reasons
+from scheduler.core.placement.links import comparisons
 from scheduler.programs.service.metrics.gauges import gauge
 
 MAX_TENANTS = 100
@@ -54,6 +56,7 @@ def families(
         ((reason, withheld[reason]) for reason in (queue_controls.HELD, queue_controls.STOPPED)),
     )
     yield from _running(core.held)
+    yield from _links(tracked)
     yield _inactive(core.held, called)
     yield from _shares(core, called)
     yield from _borrowing(core, called, now)
@@ -110,6 +113,27 @@ def _running(held: Iterable[holdings.Holding]) -> Iterator[metrics_core.Metric]:
         "or more GPUs. Includes predictions from assumed links.",
         ["level", "statistic"],
         ((level, name, of(bandwidths[level]) * 1e6) for level in sorted(bandwidths) for name, of in _STATISTICS),
+    )
+
+
+def _links(tracked: Iterable[tracked_gangs.TrackedGang]) -> Iterator[metrics_core.Metric]:
+    placed = [gang.links or comparisons.Comparison(quality="unknown") for gang in tracked if gang.placement is not None]
+    qualities = Counter(each.quality for each in placed)
+    yield gauge(
+        "muster_placement_links",
+        "Gangs that hold devices, by how their links compared with the best in the cluster when they were placed: best, "
+        "worse, unknown (Muster does not know the GPUs or their links), or single (no two devices communicate).",
+        ["quality"],
+        ((quality, qualities[quality]) for quality in typing.get_args(comparisons.Quality)),
+    )
+    shortfalls = Counter((each.kind, each.reason) for comparison in placed for each in comparison.shortfalls)
+    yield gauge(
+        "muster_placement_link_shortfalls",
+        "Gangs whose links are worse than the best, by what is worse (nvlink, sockets, nics, bandwidth, spread, rails or "
+        "separate-pods) and why (taken, reserved, outweighed, running, request or unrecorded). A gang can count more than "
+        "once.",
+        ["kind", "reason"],
+        ((*labels, count) for labels, count in sorted(shortfalls.items())),
     )
 
 

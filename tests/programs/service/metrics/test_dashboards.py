@@ -56,6 +56,10 @@ muster_gangs{state="Running"} 6
 muster_waiting_gangs{reason="InsufficientGPUs",tenant="vision"} 2
 muster_waiting_gangs{reason="InsufficientGPUs",tenant="speech"} 1
 muster_oldest_wait_seconds{tenant="vision"} 90
+muster_placement_links{quality="best"} 4
+muster_placement_links{quality="worse"} 2
+muster_placement_link_shortfalls{kind="sockets",reason="taken"} 2
+muster_placed_gangs{level="node"} 6
 muster_tenant_gpus{tenant="vision"} 3
 muster_tenant_quota_gpus{tenant="vision"} 4
 """ + "".join(
@@ -87,6 +91,9 @@ PANELS = {
         "Gangs by state": {"Running": 6},
         "Why gangs wait": {"InsufficientGPUs": 3},
         "Longest wait": {"vision": 90},
+        "Placed gangs by the quality of their links": {"best": 4, "worse": 2},
+        "What is worse than the best, and why": {"sockets: taken": 2},
+        "Placed gangs by their smallest domain": {"node": 6},
         "GPUs of tenants": {"vision": 3},
         "Evicted gangs in the last hour": {"Preempted": 8},
         "Plans that failed in the last hour": {"failed": 0},

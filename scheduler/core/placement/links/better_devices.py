@@ -1,0 +1,125 @@
+"""Searches a snapshot for devices that are better connected than those of a pod."""
+
+from collections.abc import Iterator
+from typing import Literal, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from scheduler.core.model import requests
+from scheduler.core.placement import device_choice
+from scheduler.core.placement.feasibility import node_capacity
+from scheduler.core.placement.links import gang_links, pod_links
+from scheduler.core.snapshot import demands, fleet_caches, snapshots, subsets, topologies
+
+Gain = Literal["nvlink", "sockets", "nics", "bandwidth"]
+
+PATHS: tuple[pod_links.Path, ...] = ("pcie", "mixed", "nvlink")
+"""The known paths between GPUs, worst first."""
+
+FASTER_PERCENT = 110
+"""Bandwidth counts as higher from this percentage on. Smaller differences rest on assumed losses in PCIe switches."""
+
+
+class Option(NamedTuple):
+    """Devices of one node for a pod. `mb_s` is the bandwidth among its whole GPUs, or 0 if that is unknown."""
+
+    node: int
+    model: str
+    links: pod_links.PodLinks
+    mb_s: int
+
+
+def option(fleet: topologies.Topology, grant: snapshots.Grant) -> Option:
+    links, shape = gang_links.of_grant(fleet, grant), fleet.shapes[fleet.shape[grant.node]]
+    is_known = links.path in PATHS and grant.milli == snapshots.FULL and not links.by_kubelet
+    mb_s = shape.bandwidth(grant.mask) if is_known else 0
+    return Option(grant.node, shape.machine.gpus[grant.gpus[0]].model.name, links, mb_s)
+
+
+def gains(own: Option, other: Option) -> tuple[Gain, ...]:
+    """Return in what `other` is better, or () if it is not better as a whole.
+
+    More NVLink outweighs everything else. Otherwise `other` must have the same GPU model and be worse in nothing, since
+    sockets and NICs do not make one kind of machine better than another. What is unknown on either side is not compared.
+    """
+    a, b = own.links, other.links
+    if (a.gpus, a.partitions, len(a.nics)) != (b.gpus, b.partitions, len(b.nics)):
+        return ()  # A pod that was found running may have got an alternative request.
+    if a.path != b.path:
+        return ("nvlink",) if {a.path, b.path} <= set(PATHS) and PATHS.index(b.path) > PATHS.index(a.path) else ()
+    if own.model != other.model:
+        return ()
+    signs: dict[Gain, int] = {}
+    if a.numa_nodes and b.numa_nodes and a.has_sockets == b.has_sockets:
+        signs["sockets"] = a.sockets - b.sockets if a.has_sockets else a.numa_nodes - b.numa_nodes
+    if "unknown" not in (*a.nics, *b.nics):
+        mine, theirs = (sorted(map(pod_links.REACHES.index, each.nics), reverse=True) for each in (a, b))
+        signs["nics"] = (mine > theirs) - (mine < theirs)
+    if own.mb_s and other.mb_s:
+        is_faster, is_slower = (
+            100 * x >= FASTER_PERCENT * y for x, y in ((other.mb_s, own.mb_s), (own.mb_s, other.mb_s))
+        )
+        signs["bandwidth"] = is_faster - is_slower
+    return () if min(signs.values(), default=0) < 0 else tuple(gain for gain, sign in signs.items() if sign > 0)
+
+
+def best_when_empty(fleet: topologies.Topology, pod: demands.Demand, own: Option) -> Option | None:
+    """Return the best devices that the empty cluster has for a pod, or None if none are better than its `own`."""
+    best = None
+    for other in _when_empty(fleet, pod):
+        if gains(own, other) and (best is None or gains(best, other)):
+            best = other
+    return best
+
+
+def free_option(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, own: Option, among: NDArray[np.bool_] | None = None
+) -> Option | None:
+    """Return free devices that are better than a pod's `own`, on one of the nodes `among`, or None."""
+    return next((other for other in _options(snapshot, pod, among) if gains(own, other)), None)
+
+
+@fleet_caches.per_fleet(256)
+def _when_empty(fleet: topologies.Topology, pod: demands.Demand) -> tuple[Option, ...]:
+    return tuple(_options(node_capacity.empty_fleet(fleet), pod))
+
+
+def _options(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, among: NDArray[np.bool_] | None = None
+) -> Iterator[Option]:
+    """Yield free devices for a pod on one node of each kind and state, the engine's choice first."""
+    fleet, fits = snapshot.topology, node_capacity.pods_that_fit(snapshot, pod) > 0
+    rows = np.flatnonzero(fits if among is None else fits & among)
+    columns = [
+        fleet.shape[rows],
+        pod.eligible[rows],
+        pod.suiting_nics(snapshot.nic_mask, rows),
+        snapshot.free_mask[rows],
+    ]
+    if pod.kind is not requests.RequestKind.WHOLE:
+        columns += [*snapshot.gpu_free[rows].T, *snapshot.slices_used[rows].T]
+    states = np.stack(columns).astype(np.int64)
+    order = np.lexsort(states)
+    is_first = np.diff(states[:, order], prepend=-1).any(axis=0)
+    for row in np.sort(rows[order[is_first]]).tolist():
+        yield option(fleet, device_choice.grants(snapshot, pod, row, 1, "best-subset")[0])
+        if pod.kind is requests.RequestKind.WHOLE and pod.groups is None and not pod.parts:
+            gpus = int(snapshot.free_mask[row] & pod.eligible[row])
+            nics = int(pod.suiting_nics(snapshot.nic_mask, slice(row, row + 1))[0])
+            subsets_of_row = _subsets(
+                fleet, int(fleet.shape[row]), (pod.gpus, gpus), (pod.nics, nics if pod.nics else 0)
+            )
+            yield from (each._replace(node=row) for each in subsets_of_row)
+
+
+@fleet_caches.per_fleet(1 << 12)
+def _subsets(fleet: topologies.Topology, row: int, gpus: tuple[int, int], nics: tuple[int, int]) -> tuple[Option, ...]:
+    """Return the distinct options on the node shape `row` for (count, free mask) of whole GPUs and of NICs.
+
+    The engine's choice may trade a socket for a closer NIC, so it alone does not prove that nothing better is free.
+    """
+    shape, node = fleet.shapes[row], int(np.argmax(fleet.shape == row))
+    masks = shape.tables.within(*gpus).tolist() if shape.gpus <= subsets.DENSE_GPUS else []
+    grants = (snapshots.Grant(node, mask, snapshots.FULL, nic_mask=shape.nics(mask, *nics)) for mask in masks)
+    return tuple(dict.fromkeys(option(fleet, grant) for grant in grants))

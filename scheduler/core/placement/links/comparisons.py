@@ -1,0 +1,248 @@
+"""Compares the links of a placement with the best that its request could get in the empty cluster, and finds out why.
+
+The reasons depend on what is free, so a comparison is made once, when the gang is placed, and then stored.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence, Set
+from dataclasses import dataclass, replace
+from itertools import pairwise
+from typing import Literal
+
+import msgspec
+import numpy as np
+
+from scheduler.core.model import gangs, requests
+from scheduler.core.placement import bandwidths, engine, placements, scorings
+from scheduler.core.placement.feasibility import node_capacity
+from scheduler.core.placement.links import better_devices, gang_links
+from scheduler.core.placement.packing import role_choice
+from scheduler.core.snapshot import demands, snapshots, topologies
+
+Quality = Literal["best", "worse", "unknown", "single"]
+Kind = Literal["nvlink", "sockets", "nics", "bandwidth", "spread", "rails", "separate-pods"]
+Reason = Literal["taken", "reserved", "outweighed", "running", "request", "unrecorded"]
+
+
+class Shortfall(
+    msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True, omit_defaults=True
+):
+    """One way in which the links of a placement are worse than the best in the cluster.
+
+    For `pods` of its pods, other devices have more "nvlink", fewer "sockets", closer "nics", or more "bandwidth". Or the
+    gang is "spread" beyond one domain of `level`, uses different "rails" on its nodes, or has "separate-pods" on a node,
+    which cannot use its NVLinks. `bestMbS` is the bandwidth without the shortfall.
+
+    The `reason` refers to the time of the placement. The better places were "taken" or unschedulable, or "reserved". Or
+    one was free, as on `node`, and was "outweighed" by packing, quotas or placement rules. Or the gang had "running"
+    pods that stayed where they were. Or its "request" rules out better links. It is "unrecorded" if Muster found the gang
+    running without a stored comparison.
+    """
+
+    kind: Kind
+    reason: Reason
+    pods: int = 0
+    best_mb_s: int = 0
+    level: str = ""
+    node: str = ""
+
+
+class Comparison(
+    msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True, omit_defaults=True
+):
+    """How the links of a placement compare with the best that the cluster offered for the same request.
+
+    `quality` is "unknown" without a known shortfall if Muster knows too little about the devices or their links, and
+    "single" if no two devices of the gang communicate.
+    """
+
+    quality: Quality
+    shortfalls: tuple[Shortfall, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    """The cluster just after a gang was placed.
+
+    Attributes
+    ----------
+    snapshot : Snapshot
+        It has the gang's grants allocated, and is not changed.
+    reservations : sequence of set of str
+        The nodes of each reservation for somebody else.
+    had_running_pods : bool
+    """
+
+    snapshot: snapshots.Snapshot
+    reservations: Sequence[Set[str]] = ()
+    had_running_pods: bool = False
+
+    @property
+    def reserved(self) -> set[str]:
+        return set[str]().union(*self.reservations)
+
+
+def compare(
+    gang: gangs.Gang,
+    placement: placements.Placement,
+    score: scorings.Scoring,
+    tiers: bandwidths.Tiers = bandwidths.DEFAULT,
+    moment: Moment | None = None,
+) -> Comparison:
+    """Compare a placement with the best for `gang`, as it was submitted. Without `moment`, no reasons are known."""
+    fleet, grants = score.topology, placement.grants
+    is_joint = gang.communicates and sum(bool(grant.mask) for grant in grants) > 1
+    linked = [rank for rank, grant in enumerate(grants) if _has_links(grant)]
+    if not (linked or is_joint):
+        return Comparison(quality="single")
+    search = _Search(gang, placement, score, tiers, moment)
+    shortfalls = (*search.of_pods(linked), *(search.of_gang() if is_joint else ()))
+    if shortfalls:
+        return Comparison(quality="worse", shortfalls=shortfalls)
+    return Comparison(quality="unknown" if any(_is_uncertain(fleet, grants[rank]) for rank in linked) else "best")
+
+
+def _is_uncertain(fleet: topologies.Topology, grant: snapshots.Grant) -> bool:
+    """Return whether Muster knows too little about a pod's devices to rule out that others are better."""
+    links = gang_links.of_grant(fleet, grant)
+    lacks_numa = links.source != "discovered" and not links.numa_nodes and links.gpus < fleet.gpus[grant.node]
+    return bool(lacks_numa) or links.path == "unknown" or "unknown" in links.nics
+
+
+def _has_links(grant: snapshots.Grant) -> bool:
+    """Return whether a pod has two devices that communicate. MIG partitions are isolated from each other."""
+    return bool(grant.mask and (grant.nic_mask or (grant.mask.bit_count() > 1 and not grant.partitions)))
+
+
+@dataclass(frozen=True, slots=True)
+class _Search:
+    gang: gangs.Gang
+    placement: placements.Placement
+    score: scorings.Scoring
+    tiers: bandwidths.Tiers
+    moment: Moment | None
+
+    @property
+    def fleet(self) -> topologies.Topology:
+        return self.score.topology
+
+    def of_pods(self, ranks: Collection[int]) -> Iterator[Shortfall]:
+        """Yield the shortfalls inside the pods. The reason of each is that of the first pod that has it."""
+        grants, wanted = self.placement.grants, self._demands()
+        counts, first = Counter[tuple[object, ...]](), dict[tuple[object, ...], int]()
+        for rank in (rank for rank in ranks if rank < len(wanted) and wanted[rank].gpus):
+            grant = grants[rank]
+            alike = wanted[rank], self.fleet.shape[grant.node], grant.mask, grant.nic_mask
+            counts[alike] += 1
+            first.setdefault(alike, rank)
+        found: dict[Kind, Shortfall] = {}
+        for alike, rank in first.items():
+            own = better_devices.option(self.fleet, grants[rank])
+            if (best := better_devices.best_when_empty(self.fleet, wanted[rank], own)) is None:
+                continue
+            kinds = better_devices.gains(own, best)
+            if new := [kind for kind in kinds if kind not in found]:
+                reason, node = self._why_devices(grants[rank], wanted[rank], own)
+                for kind in new:
+                    mb_s = best.mb_s if kind in ("nvlink", "bandwidth") else 0
+                    found[kind] = Shortfall(kind=kind, reason=reason, best_mb_s=mb_s, node=node)
+            for kind in kinds:
+                found[kind] = msgspec.structs.replace(found[kind], pods=found[kind].pods + counts[alike])
+        return iter(found.values())
+
+    def of_gang(self) -> Iterator[Shortfall]:
+        """Yield the shortfalls between the pods."""
+        if spread := self._spread():
+            yield spread
+        if gang_links.between(self.fleet, self.placement.grants) == "network":
+            yield from filter(None, (self._rails(), self._separate_pods()))
+
+    def _demands(self) -> list[demands.Demand]:
+        """Return what each pod requested. Of alternative requests, it is the one that the pod got."""
+        choices = self.placement.choices or (0,) * len(self.placement.grants)
+        known: dict[tuple[str, int], demands.Demand] = {}
+        for (_, role, _), choice in zip(self.gang.ranks(), choices, strict=False):
+            if (role.name, choice) not in known:
+                request: requests.PodRequest = (role.request, *role.request.alternatives)[choice]
+                known[role.name, choice] = self.score.demand(request)
+        return [known[role.name, choice] for (_, role, _), choice in zip(self.gang.ranks(), choices, strict=False)]
+
+    def _without(self, grants: Collection[snapshots.Grant]) -> snapshots.Snapshot:
+        assert self.moment is not None
+        free = self.moment.snapshot.copy()
+        for grant in grants:
+            free.release(grant)
+        return free
+
+    def _why_devices(
+        self, grant: snapshots.Grant, pod: demands.Demand, own: better_devices.Option
+    ) -> tuple[Reason, str]:
+        """Return why a pod did not get better devices, and a node on which some were free."""
+        if self.moment is None or self.moment.had_running_pods:
+            return "running" if self.moment else "unrecorded", ""
+        free, is_reserved = self._without([grant]), np.zeros(len(self.fleet.nodes), dtype=np.bool_)
+        is_reserved[[self.fleet.row[node] for node in self.moment.reserved if node in self.fleet.row]] = True
+        if other := better_devices.free_option(free, pod, own, ~is_reserved):
+            return "outweighed", self.fleet.nodes[other.node].name
+        return "reserved" if is_reserved.any() and better_devices.free_option(
+            free, pod, own, is_reserved
+        ) else "taken", ""
+
+    def _spread(self) -> Shortfall | None:
+        """Find the finest level above the node whose domains could hold a gang that is spread beyond them."""
+        levels = self.fleet.tree.levels
+        finer = levels[levels.index(self.placement.level) + 1 : -1] if self.placement.level in levels else ()
+        if not finer or not set(engine.levels(self.gang)) <= set(levels):
+            return None
+        placed = gangs.first(self.gang, len(self.placement.grants))
+        # A gang that fits into one domain also fits into the domains above it, so most gangs need only the first trial.
+        empty, best = node_capacity.empty_fleet(self.fleet), ""
+        for level in finer:
+            if not self._fits(empty, placed, level):
+                break
+            best = level
+        return Shortfall(kind="spread", reason=self._why_spread(placed, best), level=best) if best else None
+
+    def _why_spread(self, placed: gangs.Gang, level: str) -> Reason:
+        if self.moment is None or self.moment.had_running_pods:
+            return "running" if self.moment else "unrecorded"
+        free = self._without(self.placement.grants)
+        if not self._fits(free, placed, level):
+            return "taken"
+        is_open = not self.moment.reservations or self._fits(free, gangs.closed_to(placed, self.moment.reserved), level)
+        return "outweighed" if is_open else "reserved"
+
+    def _fits(self, snapshot: snapshots.Snapshot, gang: gangs.Gang, level: str) -> bool:
+        whole = replace(gang, min_member=0, constraint=replace(gang.constraint, required=level))
+        return engine.fits(snapshot, whole, self.score, self.tiers)
+
+    def _rails(self) -> Shortfall | None:
+        """Find out whether nodes with the same wiring use NICs on different rails, so that traffic has to change rails."""
+        held: dict[int, int] = {}
+        for grant in self.placement.grants:
+            if grant.mask and grant.nic_mask:
+                held[grant.node] = held.get(grant.node, 0) | grant.nic_mask
+        masks = sorted(set(held.values()), key=int.bit_count)
+        if len({self.fleet.shape[node] for node in held}) > 1 or all(not a & ~b for a, b in pairwise(masks)):
+            return None
+        if self.moment is None or self.moment.had_running_pods:
+            return Shortfall(kind="rails", reason="running" if self.moment else "unrecorded")
+        common = demands.ALL_GPUS
+        for node, mask in held.items():
+            common &= mask | int(self.moment.snapshot.nic_mask[node])
+        return Shortfall(kind="rails", reason="taken" if common.bit_count() < masks[-1].bit_count() else "outweighed")
+
+    def _separate_pods(self) -> Shortfall | None:
+        """Find out whether pods that share a node would be faster as one pod, which could use the NVLinks between them."""
+        grants, unions = self.placement.grants, dict[int, int]()
+        for grant in grants:
+            unions[grant.node] = unions.get(grant.node, 0) | grant.mask
+        shared = {grant.node for grant in grants if grant.mask and grant.mask != unions[grant.node]}
+        joined = (
+            gang_links.of_grant(self.fleet, snapshots.Grant(node, unions[node], snapshots.FULL)) for node in shared
+        )
+        if not any(links.path in ("nvlink", "mixed") for links in joined):
+            return None
+        mb_s = role_choice.link_bandwidth(self.fleet, grants, self.score, self.tiers)
+        is_slower = 100 * mb_s >= better_devices.FASTER_PERCENT * self.placement.bandwidth_mb_s > 0
+        return Shortfall(kind="separate-pods", reason="request", best_mb_s=mb_s) if is_slower else None

@@ -1,0 +1,70 @@
+"""How the devices of all pods of a placement are connected, inside the pods and between them."""
+
+from collections import Counter
+from collections.abc import Sequence
+from typing import Literal
+
+import msgspec
+
+from scheduler.core.placement import placements
+from scheduler.core.placement.links import pod_links
+from scheduler.core.snapshot import fabrics, fleet_caches, snapshots, topologies
+
+Between = Literal["none", "nvlink", "network"]
+
+
+class LinkedPods(msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True):
+    """The number of a gang's pods whose own devices are connected in the same way."""
+
+    pods: int
+    links: pod_links.PodLinks
+
+
+class GangLinks(msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid_unknown_fields=True):
+    """How the devices of a placement are connected.
+
+    `groups` has the pods with GPUs or NICs, the largest group first. `between` is how the pods' GPUs reach each other:
+    over "nvlink" in one multi-node NVLink domain, else over the "network", even on one node. It is "none" for a single
+    pod and for pods that do not communicate. `source` is the least certain one of all nodes.
+    """
+
+    groups: tuple[LinkedPods, ...]
+    between: Between
+    source: pod_links.Source
+
+
+def describe(fleet: topologies.Topology, placement: placements.Placement) -> GangLinks:
+    """Return how the devices of a placement are connected."""
+    counts = Counter(of_grant(fleet, grant) for grant in placement.grants if grant.mask or grant.nic_mask)
+    sources = {links.source for links in counts}
+    ordered = list(pod_links.SOURCES.values())
+    return GangLinks(
+        groups=tuple(LinkedPods(pods=pods, links=links) for links, pods in counts.most_common()),
+        between=between(fleet, placement.grants) if placement.gang.communicates else "none",
+        source=max(sources, key=ordered.index, default="unknown"),
+    )
+
+
+def between(fleet: topologies.Topology, grants: Sequence[snapshots.Grant]) -> Between:
+    """Return how the GPUs of different pods reach each other; see `bandwidths.between_pods`."""
+    with_gpus = [grant for grant in grants if grant.mask]
+    if len(with_gpus) < 2:
+        return "none"
+    domains = set(fabrics.fabric_numbers(fleet)[[grant.node for grant in with_gpus]].tolist())
+    if len(domains) > 1 or -1 in domains or any(grant.partitions for grant in with_gpus):
+        return "network"
+    gpus = (fleet.nodes[grant.node].gpus[index] for grant in with_gpus for index in grant.gpus)
+    return "network" if any(gpu.stays_in_mig_mode for gpu in gpus) else "nvlink"
+
+
+def of_grant(fleet: topologies.Topology, grant: snapshots.Grant) -> pod_links.PodLinks:
+    """Return `pod_links.describe` for a grant. Nodes with the same wiring share the result."""
+    return _of_shape(fleet, int(fleet.shape[grant.node]), grant.mask, grant.milli, grant.partitions, grant.nic_mask)
+
+
+@fleet_caches.per_fleet(1 << 12)
+def _of_shape(
+    fleet: topologies.Topology, shape: int, mask: int, milli: int, partitions: tuple[tuple[int, int], ...], nics: int
+) -> pod_links.PodLinks:
+    grant = snapshots.Grant(0, mask, milli, partitions=partitions, nic_mask=nics)
+    return pod_links.describe(fleet.shapes[shape].machine, grant)
