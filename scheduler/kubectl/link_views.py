@@ -27,7 +27,11 @@ def facts(answer: Answer) -> list[tuple[str, str]]:
 
 
 def trees_of(answer: Answer) -> list[node_trees.NodeTree]:
-    return msgspec.convert(answer.get("nodeTrees", []), list[node_trees.NodeTree])
+    """Return the nodes in an answer, or none if they come from a release whose trees this plugin cannot read."""
+    try:
+        return msgspec.convert(answer.get("nodeTrees", []), list[node_trees.NodeTree])
+    except msgspec.ValidationError:
+        return []
 
 
 def draw_selected(paper: tables.Paper, answer: Answer, nodes: int = 1) -> None:

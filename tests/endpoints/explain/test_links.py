@@ -19,7 +19,8 @@ from scheduler.core.model.resource_slices import node_slices
 from scheduler.kubectl import tables, views
 from tests.endpoints.explain import questions
 from tests.endpoints.explain.access_rights import Rights
-from tests.support import live
+from tests.kubectl import plugin
+from tests.support import live, transcripts
 from tests.support import vendor_clusters as vendors
 from tests.support.cluster_nodes import SLICES
 from tests.testbed.fleet import vendor_slices
@@ -93,6 +94,10 @@ async def test_the_reason_outlasts_the_pods_in_the_way_and_the_leader(tmp_path: 
         why = f"the best place has the GPUs on fewer sockets; {TAKEN}"
         assert "4 GPUs connected by NVLink, across 2 sockets (2 NUMA nodes)" in event and event.endswith(why)
         before = (await asker.ask("/explain/gangs/default/pod/split"))["links"]
+        said = await plugin.call("explain", "pod/split", "--server", asker.server)
+        transcripts.check(
+            Path(__file__).parents[3] / "docs/reference/topology.md", "kubectl muster explain pod/split", said.out
+        )
         assert before["shortfalls"] == [{"kind": "sockets", "reason": "taken", "pods": 1}]
 
         async def after_restart() -> dict[str, Any]:

@@ -41,7 +41,7 @@ def test_install(read):
 def test_topology(read):
     async def play(reader):
         await reader.run("kubectl label node node-5 node-6 muster.dev/rack=rack-2")
-        await reader.follow("Run a Job in one rack", "Tell Muster about your network")
+        await reader.follow("Run a Job in one rack", "See how the GPUs are connected", "Tell Muster about your network")
         assert sorted(nodes_of_pods(reader)) == ["node-1", "node-2", "node-3", "node-4"]
         await reader.follow("Clean up")
         await reader.run("kubectl label node node-1 node-2 node-3 node-4 nvidia.com/gpu.clique=a.1")
