@@ -1,8 +1,10 @@
 """Keeps the charges for blocked GPUs up to date when the nodes or the quotas change; see `blocked_gpus`."""
 
+from collections.abc import Iterator
 from dataclasses import replace
 
 from scheduler.core.gang import machine_state
+from scheduler.core.model import gangs
 
 
 def update(state: machine_state.MachineState) -> bool:
@@ -12,7 +14,8 @@ def update(state: machine_state.MachineState) -> bool:
     """
     if not state.config.charge_blocked_gpus:
         return False
-    changed = state.queue.update_gangs(state.charged)
+    is_outdated = any(state.charged(gang) is not gang for gang in _samples(state))
+    changed = is_outdated and state.queue.update_gangs(state.charged)
     for holding in list(state.held):
         if (gang := state.charged(holding.gang)) is not holding.gang:
             state.held.retime(replace(holding, gang=gang))
@@ -24,3 +27,13 @@ def update(state: machine_state.MachineState) -> bool:
     for each in list(state.reservations) if changed else ():
         state.reservations.add(replace(each, owner=state.charged(each.owner)))
     return changed
+
+
+def _samples(state: machine_state.MachineState) -> Iterator[gangs.Gang]:
+    """Yield one of each group of identical waiting gangs, or all of them if their charges can depend on their names."""
+    has_hidden = any(name in state.queue.waiting for name in state.records.hidden)
+    for shape in state.queue.shapes.values():
+        if (head := shape.head()) and (has_hidden or any(role.followers for role in head.gang.roles)):
+            yield from (each.gang for _, _, each in shape.heap if not each.gone)
+        elif head:
+            yield head.gang
