@@ -13,12 +13,18 @@ from scheduler.core.gang.parts import holdings
 from scheduler.core.model import gangs, node_constraints, reasons
 from scheduler.core.placement import placements, searches
 from scheduler.core.placement.evictions import preemption, victim_search
-from scheduler.core.snapshot import snapshots
+from scheduler.core.snapshot import node_masks, snapshots
 
 Asked = Callable[[Collection[str]], gangs.Gang]
 """A callback that returns the waiting gang with the node constraints it would have if the named gangs were gone."""
 
 Victims = Sequence[victim_search.Running]
+
+
+def are_possible(gang: gangs.Gang) -> bool:
+    """Return whether other gangs might exclude `gang` from some nodes, so that their eviction would open those."""
+    rules = (rule for nodes in node_masks.asked_by(gang) for rule in nodes.selector)
+    return bool(gang.apart or gang.balances) or any(rule.kept_by for rule in rules)
 
 
 def opened(gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:

@@ -2,13 +2,14 @@
 
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import cached_property
 from typing import Literal
 
 from scheduler.core.gang import effects
 from scheduler.core.gang.parts import holdings
-from scheduler.core.gang.preemption import borrowers, rights
+from scheduler.core.gang.preemption import borrowers, gpu_counts, rights
 from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.core.gang.preemption.rights import Ground
 from scheduler.core.gang.tenant_specs import ANY
@@ -31,7 +32,12 @@ Candidates = list[victim_search.Running]
 
 
 def victim_sets(
-    gang: gangs.Gang, context: EvictionContext, *, shrink: bool = False, without_preemption: bool = False
+    gang: gangs.Gang,
+    context: EvictionContext,
+    *,
+    shrink: bool = False,
+    without_preemption: bool = False,
+    counts: gpu_counts.GpuCounts | None = None,
 ) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
     """Yield sets of the gangs that `gang` has a right to preempt, each with its eviction reason, in the order to try them.
 
@@ -41,9 +47,19 @@ def victim_sets(
     jobs come last. The victims from a set must pass `is_fair`.
 
     With `shrink`, a candidate may have only some of the grants of a gang that must keep running. `without_preemption`
-    yields only the first set, which may be evicted even if preemption is off.
+    yields only the first set, which may be evicted even if preemption is off. With `counts`, the sets that certainly
+    free too few GPUs are left out.
     """
     able = _Candidates(rights.Rights(gang, context, shrink))
+    if able.names and (counts is None or able.may_suffice(counts, able.names)):
+        for reason, some in _in_order(able, gang, context, without_preemption):
+            if counts is None or able.may_suffice(counts, [each.gang.name for each in some]):
+                yield reason, some
+
+
+def _in_order(
+    able: _Candidates, gang: gangs.Gang, context: EvictionContext, without_preemption: bool
+) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
     if first := able.of(Ground.TIME_LIMIT) + able.of(Ground.BACKFILL):
         yield effects.Eviction.PREEMPTED, first
     if without_preemption:
@@ -90,6 +106,30 @@ class _Candidates:
         for holding, right in own.every():
             self._by_ground[right.ground].append(holding)
             self._keeps[holding.gang.name] = right.keeps
+
+    @property
+    def names(self) -> Collection[str]:
+        return self._keeps
+
+    def may_suffice(self, counts: gpu_counts.GpuCounts, names: Iterable[str]) -> bool:
+        """Return False only if no victims among the named gangs both free enough GPUs and pass `is_fair`."""
+        return counts.may_fit(map(self._context.held.__getitem__, names), *self._exchanges)
+
+    @cached_property
+    def _exchanges(self) -> tuple[set[str], dict[str, int]]:
+        """The gangs that `is_fair` accepts only in exchange, wherever the gang goes, and what their tenants may lose.
+
+        The rights of a service, and those under quotas by model, also depend on the nodes that a search is trying.
+        """
+        own, context = self._rights, self._context
+        able = () if self._gang.serves or context.ledger.tree.by_model else self._by_ground[Ground.EXCHANGE]
+        covered = [
+            each.gang
+            for each in able
+            if own.cover.pods(each.gang) >= len(each.placement.grants) and not each.past_idle_limit
+        ]
+        tenants = {each.tenant for each in covered}
+        return {each.name for each in covered}, {tenant: own.exchanges.most_loss(tenant) for tenant in tenants}
 
     def of(self, ground: Ground) -> Candidates:
         return self._named(each.gang.name for each in self._by_ground[ground])

@@ -57,6 +57,11 @@ class Exchanges:
                 return tenant
         return None
 
+    def most_loss(self, tenant: str) -> int:
+        """Return the milli-GPUs of quota beyond which a tenant is `overdrawn`, if one of its jobs is exchanged."""
+        ledger = self.context.ledger
+        return max(0, ledger.use.of(tenant) - ledger.tree[tenant].limit().nominal) + quotas.WHOLE - 1
+
     def nodes_to_avoid(self, victims: Victims, exchanged: Collection[str], candidates: Victims) -> set[int]:
         """Return the rows of the nodes that the next search should leave out, because these victims overdraw a tenant.
 

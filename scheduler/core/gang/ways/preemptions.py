@@ -158,6 +158,9 @@ class _ForMembers(_WithMembers):
 class _OverUnplanned(VictimSearch):
     """Evicts gangs on nodes where kube-scheduler also preempts unplanned pods with devices."""
 
+    def counts(self) -> None:
+        return None  # Which of those pods go depends on the candidates.
+
     def draft(self, request: gangs.Gang, weaker: Candidates, pods: frozenset[str]) -> Proposal | None:
         pods = self._unplanned_without(weaker)
         for _ in range(CONTESTED_SEARCHES):

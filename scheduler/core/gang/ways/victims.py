@@ -8,7 +8,7 @@ from scheduler.core.gang import effects
 from scheduler.core.gang.constraints import blocking_gangs, one_model, replacements, spread_placement
 from scheduler.core.gang.constraints.label_values import Answer
 from scheduler.core.gang.parts import holdings
-from scheduler.core.gang.preemption import candidates, eviction_search, partial_victims, rights, standings
+from scheduler.core.gang.preemption import candidates, eviction_search, gpu_counts, partial_victims, rights, standings
 from scheduler.core.gang.queries import added_nodes, competing_pods, demands, placing, preferences, unlent_swaps
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.queries.trials import Trial
@@ -43,7 +43,7 @@ class VictimSearch:
 
     def propose(self) -> Proposal | None:
         """Propose the cheapest victims from the first set of candidates that has enough."""
-        for reason, weaker in () if self.fits_soon else self.candidate_sets():
+        for reason, weaker in () if self.fits_soon else self.candidate_sets(self.counts()):
             if self.ending_gangs_suffice:
                 weaker = [each for each in weaker if self.state.held[each.gang.name].ending]
             if not (weaker and self._may_suffice(reason, weaker)):
@@ -68,12 +68,25 @@ class VictimSearch:
         found = drafts.on_accepted_models(self.state, self.request, partial(self._as_preferred, reason, weaker))
         return min(found, key=self._loss, default=None)
 
-    def candidate_sets(self) -> Iterator[tuple[effects.Eviction, Candidates]]:
+    def candidate_sets(
+        self, counts: gpu_counts.GpuCounts | None = None
+    ) -> Iterator[tuple[effects.Eviction, Candidates]]:
         config = self.state.config
         sets = candidates.victim_sets(
-            self.request, self.context, shrink=config.shrink, without_preemption=not config.preempt
+            self.request, self.context, shrink=config.shrink, without_preemption=not config.preempt, counts=counts
         )
         return (each for each in sets if each[0] is effects.Eviction.PREEMPTED) if self.awaits_nodes else sets
+
+    def counts(self) -> gpu_counts.GpuCounts | None:
+        """Return the counts that rule out hopeless candidates. They must know all GPUs that a `draft` takes to be free."""
+        if self.demand.entry is None:
+            return None
+        return gpu_counts.GpuCounts(
+            self.request,
+            lambda: self.free(self.with_terminating(self.gone_pods)),
+            self.state.scoring,
+            blocking_gangs.are_possible(self.demand.gang),
+        )
 
     def _as_preferred(self, reason: effects.Eviction, weaker: Candidates, request: gangs.Gang) -> drafts.Result:
         """Choose victims among `weaker`. Of those that lose exactly as much, take the ones on preferred nodes."""
@@ -126,8 +139,9 @@ class VictimSearch:
         search = self.state.search.on(self.free(pods))
         plan = self.cheapest(search, request, weaker)
         # Victims may also keep the gang off nodes by anti-affinity or spread. A narrowed request has tried that already.
-        whole = [each for each in weaker if not each.keeps] if request is self.request else []
-        opening = self._by_fit(search, self.request_without, whole).find(whole)
+        may_open = request is self.request and blocking_gangs.are_possible(self.demand.gang)
+        whole = [each for each in weaker if not each.keeps] if may_open else []
+        opening = self._by_fit(search, self.request_without, whole).find(whole) if whole else None
         if opening and not (plan and self._loss(plan) <= self._loss(opening)):
             plan, request = opening, self.request_without({each.gang.name for each in opening.victims})
         return Proposal(Way.PREEMPTION, self.demand, request, plan.placement, pods, plan.victims) if plan else None

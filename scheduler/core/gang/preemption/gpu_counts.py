@@ -1,0 +1,96 @@
+"""Proves from counts of GPUs that some candidates cannot free enough for a gang, which saves a search among them.
+
+In a full cluster, most waiting gangs have a right to preempt somebody, but on no node to all that are in the way.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import NamedTuple
+
+from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.tenants import quotas
+from scheduler.core.model import gangs
+from scheduler.core.placement import scorings
+from scheduler.core.placement.feasibility import refusals
+from scheduler.core.snapshot import snapshots
+
+
+class _Shortage(NamedTuple):
+    """A role's `pods` that find too few free GPUs. Each needs `milli` milli-GPUs on a node that `is_usable`."""
+
+    pods: int
+    milli: int
+    is_usable: list[bool]
+
+
+@dataclass(eq=False)
+class GpuCounts:
+    """Counts the GPUs that `request` would find in the snapshot `free()` after evictions. Valid for one search.
+
+    With `may_open_nodes`, an eviction can lift the request's node constraints, so all nodes count.
+    """
+
+    request: gangs.Gang
+    free: Callable[[], snapshots.Snapshot]
+    scoring: scorings.Scoring
+    may_open_nodes: bool
+
+    def may_fit(
+        self, candidates: Iterable[holdings.Holding], exchanged: Collection[str], most_loss: Mapping[str, int]
+    ) -> bool:
+        """Return False only if no victims among `candidates` let the request fit.
+
+        A tenant of which a gang in `exchanged` is a victim may lose at most its `most_loss`, in milli-GPUs of quota.
+        """
+        free, shortages = self._shortages
+        if not shortages:
+            return True
+        freed = _most_freed(candidates, exchanged, most_loss)
+        return all(
+            sum((free[node] + more) // milli - free[node] // milli for node, more in freed.items() if is_usable[node])
+            >= pods
+            for pods, milli, is_usable in shortages
+        )
+
+    @cached_property
+    def _shortages(self) -> tuple[list[int], list[_Shortage]]:
+        """The free milli-GPUs of each node, and the roles that they cannot hold."""
+        snapshot, found = self.free(), []
+        free = snapshot.gpu_free.sum(axis=1)
+        for role, count in zip(self.request.roles, refusals.smallest(self.request), strict=True):
+            pod, usable = role.request, snapshot.up
+            if not (milli := min(each.total_gpu_milli for each in (pod, *pod.alternatives))):
+                continue
+            if not (self.may_open_nodes or pod.alternatives):
+                usable = usable & (self.scoring.demand(pod).eligible > 0)
+            if (pods := count - int((free // milli) @ usable)) > 0:
+                found.append(_Shortage(pods, milli, usable.tolist()))
+        return free.tolist(), found
+
+
+def _most_freed(
+    candidates: Iterable[holdings.Holding], exchanged: Collection[str], most_loss: Mapping[str, int]
+) -> Mapping[int, int]:
+    """Return the most milli-GPUs that victims can free on each node. A gang that shrinks might lose any of its pods."""
+    freed, with_exchanges, without = defaultdict[int, int](int), defaultdict[tuple[int, str], int](int), {}
+    for each in candidates:
+        tenant, grants = each.gang.tenant, each.placement.grants
+        is_limited = tenant in most_loss and not each.can_shrink
+        is_limited = is_limited and sum(map(_milli, grants)) <= quotas.gpu_milli(each.counted())
+        for grant in grants:
+            if not is_limited:
+                freed[grant.node] += _milli(grant)
+                continue
+            with_exchanges[grant.node, tenant] += _milli(grant)
+            if each.gang.name not in exchanged:
+                without[grant.node, tenant] = without.get((grant.node, tenant), 0) + _milli(grant)
+    for (node, tenant), milli in with_exchanges.items():
+        freed[node] += max(min(milli, most_loss[tenant]), without.get((node, tenant), 0))
+    return freed
+
+
+def _milli(grant: snapshots.Grant) -> int:
+    """Return the most that the end of a pod frees. The last partition of a GPU frees all of it."""
+    return grant.mask.bit_count() * (snapshots.FULL if grant.partitions else grant.milli)
