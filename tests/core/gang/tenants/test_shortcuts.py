@@ -12,14 +12,18 @@ import pytest
 
 from benchmarks.busy import clusters
 from scheduler.core.gang import effects, events, queue_config, tenant_specs
+from scheduler.core.gang.constraints import blocking_gangs
 from scheduler.core.gang.parts import run_limits
 from scheduler.core.gang.parts.node_supplies import NodeSupply
 from scheduler.core.gang.passes import pass_reservations
-from scheduler.core.gang.preemption import candidates, rights
+from scheduler.core.gang.preemption import candidates, gpu_counts, rights
 from scheduler.core.gang.queries import gang_times, queue_order
 from scheduler.core.gang.reservations import reserved_nodes
 from scheduler.core.gang.ways import victims
+from scheduler.core.model import gangs, requests
 from scheduler.core.placement.evictions import pod_counts, victim_search
+from scheduler.core.placement.score import known_costs
+from scheduler.core.snapshot import snapshots
 from tests.core.gang.tenants import teams
 from tests.support import small_core
 
@@ -44,6 +48,9 @@ def without_shortcuts():
         mock.patch.object(victim_search.LeastBurden, "reaches", return_value=False),
         mock.patch.object(pod_counts, "need", return_value=None),
         mock.patch.object(gang_times, "MANY", 10**6),
+        mock.patch.object(gpu_counts.GpuCounts, "may_fit", return_value=True),
+        mock.patch.object(blocking_gangs, "are_possible", return_value=True),
+        mock.patch.object(known_costs, "FEW", -1),
     ):
         yield
 
@@ -101,6 +108,40 @@ class OnePriority(clusters.Cluster):
         return replace(super().draw(tenant), priority=int(self.dice.random() < 0.04))
 
 
+class SmallAndWhole(clusters.Cluster):
+    """Small jobs of all teams share the nodes, so an owner gets a whole one only by exchanges."""
+
+    def draw(self, tenant, priority=None):
+        gang, gpus = super().draw(tenant), self.dice.choice([1, 1, 2, 2, 3, 8])
+        role = gangs.Role("worker", 1, requests.PodRequest(gpus=gpus, cpu_milli=8000 * gpus))
+        return replace(gang, roles=(role,), min_member=0, constraint=gangs.TopologyConstraint())
+
+
+class KeptApart(SmallAndWhole):
+    """Some victims open a node, because of anti-affinity."""
+
+    def draw(self, tenant, priority=None):
+        return replace(super().draw(tenant), apart=self.dice.choice([None, gangs.Apart("node", "group")]))
+
+
+class BesideForeignPods(clusters.Cluster):
+    """Pods of other schedulers come, terminate and go. Some have GPUs, and some belong to a gang."""
+
+    def next_event(self):
+        machine, dice = self.machine, self.dice
+        if dice.random() < 0.7:
+            return super().next_event()
+        row = dice.randrange(SIZE.nodes)
+        node, free = machine.scoring.topology.nodes[row].name, int(machine.snapshot.free_mask[row])
+        if machine.foreign.taken(node):
+            return (events.Vacated if node in machine.foreign.ending else events.Ending)(node), machine.now
+        priority, cpu = dice.choice([-1, -1, 500]), snapshots.Grant(0, cpu_milli=int(machine.snapshot.cpu_free[row]))
+        if free:
+            return events.Occupied(node, node, small_core.gpus(free), plugin_priority=priority), machine.now
+        member_of = dice.choice(["", *(each.gang.name for each in machine.held.on_node(row))])
+        return events.Occupied(node, node, cpu, yields=priority, member_of=member_of), machine.now
+
+
 def with_teams(change):
     return {
         "tenants": tuple(change(row, each) if each.parent else each for row, each in enumerate(clusters.tenants(SIZE)))
@@ -129,6 +170,10 @@ CASES = {
     "unequal rights without tenants": (Unequal, {"tenants": ()}),
     "defragment": (Resumable, {"defragment": True}),
     "autoscaled": (Autoscaled, with_quotas(lending_limit=tenant_specs.Amount(6))),
+    "exchanges": (SmallAndWhole, {}),
+    "anti-affinity": (KeptApart, {}),
+    "foreign pods": (BesideForeignPods, {}),
+    "foreign pods without tenants": (BesideForeignPods, {"tenants": ()}),
     "easy": (Unequal, {"mode": "easy"}),
     "quota file": (Varied, {"tenants": (), "quotas": tuple(queue_config.Quota(f"team-{n}", 18, 8) for n in range(6))}),
 }
