@@ -248,7 +248,7 @@ def run_simulator(former: Path | None, only: tuple[str, ...], check: bool) -> No
 @bench.command("busy")
 @click.option(
     "--only",
-    type=click.Choice(["backlogs", "events", "preemption", "statuses"]),
+    type=click.Choice(["backlogs", "events", "passes", "preemption", "statuses"]),
     help="Take one part, and write busy-PART.json.",
 )
 @click.option(
@@ -260,6 +260,7 @@ def run_busy(only: str | None, events: int, check: bool) -> None:
     heap.collect_seldom()  # as muster-scheduler does
     parts = {
         "events": event_times.measurements(events),
+        "passes": preemption.passes("0.7.0", events),
         "preemption": preemption.measurements(events),
         "statuses": statuses.measurements(),
         "backlogs": backlogs.measurements(),
