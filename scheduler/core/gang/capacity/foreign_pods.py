@@ -235,6 +235,8 @@ class ForeignPods:
         kube-scheduler likewise only counts nominated pods of equal or higher priority. It also nominates the pods that
         it is already binding, so a gang that it does not check again must pass the lowest `priority`.
         """
+        if not (tolerations or self.waiting):
+            return set()
         wanted = node_constraints.NodeConstraints(tolerations=tuple(tolerations))
         tainted = self._tainted if tolerations else ()
         tolerated = (holder for holder in tainted if wanted.tolerates(self._by_holder[holder].taints))

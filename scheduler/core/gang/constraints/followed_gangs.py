@@ -195,7 +195,7 @@ def leaders(
     Followers are pods that a controller creates only after their leader pod is placed.
     """
     if len(answer.grants) <= gang.size:
-        return replace(answer, gang=gang)
+        return answer if answer.gang is gang else replace(answer, gang=gang)
     ranks = [rank for rank, own in enumerate(stays(gang, answer.gang)) if own >= 0]
     grants = [answer.grants[rank] for rank in ranks]
     fleet, nodes = score.topology, [grant.node for grant in grants]

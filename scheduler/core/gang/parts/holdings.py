@@ -246,6 +246,7 @@ class Holdings:
     _preemptible: dict[str, Preemptible] = field(default_factory=dict)
     _covers: dict[str, tuple[object, quota_cover.Assignment]] = field(default_factory=dict)
     resumable: dict[str, int] = field(default_factory=dict)
+    _priorities: dict[str, int] = field(default_factory=dict)
 
     def __iter__(self) -> Iterator[Holding]:
         return iter(self._by_name.values())
@@ -270,7 +271,12 @@ class Holdings:
             *tenants,
             dict(self._covers),
             dict(self.resumable),
+            dict(self._priorities),
         )
+
+    def lowest_priority(self) -> float:
+        """Return the lowest priority of any gang; infinite if there is none."""
+        return min(self._priorities.values(), default=math.inf)
 
     def tenants(self) -> Collection[str]:
         """Return the tenants whose gangs hold devices."""
@@ -301,6 +307,7 @@ class Holdings:
         self._by_name[gang.name] = self._by_tenant.setdefault(gang.tenant, {})[gang.name] = holding
         self._preemptible.pop(gang.tenant, None)
         self._covers.pop(gang.tenant, None)
+        self._priorities[gang.name] = gang.priority
         if holding.resumable:
             self.resumable[gang.name] = quotas.largest_requested_milli(gang)
         else:
@@ -319,7 +326,7 @@ class Holdings:
         tenant = holding.gang.tenant
         self.removal_count += 1
         self.resumable.pop(name, None)
-        del self._by_tenant[tenant][name]
+        del self._by_tenant[tenant][name], self._priorities[name]
         if not self._by_tenant[tenant]:
             del self._by_tenant[tenant]
         self._preemptible.pop(tenant, None)

@@ -530,6 +530,10 @@ class Queue:
         """Yield the gangs with a priority over `above` that may still be overtaken by equal, but not by lower, priorities."""
         return (entry for entry in _past(self._priority_order, now, -above) if entry.is_between_deadlines(now))
 
+    def has_late_gangs(self, now: float) -> bool:
+        """Return whether any gang is `past_deadline`, or past its deadline against lower priorities."""
+        return any(_past(self._order, now, math.inf)) or any(_past(self._priority_order, now, math.inf))
+
     def starves_above(self, now: float, priority: int) -> bool:
         """Return whether a gang of that priority may no longer overtake some gang of a higher one."""
         return any(

@@ -269,11 +269,10 @@ class Shortcuts:
 
 def _outranks_any(state: StateView) -> bool:
     """Return whether a waiting gang has a higher priority than another gang, or than a pod that could be preempted."""
-    first = next(state.queue.in_order(), None)
-    if first is None:
+    if (first := state.queue.head()) is None:
         return False
     top, foreign = first.gang.priority, min(state.foreign.least, state.foreign.least_on_plugins)
-    if state.queue.lowest_priority() < top or any(each.gang.priority < top for each in state.held):
+    if min(state.queue.lowest_priority(), state.held.lowest_priority()) < top:
         return True
     heads = (each.head() for each in state.queue.shapes.values())  # The gangs of a shape have one `pod_priority`.
     return foreign < math.inf and any(foreign < each.gang.kube_priority for each in heads if each)

@@ -45,6 +45,9 @@ REST_S = 60.0
 
 def update(state: machine_state.MachineState, now: float) -> None:
     """Reserve nodes for the starving gangs whose turn it is, keeping the reservations that are still valid."""
+    if state.config.rules.by_deadline and not state.queue.has_late_gangs(now):
+        _release(state, state.reservations.starving)
+        return
     endless = endless_gangs.EndlessGangs(state, remembers=True)
     for entry in state.queue.at_front():
         if endless.blockers(entry) or _is_outranked(state, entry, endless):

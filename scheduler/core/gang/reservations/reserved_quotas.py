@@ -25,6 +25,8 @@ Ends = Callable[[str], list[tuple[float, gangs.Gang]]]
 def update(state: machine_state.MachineState) -> None:
     """Replace the reservations of quota with those that are needed now."""
     before = state.reservations.of(Purpose.QUOTA)
+    if not (state.ledger.quotas or before):
+        return
     state.reservations.reset(Purpose.QUOTA, needed(state, remembers=True))
     for entry in filter(None, map(state.queue.waiting.get, before)):
         is_over = not (entry.at_front or entry.gang.name in state.reservations.of(Purpose.QUOTA))

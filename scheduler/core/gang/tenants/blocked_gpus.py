@@ -49,10 +49,16 @@ def charged(
     gang: gangs.Gang, fleet: topologies.Topology | None, earlier: queue_config.EarlierCharge | None = None
 ) -> gangs.Gang:
     """Return a gang with its charges on a cluster, or without any for None. It is the same object if none has changed."""
+    if fleet is None and not any(map(_may_have_charge, gang.roles)):
+        return gang
     roles = tuple(
         _charged_role(role, lambda pod: None if fleet is None else of(pod, fleet, earlier)) for role in gang.roles
     )
     return gang if _are_same(roles, gang.roles) else replace(gang, roles=roles)
+
+
+def _may_have_charge(role: gangs.Role) -> bool:
+    return bool(role.request.blocked_milli or role.request.alternatives or role.followers)
 
 
 def _are_same(new: tuple[object, ...], old: tuple[object, ...]) -> bool:
