@@ -28,6 +28,7 @@ class Exchanges:
     context: EvictionContext
     cover: covered_gangs.CoveredGangs
     _successors: dict[str, list[gangs.Gang]] = field(default_factory=dict)
+    _replaceable: dict[tuple[str, int], int] = field(default_factory=dict)
 
     def allows(self, victim: holdings.Holding) -> bool:
         """Return whether a covered job of another tenant may be exchanged, if it is the only victim."""
@@ -38,9 +39,7 @@ class Exchanges:
         is_part_of_more = job.parents or any(role.followers for role in job.roles)
         if is_part_of_more or milli >= quotas.least_milli(self.owner) or not self._is_small(victim):
             return False
-        successors = (each for each in self._small_borrowers(job.tenant) if each.cover_priority >= job.cover_priority)
-        most = min(sum(map(quotas.gpu_milli, successors)), self.context.ledger.use.borrowed(job.tenant))
-        return milli - _unusable_milli([job]) <= most
+        return milli - _unusable_milli([job]) <= self._replaceable_milli(job.tenant, job.cover_priority)
 
     def overdrawn(self, victims: Victims, exchanged: Collection[str]) -> str | None:
         """Return a tenant that would lose a part of its guarantee if all `victims` were evicted, or None.
@@ -82,6 +81,14 @@ class Exchanges:
                 return {node for node, milli in runs.items() if milli >= runs[row]}.difference(affordable)
             affordable.append(row)
         return set(affordable[-1:])  # The losses of several tenants together overdraw their department.
+
+    def _replaceable_milli(self, tenant: str, priority: int) -> int:
+        """Return how much of a tenant's covered jobs of one priority its small borrowers could replace."""
+        if (tenant, priority) not in self._replaceable:
+            successors = (each for each in self._small_borrowers(tenant) if each.cover_priority >= priority)
+            most = min(sum(map(quotas.gpu_milli, successors)), self.context.ledger.use.borrowed(tenant))
+            self._replaceable[tenant, priority] = most
+        return self._replaceable[tenant, priority]
 
     def _is_small(self, holding: holdings.Holding) -> bool:
         """Return whether a gang counts for less than a whole node."""

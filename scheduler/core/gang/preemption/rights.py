@@ -83,6 +83,7 @@ class Rights:
         self.standing = standings.Standing(self.gang, self.context)
         self.cover = self.standing.cover
         self.exchanges = exchanges.Exchanges(self.gang, self.context, self.cover)
+        self._claimed: dict[object, bool] = {}
 
     def over(self, victim: holdings.Holding) -> Right | None:
         """Return the gang's right to preempt a running gang, or None."""
@@ -115,11 +116,7 @@ class Rights:
         ledger = self.context.ledger
         if other.tenant == self.gang.tenant or ledger.is_placeholder_for(other, self.gang):
             return True
-        return (
-            self.standing.is_covered
-            and not self.cover.pods(other)
-            and ledger.is_borrowed(other, self.gang.tenant, self.standing.claims)
-        )
+        return self.standing.is_covered and not self.cover.pods(other) and self._uses_claimed_quota(other)
 
     def in_shortage(self, victim: holdings.Holding) -> Right | None:
         """Return a service's right over a covered job while the quotas exceed the usable GPUs.
@@ -236,7 +233,7 @@ class Rights:
 
     def _as_borrower(self, victim: holdings.Holding) -> Right | None:
         """Return the right over what another tenant's gang borrows. Its user's protection only gave it cover first."""
-        gang, other, ledger = self.gang, victim.gang, self.context.ledger
+        other = victim.gang
         covered = 0 if self._lacks_quota_for_model(other) else self._covered_pods(other)
         # A plan can shrink only once its pods have started.
         if covered >= len(victim.placement.grants) or (covered and victim.expires < math.inf):
@@ -244,18 +241,23 @@ class Rights:
         if covered and not self._can_shrink_to(victim, covered):
             covered = 0  # It cannot return its loan in any other way.
         if self.may_reclaim(other):
-            return (
-                Right(Ground.RECLAIM, covered) if ledger.is_borrowed(other, gang.tenant, self.standing.claims) else None
-            )
+            return Right(Ground.RECLAIM, covered) if self._uses_claimed_quota(other) else None
         if self.standing.share is not None and self.standing.share.may_take(*self.least_loss(victim)):
             return Right(Ground.FAIR_SHARE, covered)
         return None
 
     def _in_exchange(self, victim: holdings.Holding) -> Right | None:
-        ledger, standing = self.context.ledger, self.standing
-        if not (standing.is_covered and ledger.is_borrowed(victim.gang, self.gang.tenant, standing.claims)):
+        if not (self.standing.is_covered and self._uses_claimed_quota(victim.gang)):
             return None
         return Right(Ground.EXCHANGE) if self.exchanges.allows(victim) else None
+
+    def _uses_claimed_quota(self, other: gangs.Gang) -> bool:
+        """Return `Ledger.is_borrowed` for the gang's claims. It is the same for a tenant's gangs on equal devices."""
+        ledger = self.context.ledger
+        alike = other.tenant, ledger.on_models.get(other.name), ledger.on_cards.get(other.name)
+        if alike not in self._claimed:
+            self._claimed[alike] = ledger.is_borrowed(other, self.gang.tenant, self.standing.claims)
+        return self._claimed[alike]
 
     def _covered_pods(self, other: gangs.Gang) -> int:
         """In a shortage, an owner lacks GPUs that are missing. It takes no large gang for a loan of less than a pod."""

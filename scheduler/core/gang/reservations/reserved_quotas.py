@@ -68,7 +68,7 @@ def needed(state: state_views.StateView, remembers: bool = False) -> dict[str, R
     limited = {tenant for tenant in state.queue.of_tenant if fifo or tree.has_ceiling(tenant)}
     for shape in state.queue.shapes.values():
         if (
-            (shape.tenant in limited or _lacks_cover(state, shape))
+            (shape.tenant in limited or (has_tasks and _lacks_cover(state, shape)))
             and (entry := endless_gangs.first_active(state, shape))
             and is_past_deadline(state, entry)
         ):
