@@ -73,6 +73,12 @@ spec:
                   description: >-
                     True once Muster has evicted the gang. After that, Muster no longer preempts longer resumable jobs
                     for this gang.
+                evictions:
+                  type: integer
+                  minimum: 0
+                  description: >-
+                    How often Muster has evicted the gang. Each eviction doubles the time for which a resumable job
+                    runs before it is preempted for a shorter one.
                 lostNodes:
                   type: array
                   items: {type: string, maxLength: 253}
@@ -93,8 +99,7 @@ spec:
                   minimum: 0
                   description: >-
                     The time until the gang's starvation deadline, as a percentage of the usual time. It is set if a
-                    sweep (many similar jobs) was waiting when the gang was submitted. It is 0 once the gang has been
-                    preempted for a shorter job.
+                    sweep (many similar jobs) was waiting when the gang was submitted.
                 stopReason:
                   type: string
                   maxLength: 128
