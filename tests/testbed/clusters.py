@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, Self
 
@@ -35,6 +35,8 @@ class Options:
 
     In a network of its own the cluster's pods can call its API server. Until the cluster is closed, the main thread and the
     programs that it starts are in that network.
+
+    `gates` are feature gates beside those of ``versions.toml``; `old_etcd` is that of `build.control`.
     """
 
     version: str = versions.NEWEST
@@ -42,6 +44,8 @@ class Options:
     scheduler: Mapping[str, Any] = field(default_factory=dict)
     audited: str = ""
     own_network: bool = False
+    gates: tuple[str, ...] = ()
+    old_etcd: bool = False
 
 
 class Cluster:
@@ -58,11 +62,12 @@ class Cluster:
         self.own_folder = folder is None
         self.folder = folder or Path(tempfile.mkdtemp(prefix="muster-"))
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self.kubernetes = versions.kubernetes(options.version)
+        pinned = versions.kubernetes(options.version)
+        self.kubernetes = replace(pinned, gates=(*pinned.gates, *options.gates))
         self.version = self.kubernetes.version
         self.authority = pki.Authority(self.folder / "pki")
         self.parts = process.Group(self.folder / "logs")
-        self.bins = build.control(self.version, report)
+        self.bins = build.control(self.version, report, options.old_etcd)
         names = tuple(f"real-{index}" for index in range(options.real_nodes))
         self.site = sites.Site(self.folder, self.authority, self.parts, options.own_network)
         self.network = contextlib.ExitStack()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import secrets
 import socket
 import tempfile
 from collections.abc import Iterator
@@ -20,11 +21,11 @@ def free(count: int = 1) -> tuple[int, ...]:
     """Find ports on 127.0.0.1 that no program uses, all different.
 
     All test processes of a user go through the range together. So a port that was found and is not used yet is not found
-    again before the whole range was.
+    again before the whole range was. Each user begins at a random port, so that two users rarely find the same ones.
     """
     numbers: list[int] = []
     with _last() as last, contextlib.ExitStack() as held:
-        start = int(last.read_text() or FIRST)
+        start = int(last.read_text() or FIRST + secrets.randbelow(LAST - FIRST))
         for port in [*range(start + 1, LAST), *range(FIRST, start + 1)]:
             listener = held.enter_context(socket.socket())
             try:
