@@ -1,25 +1,30 @@
-"""Runs the playground until Ctrl-C. Its files are in `build/playground`, and its programs in the user's cache."""
+"""Runs the playground until Ctrl-C. Its files are in `build/playground`, and its programs in the user's cache.
+
+Several playgrounds can run at once: the second one in a clone uses `build/playground-2`, and so on.
+"""
 
 import argparse
-import asyncio
 import contextlib
 import fcntl
+import itertools
 import os
 import shlex
 import shutil
 import signal
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Iterator
+from concurrent import futures
 from pathlib import Path
 from types import FrameType
 
-from scheduler.common.apiserver import client
 from tests.live import sites
 from tests.testbed import build, clusters, versions
+from tests.testbed.controllers import jobset
 from tests.testbed.machine import process
-from tools.playground import installation, workloads
+from tools.playground import installation, machines, workloads
 
 FOLDER = Path("build/playground")
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -28,18 +33,25 @@ LIFETIME_S = 23 * 3600
 """The scheduler's token is valid for a day."""
 
 READY = """
-The playground is ready after {seconds:.0f} s: 16 simulated nodes of 8 GPUs, and four teams.
+The playground is ready after {seconds:.0f} s: {nodes} simulated nodes, and four teams.
 
 Console: {console}
 
 In another terminal:
 
   cd {root} && . {folder}/env
+  kubectl muster topology
+  kubectl muster explain job/pretrain -n vision
   kubectl muster queue -A --running
-  kubectl muster explain job/rack-job -n vision
-  kubectl apply -f deploy/trial/playground/transcribe.yaml
 
 docs/quickstart.md explains what you see. Ctrl-C removes the playground."""
+
+COMPILING = """
+JobSet's controller is being compiled, which takes several minutes and happens only once. You can already use Jobs,
+Deployments and pods."""
+
+PROGRESS_S = 60
+"""Progress of that compilation is shown rarely, so that the commands above it stay on the screen."""
 
 
 def say(text: str) -> None:
@@ -69,53 +81,67 @@ def _interrupt(_number: int, _frame: FrameType | None) -> None:
 
 def _play() -> None:
     began = time.monotonic()
-    with _only_one():
-        _get_programs()
-        with _cluster() as home:
-            say("[3/4] Starting 16 simulated nodes and Muster")
-            site = installation.start(home)
-            environment = _write_environment(site, installation.start_observer(home))
-            say("[4/4] Submitting the teams' workloads")
-            console = installation.start_console(home, environment)
-            workloads.submit(home)
-            root = shlex.quote(str(sites.ROOT))
-            say(READY.format(seconds=time.monotonic() - began, console=console, root=root, folder=FOLDER))
-            asyncio.run(_run_jobs(home))
+    _get_programs()
+    with _own_folder() as folder, _cluster(folder) as home:
+        say(f"[3/4] Starting Muster, and {len(machines.MEMBERS)} simulated nodes with its driver")
+        site = installation.start(home)
+        environment = _write_environment(site, installation.start_observer(home))
+        say("[4/4] Submitting the teams' workloads")
+        console = installation.start_console(home, environment)
+        workloads.submit(home)
+        places = {"console": console, "root": shlex.quote(str(sites.ROOT)), "folder": folder.relative_to(sites.ROOT)}
+        say(READY.format(seconds=time.monotonic() - began, nodes=len(machines.MEMBERS), **places))
+        if "jobset" not in home.parts.parts:
+            _add_jobset(home)
+        while time.monotonic() < began + LIFETIME_S:
+            _pause(home)
+        raise process.Failed("its credentials expire after a day; start it again")
 
 
 @contextlib.contextmanager
-def _only_one() -> Iterator[None]:
-    """Lock the parent folder, so that no lock file remains."""
-    parent = sites.ROOT / FOLDER.parent
-    parent.mkdir(exist_ok=True)
-    descriptor = os.open(parent, os.O_RDONLY)
-    try:
+def _own_folder() -> Iterator[Path]:
+    """Yield the first folder that no running playground has locked, without the files that a killed one has left."""
+    for number in itertools.count(1):
+        folder = sites.ROOT / (FOLDER if number == 1 else f"{FOLDER}-{number}")
+        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        descriptor = os.open(folder, os.O_RDONLY)
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise process.Failed(f"one is running already; use it with `. {FOLDER}/env`, or stop it") from None
-        yield
-    finally:
-        os.close(descriptor)
+            try:
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:
+                continue
+            for path in folder.iterdir():
+                shutil.rmtree(path) if path.is_dir(follow_symlinks=False) else path.unlink()
+            yield folder
+            return
+        finally:
+            os.close(descriptor)
 
 
 def _get_programs() -> None:
-    say("[1/4] Getting Kubernetes, etcd, kubectl and kwok, unless they are in the cache")
-    is_first = not any((versions.cache() / "bin").glob(f"kubernetes-{installation.KUBERNETES}-*/complete"))
-    if is_first and not shutil.which("micromamba"):
+    say("[1/4] Getting Kubernetes, etcd and kubectl, unless they are in the cache")
+    try:
+        version = versions.kubernetes(installation.KUBERNETES).version
+    except LookupError as error:
+        raise build.CannotBuild(f"MUSTER_KUBERNETES: {error}") from None
+    is_first = not any((versions.cache() / "bin").glob(f"kubernetes-{version}-*/complete"))
+    if is_first and version == versions.FLOOR and not shutil.which("micromamba"):
         say("      Kubernetes has to be compiled. With micromamba on PATH it is downloaded, which is much quicker.")
-    build.everything(installation.KUBERNETES, (), real=False, report=lambda text: say(f"      {text}"))
+    build.control(version, _say_indented, old_etcd=True)
+    build.kubectl(_say_indented)
+
+
+def _say_indented(text: str) -> None:
+    say(f"      {text}")
 
 
 @contextlib.contextmanager
-def _cluster() -> Iterator[clusters.Cluster]:
+def _cluster(folder: Path) -> Iterator[clusters.Cluster]:
     say("[2/4] Starting the control plane on 127.0.0.1")
-    folder = sites.ROOT / FOLDER
-    shutil.rmtree(folder, ignore_errors=True)
     # The programs would otherwise leave files in the home and the temporary folder.
-    os.environ |= {"KUBECACHEDIR": str(folder / "kubectl"), "KWOK_WORKDIR": str(folder / "kwok")}
+    os.environ |= {"KUBECACHEDIR": str(folder / "kubectl")}
     tempfile.tempdir = str(versions.cache())
-    home = clusters.Cluster(clusters.Options(version=installation.KUBERNETES), folder)
+    home = clusters.Cluster(clusters.Options(installation.KUBERNETES, gates=installation.GATES, old_etcd=True), folder)
     home.own_folder = True
     try:
         yield home.start()
@@ -143,16 +169,35 @@ def _write_environment(site: sites.Site, observer: str) -> dict[str, str]:
     return variables
 
 
-async def _run_jobs(home: clusters.Cluster) -> None:
-    """End the Jobs whose time is over, for as long as all programs run."""
-    until = time.monotonic() + LIFETIME_S
-    async with await client.Client.connect(home.kubeconfig) as api:
-        while time.monotonic() < until:
-            await asyncio.sleep(1)
-            for part in home.parts.dead():
-                raise process.Failed(f"{part.name} ended with code {part.popen.returncode}:\n{part.tail()}")
-            await workloads.finish_jobs(api, time.time())
-    raise process.Failed("its credentials expire after a day; start it again")
+def _add_jobset(home: clusters.Cluster) -> None:
+    """Compile JobSet's controller, which is only published as a container image, and start it."""
+    say(COMPILING)
+    compiled: futures.Future[Path] = futures.Future()
+    progress = [""]
+
+    def compile_controller() -> None:
+        try:
+            compiled.set_result(build.binary("jobset", progress.append))
+        except Exception as error:
+            compiled.set_exception(error)
+
+    threading.Thread(target=compile_controller, daemon=True).start()  # Ctrl-C must not wait for the compiler.
+    for second in itertools.takewhile(lambda _: not compiled.done(), itertools.count(1)):
+        _pause(home)
+        if second % PROGRESS_S == 0:
+            _say_indented(progress[-1])
+    if error := compiled.exception():
+        say(f"The playground continues without JobSets, because {error}")
+    else:
+        jobset.start(home)
+        say("JobSets are ready.")
+
+
+def _pause(home: clusters.Cluster) -> None:
+    """Wait for a second, and fail if a program has ended."""
+    time.sleep(1)
+    for part in home.parts.dead():
+        raise process.Failed(f"{part.name} ended with code {part.popen.returncode}:\n{part.tail()}")
 
 
 if __name__ == "__main__":

@@ -1,5 +1,8 @@
-"""Starts Muster with the chart's default settings, as a process beside the control plane."""
+"""Starts Muster's programs as processes beside the control plane; the scheduler has the chart's default settings."""
 
+import collections
+import json
+import os
 import re
 import sys
 from collections.abc import Mapping
@@ -8,16 +11,26 @@ from typing import Any
 
 import yaml
 
+from tests.gateway.endpoints import objects
 from tests.live import sites
-from tests.testbed import clusters, versions
-from tests.testbed.fleet import presets
+from tests.testbed import build, clusters, versions
+from tests.testbed.fleet import create, presets
+from tests.testbed.fleet import nodes as node_objects
 from tests.testbed.machine import ports
+from tools.playground import machines
 
-KUBERNETES = versions.FLOOR
-"""The version that conda-forge has ready-made."""
+KUBERNETES = os.environ.get("MUSTER_KUBERNETES") or versions.FLOOR
+"""By default, the version that conda-forge has ready-made."""
 
-FLEET = presets.Fleet("gpu", presets.blocks(1, 4, "hgx-h100", 4), presets.DEVICE_PLUGIN)
+GATES = ("DRAPartitionableDevices",)
+"""MIG partitions need this feature, which is off by default before Kubernetes 1.36."""
 
+EXTENDED_RESOURCES = "nvidia.com/gpu=gpu.muster.dev"
+"""Lets manifests that were written for NVIDIA's device plugin run unchanged."""
+
+NODES_S = 120
+
+DRIVER = sites.ROOT / "deploy/driver"
 CHART = sites.ROOT / "deploy/chart"
 VOLUME = "/var/lib/muster"
 
@@ -25,17 +38,39 @@ OF_THE_POD = ("--namespace", "--identity", "--port", "--webhook-port", "--tls-",
 """The Deployment's flags that a process outside a pod needs with other values, or not at all."""
 
 
-class _WithoutExtender(sites.Site):
-    def schedule(self, guarded: bool = False) -> None:
-        """Leave kube-scheduler as it is, like the chart."""
+class _Site(sites.Site):
+    @property
+    def tainted(self) -> bool:
+        """Leave the devices to kube-scheduler too, so that the extender has pods to place in every version."""
+        return False
 
 
 def start(home: clusters.Cluster) -> sites.Site:
-    """Start the simulated nodes and the scheduler."""
-    site = _WithoutExtender(home, FLEET, *ports.free(2))
-    site.start((), *flags(home.folder / "volume"))
-    home.kubectl("apply", "-f", str(sites.DEPLOY / "readers.yaml"))
+    """Start the nodes with their drivers, the scheduler, and kube-scheduler with the extender."""
+    _apply(home, DRIVER / "namespace.yaml", DRIVER / "rbac.yaml", DRIVER / "policy.yaml")
+    home.kubectl("apply", "-f", "-", stdin=json.dumps(objects.pool_definition()))
+    argv = [sys.executable, "-m", "tools.playground.nodes", str(home.folder), str(ports.one())]
+    nodes = home.parts.start("nodes", argv, cwd=sites.ROOT)
+    site = _Site(home, presets.Fleet("none", ()), *ports.free(2))
+    controllers = ("jobset",) if build.is_cached("jobset") else ()
+    site.start(controllers, *flags(home.folder / "volume"), f"--extended-resources={EXTENDED_RESOURCES}")
+    _apply(home, DRIVER / "classes.yaml", DRIVER / "nvidia-classes.yaml")
+    home.parts.wait(nodes, lambda: _are_nodes_ready(home), NODES_S)
     return site
+
+
+def _apply(home: clusters.Cluster, *files: Path) -> None:
+    home.kubectl("apply", "--server-side", "--force-conflicts", *(f"--filename={path}" for path in files))
+
+
+def _are_nodes_ready(home: clusters.Cluster) -> bool:
+    """Return whether every node can take pods, and has published all its ResourceSlices."""
+    nodes = json.loads(home.control.get("/api/v1/nodes"))["items"]
+    if len(nodes) < len(machines.MEMBERS) or any(map(create.lacking, nodes)):
+        return False
+    pools = [item["spec"]["pool"] for item in json.loads(home.control.get(node_objects.SLICES))["items"]]
+    counts = collections.Counter((pool["name"], pool["generation"], pool["resourceSliceCount"]) for pool in pools)
+    return len(counts) == len(nodes) and all(found == expected for (_, _, expected), found in counts.items())
 
 
 def flags(volume: Path) -> list[str]:

@@ -1,4 +1,4 @@
-# This Job borrows the rest of the playground's whole nodes.
+# This Job borrows the rest of the playground's whole H100 nodes.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -14,6 +14,7 @@ spec:
     spec:
       priorityClassName: gpu-low
       restartPolicy: Never
+      nodeSelector: {node.kubernetes.io/instance-type: hgx-h100}
       containers:
         - {name: main, image: "registry.k8s.io/pause:3.10", resources: {limits: {nvidia.com/gpu: 8}}}
       tolerations:

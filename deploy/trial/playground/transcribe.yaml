@@ -13,6 +13,7 @@ spec:
   template:
     spec:
       restartPolicy: Never
+      nodeSelector: {node.kubernetes.io/instance-type: hgx-h100}
       containers:
         - {name: main, image: "registry.k8s.io/pause:3.10", resources: {limits: {nvidia.com/gpu: 8}}}
       tolerations:

@@ -15,6 +15,7 @@ spec:
     spec:
       priorityClassName: gpu-low
       restartPolicy: Never
+      nodeSelector: {node.kubernetes.io/instance-type: hgx-h100}
       containers:
         - {name: main, image: "registry.k8s.io/pause:3.10", resources: {limits: {nvidia.com/gpu: 8}}}
       tolerations:
@@ -35,6 +36,7 @@ spec:
     spec:
       priorityClassName: gpu-low
       restartPolicy: Never
+      nodeSelector: {node.kubernetes.io/instance-type: hgx-h100}
       containers:
         - {name: main, image: "registry.k8s.io/pause:3.10", resources: {limits: {nvidia.com/gpu: 8}}}
       tolerations:
@@ -55,6 +57,7 @@ spec:
     spec:
       priorityClassName: gpu-low
       restartPolicy: Never
+      nodeSelector: {node.kubernetes.io/instance-type: hgx-h100}
       containers:
         - {name: main, image: "registry.k8s.io/pause:3.10", resources: {limits: {nvidia.com/gpu: 8}}}
       tolerations:
@@ -74,6 +77,7 @@ spec:
   template:
     spec:
       restartPolicy: Never
+      nodeSelector: {node.kubernetes.io/instance-type: hgx-h100}
       containers:
         - {name: main, image: "registry.k8s.io/pause:3.10", resources: {limits: {nvidia.com/gpu: 8}}}
       tolerations:
