@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 from typing import NoReturn
 
+import grpc
 from aiohttp import web
 
 from dra_driver import app, backends, cli, config
@@ -44,7 +45,10 @@ async def run(cluster: Path, port: int) -> None:
             driver = await stack.enter_async_context(kubelet_client.Kubelet(settings.registry))
             while not driver.plugins:
                 await asyncio.sleep(0.2)
-                await driver.scan()
+                with contextlib.suppress(
+                    grpc.RpcError
+                ):  # It times out on a busy machine while the other drivers start.
+                    await driver.scan()
             group.create_task(_send_heartbeats(api, member.name))
             return member.name, node_devices.NodeDevices(api, settings, driver)
 

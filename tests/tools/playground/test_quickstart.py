@@ -159,6 +159,12 @@ def test_the_slices_confirm_the_links_of_the_jobset(terminal: Terminal) -> None:
 
 
 @live
+def test_the_partitions_of_the_pool_are_on_one_gpu(terminal: Terminal) -> None:
+    partitions = [row for rows in allocated(terminal, "serving", "embed-") for row in rows]
+    assert len(partitions) == 3 and len({(row["pool"], row["device"].partition("-mig-")[0]) for row in partitions}) == 1
+
+
+@live
 def test_kube_scheduler_has_called_the_extender(terminal: Terminal) -> None:
     server, ca = terminal.output('echo "$MUSTER_SERVER"; echo "$MUSTER_CA"').splitlines()
     tls = ssl.create_default_context(cafile=ca)
