@@ -37,17 +37,16 @@ clean: ## remove everything that was built
 
 # Demos
 
-demo: $(STAMP) ## place a gang, explain a rejection, and compare Muster with Kueue on small samples; writes build/demo
-	$(BIN)/python -m tools.demo
-	$(BIN)/muster-sim demo --out build/demo
+demo: $(STAMP) ## in a minute: which GPUs and NICs pods get, beside kube-scheduler's first fit; writes build/demo.html
+	@$(BIN)/python -m tools.demo
 
-playground: ## Muster and its console on 16 simulated nodes, for kubectl, until Ctrl-C; needs Linux, but no Docker, GPU or root
+playground: ## Muster and its console on 23 nodes with simulated GPUs, for kubectl, until Ctrl-C; needs Linux, but no Docker, GPU or root
 	@[ "$$(uname -s)" = Linux ] || { echo "The playground needs Linux, and this is $$(uname -s). Use a virtual machine, or run: make demo" >&2; exit 1; }
 	@[ -e $(STAMP) ] || echo "Installing the Python packages into $(VENV)"
 	@$(MAKE) --silent --no-print-directory setup
 	@exec $(BIN)/python -m tools.playground
 
-cluster-demo: $(STAMP) ## the demo on a real cluster: kubelets, containers, JobSet; needs root
+cluster-demo: $(STAMP) ## a JobSet on a real cluster: kubelets, containers, JobSet; needs root
 	$(BIN)/python -m tools.demo.cluster
 
 gateway-demo: $(STAMP) ## from an agent's request to its GPU, with a real Envoy, the scheduler and the driver

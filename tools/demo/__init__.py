@@ -1,1 +1,1 @@
-"""The whole product in a minute, with nothing but Python: what ``make demo`` shows first."""
+"""The demos: `make demo` needs nothing but Python, `make cluster-demo` and `make gateway-demo` use real parts."""

@@ -1,110 +1,88 @@
-"""Play the demo: a gang on exact devices, what the driver makes of them, a refusal, a wait, and the log decided again."""
+"""`make demo`: plays the story, prints each chapter, and writes the report."""
 
 import asyncio
-import sys
+import json
+import shutil
 import tempfile
+import textwrap
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
-from dra_driver.claims import allocated_claims
-from scheduler.record import replays
-from tests.support import live
-from tools.demo import jobset, stage
+import click
 
-RACK = "muster.dev/rack"
+from scheduler.core.model import devices
+from tools.demo import report, stage, story
+from tools.demo.chapters import FIRST_FIT, Chapter, Panel
+
+INDENT = "   "
+MAX_WIDTH = 120
+
+REPORT, OBJECTS = "demo.html", "demo-objects.json"
+
+CAVEAT = (
+    "First fit is a model of kube-scheduler's allocator, with the same slices, requests and devices in use. These cases "
+    "were chosen to show a difference. To see how often it occurs, read Devices in benchmarks/README.md."
+)
 
 
-def say(*lines: str) -> None:
-    print(*lines, sep="\n", flush=True)
+@click.command()
+@click.option(
+    "--out", type=click.Path(file_okay=False, path_type=Path), default="build", help="Directory for the report."
+)
+def main(out: Path) -> None:
+    """Show how Muster chooses devices and nodes, on mock GPUs."""
+    asyncio.run(play(out))
 
 
-def act(number: int, words: str) -> None:
-    say("", f"{number}. {words}", "-" * (len(words) + 3))
-
-
-async def main() -> int:
-    """Play all acts; exit code 0 when everything came out as told."""
-    with tempfile.TemporaryDirectory(prefix="muster-demo-") as folder:
-        async with stage.stage(Path(folder)) as scene:
-            said = "two of them with the DRA driver on mock GPUs" if scene.drivers else "all simulated"
-            say(f"A cluster of 8 HGX H100 nodes in two racks, {said}; a mock API server binds the pods.")
+async def play(out: Path) -> None:
+    click.echo(f"Starting the scheduler, and the DRA driver on {len(story.CLUSTER)} nodes with mock GPUs ...")
+    chapters: dict[str, Chapter] = {}
+    with tempfile.TemporaryDirectory(prefix="muster-") as folder:
+        async with stage.running(Path(folder), story.CLUSTER) as scene:
             if scene.why_no_driver:
-                say(f"(The driver's mock GPUs can't be used here: {scene.why_no_driver})")
-            await gang(scene)
-            await devices(scene)
-            await refusal(scene)
-            await waiting(scene)
-        return again(Path(folder) / "audit")
+                click.echo(_wrapped(_setup(scene), ""))
+            for number, (title, step) in enumerate(story.STEPS.items(), 1):
+                click.secho(f"\n{number}. {title}", bold=True)
+                chapters[title] = await step(scene)
+                click.echo("\n".join(_lines(chapters[title])))
+            evidence = await scene.objects()
+    out.mkdir(parents=True, exist_ok=True)
+    (out / OBJECTS).write_text(json.dumps(evidence, indent=1), encoding="utf-8")
+    (out / REPORT).write_text(report.page(chapters, _setup(scene)), encoding="utf-8")
+    click.echo(f"\n{_wrapped(CAVEAT, '')}\n\nThe report has pictures of each step: {(out / REPORT).resolve().as_uri()}")
 
 
-async def gang(scene: stage.Stage) -> None:
-    """Place four pods with eight GPUs each in one rack."""
-    act(1, "A JobSet of 4 pods x 8 GPUs that requires one rack")
-    names = await jobset.create(scene.home, "train", 4, "eight", required_level=RACK)
-    placed = await scene.home.bound(*names)
-    claims = await scene.home.claims()
-    for rank, name in enumerate(names):
-        own = [device.partition("/")[2] for device in claims[name]]
-        say(f"   rank {rank}  {name}  {placed[name]}  {' '.join(own)}")
-    record = await scene.home.placement("jobset-train")
-    plan = (record or {})["spec"]["plan"]
-    say(
-        f"   GangPlacement jobset-train: {plan['level']} {plan['domain']}, {plan['bandwidthMBs'] / 1000:.0f} GB/s predicted"
+def _setup(scene: stage.Stage) -> str:
+    nodes = f"{len(story.CLUSTER)} nodes"
+    if scene.drivers:
+        return f"Muster's scheduler and DRA driver ran on {nodes} with mock GPUs."
+    return (
+        f"Muster's scheduler ran on {nodes} without the driver. Its mock GPUs do not work here: {scene.why_no_driver}."
     )
 
 
-async def devices(scene: stage.Stage) -> None:
-    """Show what a container gets of its claim."""
-    if not scene.drivers:
-        return
-    act(2, "The devices that the driver passes to each container")
-    for name, pod in sorted((await scene.home.pods()).items()):
-        driver = scene.drivers.get(pod["spec"].get("nodeName", ""))
-        if driver is None:
-            continue
-        made = pod["status"]["resourceClaimStatuses"][0]["resourceClaimName"]
-        item = await scene.home.api.get(f"/apis/resource.k8s.io/v1/namespaces/default/resourceclaims/{made}")
-        ids = await stage.prepared(driver, allocated_claims.reference("default", made, item["metadata"]["uid"]))
-        say(f"   {name}: {len(ids)} CDI devices, {ids[0]} ...")
+def _lines(chapter: Chapter) -> Iterator[str]:
+    yield _wrapped(chapter.situation)
+    if chapter.is_comparison:
+        names = [_whole_devices(panel) for panel in chapter.panels]
+        for panel, own in zip(chapter.panels, names, strict=True):
+            yield _wrapped(panel.result, f"{INDENT}  {panel.title:<{len(FIRST_FIT)}}  {own:<{max(map(len, names))}}  ")
+    if chapter.outcome:
+        yield _wrapped(chapter.outcome)
+    yield from (f"{INDENT}  {line}" for line in (chapter.drawing or chapter.transcript).splitlines())
 
 
-async def reported(scene: stage.Stage, gang_name: str, phase: str) -> dict[str, Any]:
-    async def ask() -> Any:
-        record = await scene.home.placement(gang_name)
-        return record if record and (record.get("status") or {}).get("phase") == phase else None
-
-    record: dict[str, Any] = await scene.home.until(ask)
-    return record
+def _whole_devices(panel: Panel) -> str:
+    """List the chosen devices. The GPU stands for its MIG partitions, whose names are long."""
+    return " ".join(
+        dict.fromkeys(devices.whole_name(name) for state in panel.states for name in state.chosen_devices())
+    )
 
 
-async def refusal(scene: stage.Stage) -> None:
-    """Ask for what no rack can hold."""
-    act(3, "A gang of 5 x 8 GPUs in one rack: it can never run here")
-    await scene.home.create(*(live.pod(f"huge-{i}", "huge", 5, required_level=RACK) for i in range(5)))
-    record = await reported(scene, "gang-huge", "Rejected")
-    say(f"   {record['status']['reason']}: {record['status']['message']}")
-
-
-async def waiting(scene: stage.Stage) -> None:
-    """Ask for more than is free, then make room."""
-    act(4, "A gang of 6 x 8 GPUs while 4 nodes are free: all its pods wait until the first gang has ended")
-    await scene.home.create(*(live.pod(f"next-{i}", "next", 6) for i in range(6)))
-    record = await reported(scene, "gang-next", "Waiting")
-    say(f"   {record['status']['reason']}: {record['status']['message']}")
-    for rank in range(4):
-        await scene.home.api.delete(f"/api/v1/namespaces/default/pods/train-workers-0-{rank}", grace_s=0)
-    placed = await scene.home.bound(*(f"next-{i}" for i in range(6)))
-    say(f"   The gang train has ended, and the gang next is running on {len(set(placed.values()))} nodes")
-
-
-def again(audit: Path) -> int:
-    """Decide again from the log."""
-    act(5, "A replay of the decision log gives the same decisions")
-    done = replays.replay(audit)
-    same = "every byte is the same" if done.difference is None else f"line {done.difference.number} differs"
-    say(f"   {done.events} events, {done.starts} starts, {done.refusals} refusals: {same}")
-    return 0 if done.difference is None and done.starts == 2 else 1
+def _wrapped(text: str, label: str = INDENT) -> str:
+    width = min(shutil.get_terminal_size((MAX_WIDTH, 0)).columns, MAX_WIDTH)
+    return textwrap.fill(text, width, initial_indent=label, subsequent_indent=" " * len(label), break_on_hyphens=False)
 
 
 if __name__ == "__main__":
-    sys.exit(asyncio.run(main()))
+    main()

@@ -1,4 +1,4 @@
-"""The same on a real cluster: control plane, kubelets, containers and JobSet's controller are real, the GPUs are not.
+"""A demo on a real cluster: control plane, kubelets, containers and JobSet's controller are real, the GPUs are not.
 
 `make cluster-demo` plays it: a JobSet on exact devices of two nodes, what its containers see, what kubectl tells of it, and
 a JobSet that can never run.

@@ -18,7 +18,6 @@ from typing import Any
 
 from aiohttp import web
 
-from dra_driver.claims import allocated_claims
 from muster_gateway.principals import api_keys
 from scheduler.common.apiserver import paths
 from scheduler.core.model import names
@@ -26,11 +25,12 @@ from tests.gateway import chains, inference_servers
 from tests.gateway.endpoints import objects
 from tests.support import live
 from tests.testbed.machine import ports, process
-from tools.demo import jobset, stage
+from tools.demo import stage
 from tools.demo.cluster import act, say
 
 SPACE, GANG = chains.POOL.split("/")
 PODS = [f"{GANG}-{number}" for number in range(len(chains.SERVERS))]
+NODE = stage.Node("demo-b00-r00-n00", "hgx-h100", "rack-a")
 KEY = api_keys.new()
 POLICY = f"""
 apiVersion: muster.dev/v1alpha1
@@ -66,7 +66,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory(prefix="muster-demo-") as folder, background() as run:
         stack = contextlib.AsyncExitStack()
         try:
-            scene = run(stack.enter_async_context(stage.stage(Path(folder))))
+            scene = run(stack.enter_async_context(stage.running(Path(folder), [NODE])))
             run(define_pool(scene.home, models))
             run(stack.enter_async_context(tool_server(scene, tools)))
             settings = (f"--kubeconfig={scene.home.kubeconfig}", f"--namespace={SPACE}")
@@ -130,14 +130,6 @@ def play(scene: stage.Stage, chain: chains.Chain, run: Run) -> bool:
 
 async def define_pool(home: live.Cluster, port: int) -> None:
     pool = objects.pool(ports=(port,))
-    group, version = pool["apiVersion"].split("/")
-    spec = jobset.DEFINITION["spec"]
-    kind = {"plural": "inferencepools", "singular": "inferencepool", "kind": "InferencePool"}
-    definition = jobset.DEFINITION | {
-        "metadata": {"name": f"inferencepools.{group}"},
-        "spec": spec | {"group": group, "names": kind, "versions": [spec["versions"][0] | {"name": version}]},
-    }
-    await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), definition)
     await home.api.create(paths.of("v1", "namespaces"), {"metadata": {"name": SPACE}})
     await home.api.create(paths.of(pool["apiVersion"], "inferencepools", SPACE), pool)
     await home.create(live.template("one", 1), space=SPACE)
@@ -151,8 +143,6 @@ async def tool_server(scene: stage.Stage, port: int) -> AsyncIterator[None]:
         for name in PODS:
             pod = live.pod(name, GANG, len(PODS), "one", decision_id=request.headers["x-muster-decision"])
             pod["metadata"]["labels"] = {"app": GANG}
-            if scene.drivers:
-                pod["spec"]["nodeSelector"] = {"kubernetes.io/hostname": min(scene.drivers)}
             await scene.home.create(pod, space=SPACE)
         return web.json_response({"jsonrpc": "2.0", "id": 1, "result": {"content": []}})
 
@@ -170,10 +160,7 @@ async def start_servers(scene: stage.Stage) -> str:
     home = scene.home
     await home.bound(*PODS, space=SPACE)
     for address, (name, pod) in zip(chains.SERVERS, sorted((await home.pods(SPACE)).items()), strict=True):
-        if driver := scene.drivers.get(pod["spec"]["nodeName"]):
-            claim = pod["status"]["resourceClaimStatuses"][0]["resourceClaimName"]
-            item = await home.api.get(paths.of(paths.RESOURCE, "resourceclaims", SPACE, claim))
-            await stage.prepared(driver, allocated_claims.reference(SPACE, claim, item["metadata"]["uid"]))
+        await scene.prepare(pod)
         ready = {"phase": "Running", "podIP": address, "conditions": [{"type": "Ready", "status": "True"}]}
         await home.api.patch(paths.of("v1", "pods", SPACE, name, "status"), {"status": ready})
     [placement], _ = await home.api.list(paths.of(names.API_VERSION, names.PLURAL, SPACE))

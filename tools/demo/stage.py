@@ -1,129 +1,200 @@
-"""The demo's cluster: an API server in this process, two nodes with our driver, six simulated ones, and the scheduler."""
+"""The cluster of the demos: a mock API server in this process, the scheduler, and the DRA driver on each node.
 
+Scheduler and drivers are the real programs. Each driver discovers its node from a mock of NVML and of sysfs.
+"""
+
+import asyncio
 import contextlib
-import os
+import dataclasses
+import functools
+import re
 import subprocess
 import sys
-from collections.abc import AsyncIterator, Iterator
+import time
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+from dra_driver.claims import allocated_claims
+from scheduler.common.apiserver import paths
+from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.core.model import nodes
 from scheduler.core.model.machine_models import catalog
+from scheduler.core.model.resource_slices import node_slices
 from tests.driver import kubelet_client
 from tests.driver.hardware import library
-from tests.driver.on_nodes.live import Driver
-from tests.patience import patient
-from tests.support import live
-from tests.testbed.fleet import nodes, presets
+from tests.driver.on_nodes import live as driver_processes
+from tests.patience import patient, until
+from tests.support import custom_resources, live
+from tests.testbed.machine import ports
 from tools.demo import jobset
 
-FLEET = presets.Fleet("demo", ((presets.Rack("hgx-h100", 4), presets.Rack("hgx-h100", 4)),))
-SYNC_S = patient(60)
+RACK = "muster.dev/rack"
+START_S = patient(60)
+"""On a busy machine, a process alone takes half a minute to start."""
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """A node of the demo's cluster. `model` is a machine model of the catalog."""
+
+    name: str
+    model: str
+    rack: str
+    mig_on_demand: bool = False
+
+    def hardware(self) -> nodes.NodeTopology:
+        return catalog.build(self.model, self.name)
 
 
 @dataclass
 class Stage:
-    """What the acts play on.
-
-    Attributes
-    ----------
-    drivers : dict of node name to Driver
-        Empty where the stand-in for the hardware can't be built or rendered here.
-    why_no_driver : str
-    """
+    """A running cluster. `drivers` is empty where the mock GPUs cannot be built, and `why_no_driver` has the reason."""
 
     home: live.Cluster
-    folder: Path
-    drivers: dict[str, Driver] = field(default_factory=dict)
+    port: int
+    drivers: dict[str, driver_processes.Driver] = field(default_factory=dict)
     why_no_driver: str = ""
+
+    async def slices(self, node: str) -> list[JsonDict]:
+        items, _ = await self.home.api.list(driver_processes.SLICES)
+        return [item for item in items if item["spec"]["nodeName"] == node]
+
+    async def objects(self) -> JsonDict:
+        """Return the nodes, pods, slices and claims as one list, as `kubectl get -o json` prints it."""
+        kinds = {"Node": "v1", "Pod": "v1", "ResourceSlice": paths.RESOURCE, "ResourceClaim": paths.RESOURCE}
+        items = []
+        for kind, version in kinds.items():
+            listed, _ = await self.home.api.list(paths.of(version, f"{kind.lower()}s"))
+            items += [{"apiVersion": version, "kind": kind} | item for item in listed]
+        return {"apiVersion": "v1", "kind": "List", "items": items}
+
+    async def prepare(self, pod: JsonDict) -> None:
+        """Ask the driver to prepare the claim of a bound pod, as the kubelet would."""
+        if self.drivers:
+            async with self._kubelet(pod) as (kubelet, claim):
+                if error := (await kubelet.prepare(claim))[claim.uid].error:
+                    raise RuntimeError(f"pod {pod['metadata']['name']}: {error}")
+
+    async def unprepare(self, pod: JsonDict) -> None:
+        """Ask the driver to release the devices of a pod that has ended, as the kubelet would."""
+        if self.drivers:
+            async with self._kubelet(pod) as (kubelet, claim):
+                if error := (await kubelet.unprepare(claim))[claim.uid]:
+                    raise RuntimeError(f"pod {pod['metadata']['name']}: {error}")
+
+    @contextlib.asynccontextmanager
+    async def _kubelet(self, pod: JsonDict) -> AsyncIterator[tuple[kubelet_client.Kubelet, allocated_claims.Reference]]:
+        space, name = pod["metadata"]["namespace"], pod["status"]["resourceClaimStatuses"][0]["resourceClaimName"]
+        claim = await self.home.api.get(paths.of(paths.RESOURCE, "resourceclaims", space, name))
+        registry = self.drivers[pod["spec"]["nodeName"]].node.root / "plugins_registry"
+        async with kubelet_client.Kubelet(registry) as kubelet:
+            await kubelet.scan()
+            yield kubelet, allocated_claims.reference(space, name, claim["metadata"]["uid"])
+
+    async def kubectl_muster(self, *words: str) -> str:
+        """Run `kubectl muster`, and return what it prints."""
+        where = (f"--kubeconfig={self.home.kubeconfig}", f"--server=http://127.0.0.1:{self.port}")
+        argv = [sys.executable, "-m", "scheduler.kubectl.cli", *words, *where]
+        done = await asyncio.to_thread(subprocess.run, argv, capture_output=True, text=True, check=False)
+        if done.returncode:
+            raise RuntimeError(f"kubectl muster {' '.join(words)}: {done.stderr}")
+        return done.stdout
 
 
 @contextlib.asynccontextmanager
-async def stage(folder: Path) -> AsyncIterator[Stage]:
-    """Start everything, and end it."""
+async def running(folder: Path, cluster: Sequence[Node]) -> AsyncIterator[Stage]:
+    """Start the programs, wait until the scheduler knows all devices, and stop them at the end."""
     async with live.cluster(folder, fleet="") as home:
-        scene = Stage(home, folder)
-        members = list(FLEET.members())
-        real = [member.name for member in members if member.rack.endswith("r00")][:2]
-        try:
-            made = _drivers(scene, real)
-        except (OSError, subprocess.SubprocessError, RuntimeError) as problem:
-            made, scene.why_no_driver = {}, f"{type(problem).__name__}: {problem}"
-        bodies = [_kept(body, made) for body in nodes.bodies(FLEET)]
-        await live.furnish(home.api, bodies)
+        scene = Stage(home, ports.one())
         await jobset.define(home.api)
-        with _running(made):
-            scene.drivers = made
-            for name in made:
-                await home.until(lambda name=name: _published(home, name), 30)
-            with _scheduler(home):
-                await home.until(lambda: _synced(home), SYNC_S)
-                yield scene
+        await custom_resources.install(home, custom_resources.INFERENCE, "InferencePool")
+        await home.api.create(paths.of(paths.RESOURCE, "deviceclasses"), live.device_class("nic.muster.dev", "nic"))
+        try:
+            library.folder()
+            scene.drivers = {node.name: _driver(home, node) for node in cluster}
+        except (OSError, subprocess.SubprocessError, RuntimeError) as problem:
+            scene.why_no_driver = f"{type(problem).__name__}: {problem}"
+        async with contextlib.AsyncExitStack() as programs:
+            drivers = []
+            for node in cluster:
+                await _register(home, node)
+                if driver := scene.drivers.get(node.name):
+                    options = ("--health-s=60", "--discover-s=60", *["--mig-on-demand"] * node.mig_on_demand)
+                    program = _program([*driver.argv(), *options], driver.log, driver.environment())
+                    drivers.append(await programs.enter_async_context(program))
+                else:
+                    await _publish_without_driver(home, node)
+            for driver in drivers:
+                await driver.wait_for("serving")
+            for node in cluster:
+                await until(functools.partial(_has_published, scene, node.name), START_S)
+            scheduler = await programs.enter_async_context(
+                _program(_scheduler_command(scene), folder / "scheduler.log")
+            )
+            await scheduler.wait_for("synced")
+            yield scene
 
 
-def _kept(body: tuple[nodes.Body, ...], made: dict[str, Any]) -> tuple[nodes.Body, ...]:
-    """Leave the slices out that a driver publishes itself."""
-    return body[:1] if body[0].name in made else body
+async def _has_published(scene: Stage, node: str) -> bool:
+    return driver_processes.complete(await scene.slices(node))
 
 
-def _drivers(scene: Stage, names: list[str]) -> dict[str, Driver]:
-    """Return a driver for each node, on the stand-in hardware."""
-    library.folder()
-    home: Any = SimpleNamespace(kubeconfig=scene.home.kubeconfig)
-    made = {}
-    for name in names:
-        own = scene.folder / name
-        node: Any = SimpleNamespace(name=name, root=own / "kubelet", cdi=own / "cdi")
-        made[name] = Driver(home, node, catalog.build("hgx-h100", name), own)
-    return made
+def _driver(home: live.Cluster, node: Node) -> driver_processes.Driver:
+    own = home.folder / node.name
+    api_server: Any = SimpleNamespace(kubeconfig=home.kubeconfig)
+    kubelet: Any = SimpleNamespace(name=node.name, root=own / "kubelet", cdi=own / "cdi")
+    return driver_processes.Driver(api_server, kubelet, node.hardware(), own)
 
 
-@contextlib.contextmanager
-def _running(made: dict[str, Driver]) -> Iterator[None]:
-    try:
-        for item in made.values():
-            with item.log.open("ab") as log:
-                item.running[""] = subprocess.Popen(item.argv(), stdout=log, stderr=log, env=item.environment())
-        yield
-    finally:
-        for item in made.values():
-            item.close()
+async def _register(home: live.Cluster, node: Node) -> None:
+    """Create the Node object. It says nothing about GPUs."""
+    hardware = node.hardware()
+    capacity = {"cpu": f"{hardware.cpu_milli}m", "memory": f"{hardware.memory_mib}Mi", "pods": "110"}
+    status = {"capacity": capacity, "allocatable": capacity, "conditions": [{"type": "Ready", "status": "True"}]}
+    labels = {"kubernetes.io/hostname": node.name, RACK: node.rack}
+    await home.api.create(paths.of("v1", "nodes"), {"metadata": {"name": node.name, "labels": labels}, "spec": {}})
+    await home.api.patch(paths.of("v1", "nodes", "", node.name, "status"), {"status": status})
 
 
-async def _published(home: live.Cluster, name: str) -> bool:
-    slices, _ = await home.api.list("/apis/resource.k8s.io/v1/resourceslices")
-    return any(resource_slice["spec"].get("nodeName") == name for resource_slice in slices)
+async def _publish_without_driver(home: live.Cluster, node: Node) -> None:
+    """Publish the node's machine model with the driver's encoder. The mock of NVML needs Linux."""
+    hardware, mig = node.hardware(), node.mig_on_demand
+    gpus = tuple(dataclasses.replace(gpu, mig_enabled=mig, mig_on_demand=mig) for gpu in hardware.gpus)
+    for item in node_slices.encode(dataclasses.replace(hardware, gpus=gpus)):
+        await home.api.create(driver_processes.SLICES, item)
 
 
-async def _synced(home: live.Cluster) -> bool:
-    """Return whether the scheduler knows the fleet; on a busy machine its process alone takes half a minute to start."""
-    return '"event": "synced"' in (home.folder / "scheduler.log").read_text()
+def _scheduler_command(scene: Stage) -> list[str]:
+    address = ("--host=127.0.0.1", f"--port={scene.port}", "--protect=nothing")  # The mock API server has no tokens.
+    options = (f"--kubeconfig={scene.home.kubeconfig}", "--no-leader-elect", *address)
+    return [sys.executable, "-m", "scheduler.programs.service.cli", "run", *options]
 
 
-@contextlib.contextmanager
-def _scheduler(home: live.Cluster) -> Iterator[None]:
-    """Run ``muster-scheduler`` as a process."""
-    log = home.folder / "scheduler.log"
-    arguments = ("--kubeconfig", str(home.kubeconfig), "--no-leader-elect", "--host", "127.0.0.1", "--port", "0")
-    audit = ("--audit-folder", str(home.folder / "audit"))
-    command = [sys.executable, "-m", "scheduler.programs.service.cli", "run", *arguments, *audit]
-    with log.open("ab") as out:
-        process = subprocess.Popen(command, stderr=out, env=os.environ)
-    try:
-        yield
-    finally:
-        process.terminate()
-        process.wait(20)
+@dataclass(frozen=True, slots=True)
+class _Program:
+    process: subprocess.Popen[bytes]
+    log: Path
+
+    async def wait_for(self, event: str) -> None:
+        """Wait until the program has logged an event. If it exits or takes too long, fail with the end of its log."""
+        deadline = time.monotonic() + START_S
+        while not re.search(f'"event": ?"{event}"', text := self.log.read_text()):
+            if self.process.poll() is not None or time.monotonic() > deadline:
+                raise RuntimeError(f"a program did not start; {self.log.name} ends with:\n{text[-2000:]}")
+            await asyncio.sleep(0.1)
 
 
-async def prepared(driver: Driver, reference: Any) -> list[str]:
-    """Have a claim prepared as the kubelet would, and return the CDI devices that the container gets."""
-    async with kubelet_client.Kubelet(driver.node.root / "plugins_registry") as calls:
-        await calls.scan()
-        answers = await calls.prepare(reference)
-        answer = answers[reference.uid]
-        if answer.error:
-            raise RuntimeError(answer.error)
-        return [device for prepared in answer.devices for device in prepared.cdi_device_ids]
+@contextlib.asynccontextmanager
+async def _program(argv: Sequence[str], log: Path, env: dict[str, str] | None = None) -> AsyncIterator[_Program]:
+    with log.open("ab") as out, subprocess.Popen(argv, stdout=out, stderr=out, env=env) as process:
+        try:
+            yield _Program(process, log)
+        finally:
+            process.terminate()
+            try:
+                await asyncio.to_thread(process.wait, patient(10))  # The API server has to answer meanwhile.
+            finally:
+                process.kill()
