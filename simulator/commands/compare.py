@@ -73,7 +73,7 @@ def command(
     muster-sim compare cluster04.csv --fleet 80x8 --policy muster --policy kueue-configured --seeds 10 --out cmp/
     """
     in_force = click.get_current_context().meta.get(saved_records.POLICY)
-    if len(names) == 1 and in_force not in (None, names[0]):
+    if is_proposal := len(names) == 1 and in_force not in (None, names[0]):
         names = (*names, str(in_force))
     if len(names) < 2:
         console.refuse("--policy: name at least two policies to compare")
@@ -110,7 +110,9 @@ def command(
         logs = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="muster-sim-")))
         stopped = stack.enter_context(scenario.interruptible())
         made = replays(read.scenario, chosen, seeds, logs, stopped, workers)
-        partings = [PolicyDifference.of(made, other, logs) for other in made.policies[1:] if other in made.runs]
+        partings = [
+            PolicyDifference.of(made, other, logs, is_proposal) for other in made.policies[1:] if other in made.runs
+        ]
         record = read.record(chosen, seeds)
         if target:
             folder = stack.enter_context(target.writing())
@@ -203,26 +205,30 @@ def replays(
 
 @dataclass(frozen=True, slots=True)
 class PolicyDifference:
-    """How a policy differs from the first: the jobs that it treated differently, and the first differing decision."""
+    """How a policy differs from the first: the jobs that it treated differently, and the first differing decision.
+
+    With `is_proposal`, the first policy is to replace the other one.
+    """
 
     first: str
     other: str
     changes: list[compare.Change]
     jobs: int
     divergence: compare.Divergence | None = field(default=None)
+    is_proposal: bool = False
 
     @classmethod
-    def of(cls, made: compare.Comparison, other: str, logs: Path) -> PolicyDifference:
+    def of(cls, made: compare.Comparison, other: str, logs: Path, is_proposal: bool = False) -> PolicyDifference:
         """Compare the runs and the logs of the first seed."""
         first = made.policies[0]
         a, b = made.runs[first].outcome, made.runs[other].outcome
         with (logs / f"{first}.jsonl").open() as mine, (logs / f"{other}.jsonl").open() as theirs:
-            return cls(first, other, compare.changes(a, b), len(a.trace), compare.divergence(mine, theirs))
+            return cls(first, other, compare.changes(a, b), len(a.trace), compare.divergence(mine, theirs), is_proposal)
 
     def sheets(self) -> tuple[sheet.Sheet, sheet.Sheet]:
         """Return both as tables."""
         return (
-            comparison_sheets.changed(self.first, self.other, self.changes, self.jobs),
+            comparison_sheets.changed(self.first, self.other, self.changes, self.jobs, to_first=self.is_proposal),
             comparison_sheets.parted(self.first, self.other, self.divergence),
         )
 

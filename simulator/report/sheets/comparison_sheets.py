@@ -1,5 +1,6 @@
 """A comparison as tables: measures, paired differences, jobs that changed, the first divergent decision."""
 
+import datetime
 import math
 from collections.abc import Sequence
 from typing import Any
@@ -26,6 +27,9 @@ LABELS = {
     "goodput (%)": "goodput (% of the fleet, to the last end)",
     "effective training time (%)": "effective training time (% of started jobs' time)",
 }
+
+UNIX_TIMES = (10**9, 10**10)
+"""The times that are dates: from 2001 on. No trace is that long."""
 
 
 def sheets(made: compare.Comparison) -> list[sheet.Sheet]:
@@ -181,25 +185,39 @@ def value(name: str, number: float, signed: bool = False) -> str:
     return f"{sign}{number:,.1f}" if number != int(number) else f"{sign}{number:,.0f}"
 
 
-def changed(first: str, other: str, changes: Sequence[compare.Change], jobs: int) -> sheet.Sheet:
-    """Return the jobs whose wait changed most."""
+def changed(
+    first: str, other: str, changes: Sequence[compare.Change], jobs: int, to_first: bool = False
+) -> sheet.Sheet:
+    """Return the jobs whose wait changed most. The arrows lead from `first` to `other`, or with `to_first` back."""
+
+    def arrow(sides: Sequence[str]) -> str:
+        before, after = reversed(sides) if to_first else sides
+        return before if before == after else f"{before} → {after}"
+
     rows = [
         (
             change.job,
             f"{change.gpus:g}",
-            _arrow(with_units("wait (s)", change.wait_s)),
-            _arrow([str(nodes) for nodes in change.nodes]),
-            _arrow([units.bandwidth(mb_s) for mb_s in change.bandwidth_mb_s]),
+            arrow(with_units("wait (s)", change.wait_s)),
+            arrow([str(nodes) for nodes in change.nodes]),
+            arrow([units.bandwidth(mb_s) for mb_s in change.bandwidth_mb_s]),
         )
         for change in changes[:SHOWN]
     ]
     note = f"{units.count(len(changes))} of {units.count(jobs)} jobs changed; these changed most."
     head = "<job|GPUs|wait|nodes|bandwidth"
-    return sheet.sheet(f"Jobs that changed: {first} → {other}", head, rows, note)
+    return sheet.sheet(f"Jobs that changed: {arrow((first, other))}", head, rows, note)
 
 
-def _arrow(sides: Sequence[str]) -> str:
-    return sides[0] if sides[0] == sides[1] else f"{sides[0]} → {sides[1]}"
+def moment(time_s: float) -> str:
+    """Write a time of a replay. A saved record keeps its Unix times, and other traces begin near 0.
+
+    >>> moment(7200), moment(1_799_000_000)
+    ('2 h', '2027-01-03 18:13:20 UTC')
+    """
+    if not UNIX_TIMES[0] <= time_s < UNIX_TIMES[1]:
+        return units.duration(time_s)
+    return f"{datetime.datetime.fromtimestamp(time_s, datetime.UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def parted(first: str, other: str, divergence: compare.Divergence | None) -> sheet.Sheet:
@@ -221,7 +239,7 @@ def _described(line: dict[str, Any] | None) -> dict[str, str]:
     if line is None:
         return {"effect": "the log has ended"}
     entry = {
-        "time": units.duration(line["t"]),
+        "time": moment(line["t"]),
         "gang": line["gang"],
         "effect": line["effect"],
         "because": line["because"],

@@ -2,6 +2,7 @@
 
 import csv
 import json
+import re
 
 import pytest
 import yaml
@@ -181,6 +182,8 @@ def test_a_policy_is_compared_with_the_one_in_force_by_completion_time(saved, tm
     code, out, err = command_line.call("compare", saved, "--policy", tmp_path / "new.yaml")
     assert code == 0, err
     assert out.startswith("tight against in-force, in one replay: mean completion time")
+    assert "in-force → tight" in out and "tight → in-force" not in out
+    assert re.search(r"^time +20\d\d-\d\d-\d\d \d\d:", out, re.M), out
 
 
 async def test_the_report_shows_what_a_change_did(saved):
