@@ -237,6 +237,7 @@ class Condition(enum.Enum):
     HELD = "why a hold keeps its gate, with an Event"
     NO_NODE = "Unschedulable, so that autoscalers add a node"
     NO_NODES = "the same, for a pod and the rest of its gang"
+    NO_FAST_NODE = "the same, for a pod that fits but waits for a better place"
     ASKED_AGAIN = "kube-scheduler's last refusal, marked as old"
     UNSCHEDULABLE = "Unschedulable, for a pod without devices that Muster has found no node for"
     REFUSED = "why Muster can't bind the pod, with a warning"

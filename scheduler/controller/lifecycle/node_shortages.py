@@ -186,7 +186,10 @@ def _hints(ctx: Context, gang: TrackedGang) -> Mapping[str, node_selection.Terms
 def _show(ctx: Context, gang: TrackedGang, gated: list[pods.Pod], since: float, now: float) -> Step[None]:
     """Mark `gated` pods unschedulable once they have waited long enough after `since`, or schedule a wake-up for then."""
     alone = len(ctx.members(gang.key)) == 1 and not gang.workload.missing
-    text, own_text = (scheduler_signs.no_nodes(gang.status.message, alone, has_gate) for has_gate in (True, False))
+    fits = gang.status.about.reason is reasons.Reason.SLOW
+    text, own_text = (
+        scheduler_signs.no_nodes(gang.status.message, alone, has_gate, fits) for has_gate in (True, False)
+    )
     hints = _hints(ctx, gang) if gated and now >= since + SHOW_S else {}
     stale = [
         pod
@@ -200,6 +203,7 @@ def _show(ctx: Context, gang: TrackedGang, gated: list[pods.Pod], since: float, 
         show_at = max(show_at, gang.status.conditions_at + pause_s)
     if stale and now >= show_at:
         gang.status.conditions_at, gang.status.conditions_reason = now, gang.status.about.reason
-        yield SetCondition(stale, Condition.NO_NODE if alone else Condition.NO_NODES, gang.status.message, hints=hints)
+        condition = Condition.NO_FAST_NODE if fits else Condition.NO_NODE if alone else Condition.NO_NODES
+        yield SetCondition(stale, condition, gang.status.message, hints=hints)
     elif stale:
         yield WakeAt(gang, show_at)

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from scheduler.controller.messages import (
     activity_messages,
     charge_messages,
+    claim_constraints,
     companion_advice,
     cpu_holders,
     device_holders,
@@ -42,6 +43,7 @@ REMEDIES: tuple[waits.Finder, ...] = (
     operator_advice.group_minimum,
     plugin_messages.unserved,
     silent_nodes.without_devices,
+    claim_constraints.without_attribute,
     operator_advice.assignment,
     small_domains.too_small,
     gpu_modes.in_mig_mode,

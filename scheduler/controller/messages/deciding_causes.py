@@ -70,6 +70,7 @@ RULES = {
     "NoDevicePlugin": Rule(alone=True),
     "SelectedWithoutGPUs": Rule(alone=True),
     "SelectedWithoutDriver": Rule(alone=True),
+    "SelectedWithoutAttribute": Rule(alone=True),
     "PinnedSpread": Rule(alone=True),
     "TooFewDomains": Rule(remedy="lower minDomains, or add nodes", alone=True),
     "NeverEnoughDevices": Rule(remedy="correct the claims' selectors, or add such devices", alone=True),

@@ -8,7 +8,7 @@ import numpy as np
 from scheduler.controller.messages import waits, wording
 from scheduler.core.model import gangs, mig_modes, reasons, requests
 from scheduler.core.model.causes import Cause
-from scheduler.core.placement.feasibility import device_capacity
+from scheduler.core.placement.feasibility import device_capacity, node_capacity
 from scheduler.core.snapshot import demands
 
 wording.define(
@@ -24,16 +24,18 @@ wording.define(
 
 
 def in_mig_mode(wait: waits.Wait) -> Iterator[Cause]:
-    """Report the GPUs that would suit a gang if they were not in MIG mode."""
+    """Report the GPUs that would suit a gang if they were not in MIG mode, on nodes that have the rest of a pod's request."""
     gang, scoring = wait.workload.gang, wait.machine.scoring
     if gang is None or not demands.has_mig_mode(scoring.topology):
         return
+    snapshot = node_capacity.empty_fleet(scoring.topology) if wait.refusal.permanent else wait.machine.snapshot
     excluded = np.zeros_like(scoring.topology.all_gpus)
     for pod in (role.request for role in gang.roles if mig_modes.is_excluded_for(role.request)):
-        single = requests.PodRequest(gpus=1, gpu_models=pod.gpu_models, nodes=pod.nodes.lasting)
-        excluded |= scoring.demand(single).eligible & ~scoring.demand(replace(single, no_mig_mode=True)).eligible
-    if not wait.refusal.permanent:
-        excluded &= wait.machine.snapshot.free_mask
+        rest = {name: getattr(pod, name) for name in ("cpu_milli", "memory_mib", "resources", "gpu_models")}
+        single = scoring.demand(requests.PodRequest(gpus=1, nodes=pod.nodes.lasting, **rest))
+        free = single.eligible & snapshot.free_mask
+        would_fit = (node_capacity.pods_that_fit(snapshot, single) > 0) & (np.bitwise_count(free) >= pod.gpus)
+        excluded |= (free & ~scoring.demand(replace(single.request, no_mig_mode=True)).eligible) * would_fit
     if excluded.any():
         yield Cause.of("GPUsInMigMode", count=int(np.bitwise_count(excluded).sum()))
 

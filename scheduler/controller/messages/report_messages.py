@@ -22,7 +22,7 @@ from scheduler.controller.messages import (
 from scheduler.core.gang.parts import reserved_capacity
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.queries import gang_times
-from scheduler.core.model import names, reasons, time_limits
+from scheduler.core.model import claims, names, reasons, time_limits
 from scheduler.inputs.cluster import ownership
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import operators
@@ -31,6 +31,9 @@ NO_WORKERS = (
     "the leader pod is running without its workers, and no capacity is reserved for them any more; they will be "
     "created when the leader is ready; for other causes, see the Events of its StatefulSet and its LeaderWorkerSet"
 )
+
+MIG_CLASS = "mig.muster.dev"
+"""The DeviceClass that the chart defines for the partitions of Muster's driver."""
 
 
 def as_given(_: Context, report: Report) -> str:
@@ -173,7 +176,19 @@ def invalid(ctx: Context, report: Report) -> str:
 
 
 def class_unpublished(ctx: Context, report: Report) -> str:
-    return missing_pod_messages.kept_places(ctx, report.gang) + gang_messages.left_out(ctx.compiled)
+    classes = report.gang.workload.unpublished
+    why = "no node publishes such devices yet; if nodes have them, check that their driver is running"
+    if MIG_CLASS in classes and any(
+        shape.driver == claims.DRIVER and any(each.kind == "gpu" for each in shape.devices.values())
+        for shape in ctx.cache.live.catalog().shapes
+    ):
+        why = (
+            "Muster's driver publishes GPUs, but no MIG partitions; enable MIG mode on a GPU that supports it, or set "
+            "the chart value driver.settings.mig-on-demand=true; before Kubernetes 1.36, also enable the feature gate "
+            "DRAPartitionableDevices"
+        )
+    beside = missing_pod_messages.kept_places(ctx, report.gang) + gang_messages.left_out(ctx.compiled)
+    return f"waiting for devices of DeviceClass {' or '.join(classes)}: {why}{beside}"
 
 
 def incomplete(ctx: Context, report: Report) -> str:

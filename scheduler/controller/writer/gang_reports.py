@@ -309,10 +309,8 @@ class GangReports:
             f"{problem}{gang_messages.older_pods(gang)}",
         )
 
-    def report_unpublished(self, gang: tracked_gangs.TrackedGang, beside: str) -> None:
+    def report_unpublished(self, gang: tracked_gangs.TrackedGang, text: str) -> None:
         """Report that no node publishes devices of the gang's DeviceClasses yet, as in a cluster that scales from zero."""
-        why = "no node publishes such devices yet; if nodes have them, check that their driver is running"
-        text = f"waiting for devices of DeviceClass {' or '.join(gang.workload.unpublished)}: {why}{beside}"
         self.publish(
             gang, Channel(kubernetes_events.Reason.GANG_WAITING, status_reasons.WAITS_FOR_DEVICES, Limit.NEWS), text
         )

@@ -71,13 +71,14 @@ class PodReports:
         why: str = "",
         alone: bool = False,
         hints: Mapping[str, node_selection.Terms] = {},
+        fits: bool = False,
     ) -> None:
         """Set the PodScheduled reason of gated pods to Unschedulable, so that autoscalers react to them.
 
         The pods first get their `hints`, by UID, because an autoscaler acts on the condition at once.
         """
         for pod in waiting:
-            text = scheduler_signs.no_nodes(why, alone, gated=not pod.binds_directly)
+            text = scheduler_signs.no_nodes(why, alone, gated=not pod.binds_directly, fits=fits)
             self._show(pod, "Unschedulable", text, hints=hints.get(pod.uid))
 
     def report_unbound(self, pod: pods.Pod, why: str, needs_node: bool) -> None:

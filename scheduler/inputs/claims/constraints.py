@@ -7,7 +7,7 @@ that enclose a constraint of another scope.
 
 import itertools
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -282,6 +282,23 @@ def _published(selectors: tuple[str, ...], attribute: str, catalog: device_catal
         for shape, devices in zip(catalog.shapes, match.devices, strict=True)
         for device in devices
     }
+
+
+def absent_attributes(
+    specs: Mapping[str, claims.Spec], catalog: device_catalog.Catalog, nodes: Container[str]
+) -> list[str]:
+    """Return the attributes that the claims' constraints use, and that no device of the `nodes` has."""
+    there = [
+        (shape, own)
+        for shape, machines in zip(catalog.shapes, catalog.machines, strict=True)
+        for own in itertools.islice((each for each in machines if each.topology.name in nodes), 1)
+    ]
+    used = dict.fromkeys(_attribute(each) for spec in specs.values() for each in spec.constraints)
+    return [
+        attribute
+        for attribute in used
+        if there and all(value(shape, own, name, attribute) is None for shape, own in there for name in shape.devices)
+    ]
 
 
 def _attribute(constraint: Mapping[str, Any]) -> str:

@@ -212,10 +212,9 @@ def _set_condition(reports: PodReports, action: actions.SetCondition) -> None:
     match action.condition:
         case Condition.GATED:
             reports.mark_gated(action.pods, detail)
-        case Condition.NO_NODE | Condition.NO_NODES:
-            reports.mark_unschedulable(
-                action.pods, detail, alone=action.condition is Condition.NO_NODE, hints=action.hints
-            )
+        case Condition.NO_NODE | Condition.NO_NODES | Condition.NO_FAST_NODE:
+            alone, fits = action.condition is Condition.NO_NODE, action.condition is Condition.NO_FAST_NODE
+            reports.mark_unschedulable(action.pods, detail, alone=alone, hints=action.hints, fits=fits)
         case Condition.WAITING:
             reports.explain_wait(action.pods, detail)
         case Condition.HELD:

@@ -16,19 +16,22 @@ NO_NODE = "no node has room for this pod; it keeps its scheduling gate until the
 NO_CAPACITY = "Muster binds this pod when there is capacity"
 """The variant for a pod that names Muster as its scheduler."""
 
+NO_FAST_NODE = "Muster is keeping this pod waiting for a faster placement"
+"""The variant for a pod that fits now."""
+
 ASKED_AGAIN = " (Muster waits for kube-scheduler to try again)"
 """Appended to an old refusal to detect a retry. kube-scheduler retries every five minutes, but writes only changed messages."""
 
 
-def no_nodes(why: str, alone: bool = False, gated: bool = True) -> str:
+def no_nodes(why: str, alone: bool = False, gated: bool = True, fits: bool = False) -> str:
     """Return the PodScheduled message for a gated pod that waits for nodes. `alone` means that its gang has no other pod."""
-    waits = (NO_NODE if alone else NO_NODES) if gated else NO_CAPACITY
+    waits = NO_FAST_NODE if fits else (NO_NODE if alone else NO_NODES) if gated else NO_CAPACITY
     return f"{waits}. {why}" if why else waits
 
 
 def is_refused(pod: pods.Pod) -> bool:
     """Return whether kube-scheduler has marked the pod unschedulable. Conditions that Muster wrote do not count."""
-    return bool(pod.unbound) and not pod.unbound.startswith((NO_NODES, NO_NODE, NO_CAPACITY))
+    return bool(pod.unbound) and not pod.unbound.startswith((NO_NODES, NO_NODE, NO_CAPACITY, NO_FAST_NODE))
 
 
 def binder_of(pod: pods.Pod) -> str:
