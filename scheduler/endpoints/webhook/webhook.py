@@ -104,6 +104,8 @@ class Webhook:
 
     async def _answer(self, request: Request, decide: Decide) -> Response:
         """Serve an AdmissionReview through `decide`, and record metrics and traces. A malformed review gets a 400."""
+        if _is_proxied(request):
+            return self._refuse("reviews are not accepted through the API server's proxy")
         try:
             body = await request_bodies.read(request, admission_review.MAX_BYTES)
             begin, came = time.perf_counter(), time.monotonic()
@@ -127,3 +129,13 @@ class Webhook:
     def _refuse(self, problem: str) -> Response:
         self.answers.labels("400").inc()
         return server.error_response(400, problem)
+
+
+def _is_proxied(request: Request) -> bool:
+    """Return whether a user has sent a request through the API server's proxy, which no NetworkPolicy can keep out.
+
+    Whoever may use `kubectl muster` can do that, and the answer would tell about other teams' objects. The proxy sets
+    this header on all requests but those that ask for a protocol upgrade.
+    """
+    upgrades = any("upgrade" in each.lower() for each in request.headers.getlist("connection"))
+    return upgrades or "x-forwarded-uri" in request.headers

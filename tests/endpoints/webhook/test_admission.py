@@ -434,6 +434,9 @@ async def test_over_http_bad_input_is_a_400_and_all_is_counted() -> None:
         ):
             async with session.post("/mutate-pods", data=bad) as answer:
                 assert answer.status == 400 and words in (await answer.json())["Error"]
+        for proxied in ({"X-Forwarded-Uri": "/api/v1/services/muster/proxy/mutate-pods"}, {"Connection": "x, Upgrade"}):
+            async with session.post("/mutate-pods", data=body(pod()), headers=proxied) as answer:
+                assert answer.status == 400 and "proxy" in (await answer.json())["Error"]
         async with session.get("/mutate-pods") as answer:
             assert answer.status == 405
         async with session.get("/metrics") as answer:
