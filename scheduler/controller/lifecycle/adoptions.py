@@ -85,7 +85,8 @@ def _take_over(
     if gang.key not in ctx.machine.held:  # The log then has the indices that the machine gives a device plugin's GPUs.
         grants = ctx.machine.capacity.on_free_gpus(grants)
     lacks = running.gang.movable and retry_limits.against_move(ctx, gang) is not None
-    hosts = tuple(sorted({name for pod in gang.pods for name in pod.annotations.get(names.BACKFILLS_FOR, "").split()}))
+    written = {name for pod in gang.pods for name in pod.annotations.get(names.BACKFILLS_FOR, "").split()}
+    hosts = tuple(sorted(set(map(ctx.seal.open, written))))
     adopted = events.Adopted(running.gang, grants, True, holders, crippled, *times, *place, crowded, lacks, hosts)
     # The first leader of a release that keeps tasks within their quota has also begun today's charge.
     was_checked = any(map(_is_ours, running.members)) and now - adopted.ran_s >= ctx.machine.config.charged_from

@@ -45,6 +45,16 @@ class Writes(Protocol):
         """Return the UIDs of gated pods whose claims are being deallocated."""
 
 
+class Seal:
+    """Hides a text that Muster stores in a team's namespace. This base class, for want of a secret, changes nothing."""
+
+    def close(self, text: str) -> str:
+        return text
+
+    def open(self, token: str) -> str:
+        return token
+
+
 @dataclass(eq=False, repr=False)
 class Context:
     """The shared state that the functions which reconcile a gang (steps) get as their first argument.
@@ -91,6 +101,7 @@ class Context:
     epoch_s: float
     force_deletes_all: bool = False
     leads: bool = True
+    seal: Seal = field(default_factory=Seal)
     foreign: foreign_usage.ForeignUsage = field(default_factory=foreign_usage.ForeignUsage)
     declines: gang_histories.DeclinedGangs = field(default_factory=gang_histories.DeclinedGangs)
     capacity_appeared: bool = False

@@ -119,7 +119,7 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     plan = ctx.pins.loosened(plan, gang.workload, ctx.machine.foreign.short)
     if (holding := ctx.holding(gang)) is not None:
         own, keys = f"{plan.identity.namespace}/", ctx.machine.records.of(gang.key).hosts
-        hosts = " ".join(key if key.startswith(own) else evictable_backfill.alias(key) for key in keys)
+        hosts = " ".join(key if key.startswith(own) else ctx.seal.close(evictable_backfill.alias(key)) for key in keys)
         start, first = (
             timestamps.micro_timestamp(ctx.epoch_s + at) for at in (holding.started_at, holding.covered_from)
         )

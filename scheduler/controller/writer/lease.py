@@ -47,6 +47,8 @@ class Lease:
         The Lease's `leaseTransitions` when this process became the leader. It exceeds that of every previous leader.
     until : float
         The time of `clock` after which no write is allowed, unless the Lease is renewed first.
+    uid : str
+        The UID of the Lease when this process last wrote it.
     """
 
     api: client.Client
@@ -63,6 +65,7 @@ class Lease:
     _record: tuple[Any, ...] = ()
     _seen: float = field(default=0.0)
     _version: str = ""
+    uid: str = field(default="", init=False)
     _transitions: int = field(default=0, init=False)
     _missing_since: float = field(default=-math.inf, init=False)
     sleep: Callable[[float], Awaitable[None]] = field(default=asyncio.sleep, kw_only=True)
@@ -187,6 +190,7 @@ class Lease:
         except errors.Conflict, errors.AlreadyExists:
             return False
         self.term, self.holder, self._version = term, self.identity, item["metadata"]["resourceVersion"]
+        self.uid = item["metadata"].get("uid", "")
         return True
 
     def _body(self, term: int, held: bool = True) -> dict[str, Any]:

@@ -620,7 +620,7 @@ Muster may evict the job when that allows those gangs to start.
 Kind: annotation
 Object: Pod, GangPlacement
 Set by: Muster
-Values: gangs as `namespace/name`, separated by spaces; for a gang of another namespace, a hash of that name
+Values: gangs as `namespace/name`, separated by spaces; for a gang of another namespace, an encrypted hash of that name
 """
 
 QUEUED_AT = "muster.dev/queued-at"

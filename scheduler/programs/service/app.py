@@ -91,6 +91,7 @@ class Scheduler:
     connect: side_threads.Connect | None = field(default=None, kw_only=True)
     _answers: extender_answers.ExtenderAnswers = field(init=False)
     _latest: fenced_client.Latest = field(init=False)
+    _lease: lease.Lease | None = field(default=None, init=False)
     _standby: control_loop.ControlLoop | None = field(default=None, init=False)
     _live_until: float = field(default=-math.inf, init=False)
     _mounted: files.Files = field(init=False)
@@ -130,11 +131,13 @@ class Scheduler:
     async def _candidate(self) -> AsyncIterator[elections.Candidate]:
         names = self.config.namespace, self.config.lease, self.identity
         if self.connect is None:
-            yield lease.Lease(self.api, *names, **LEASE)
+            self._lease = lease.Lease(self.api, *names, **LEASE)
+            yield self._lease
             return
         async with side_threads.connected(self.connect) as thread:
             thread.api.observe = self.api.observe
-            yield elections.ThreadedLease(lease.Lease(thread.api, *names, **LEASE), thread)
+            self._lease = lease.Lease(thread.api, *names, **LEASE)
+            yield elections.ThreadedLease(self._lease, thread)
 
     def webs(self) -> list[uvicorn.Server]:
         """Create the HTTP servers for the extender, the webhook, the probes and the metrics."""
@@ -211,6 +214,7 @@ class Scheduler:
             observer,
             self.meters.work.unlogged,
             latest=self._latest,
+            secret=self._lease.uid if self._lease else "",
             mounted=self._mounted,
             standby=standby,
             errors=self.errors,

@@ -4,6 +4,7 @@ Every object of a team has the team's name in its own, so a search of the writte
 """
 
 import asyncio
+import hashlib
 import itertools
 import os
 import random
@@ -171,11 +172,17 @@ async def test_a_workload_of_the_same_namespace_is_still_named(home):
     teams.assert_told("birch", f"is being evicted for gang birch/gang-{urgent}")
 
 
+async def _leads(home):
+    return home.scheduler.leading
+
+
 async def test_reserved_nodes_and_backfill(home):
-    teams = Teams(home, preempt="execute", min_runtime="0")
+    teams = Teams(home, preempt="execute", min_runtime="0", leader_elect=True)
+    await home.api.create(paths.of("v1", "namespaces"), {"metadata": {"name": "muster-system"}})  # for the Lease
     await teams.start(amber={"nominal": 0}, birch={"nominal": 0}, cobalt={"nominal": 32})
+    await home.until(lambda: _leads(home))
     first = await teams.submit("cobalt", 2, expected_seconds="900")
-    await teams.submit("cobalt", 4)
+    host = await teams.submit("cobalt", 4)
     await asyncio.sleep(60)
     guest = await teams.submit("birch", resumable="true")
     await teams.submit("birch", 2)
@@ -184,6 +191,9 @@ async def test_reserved_nodes_and_backfill(home):
     await asyncio.sleep(30)
     await teams.assert_private()
     teams.assert_told("birch", "reserved for a workload of another tenant", names.BACKFILLS_FOR)
+    guessed = hashlib.sha256(f"{SPACES['cobalt']}/gang-{host}".encode()).hexdigest()[:16]
+    assert not any(guessed in text for text in teams.written("birch")), "a guessed name can be confirmed"
+    assert (f"sha256-{guessed}",) in home.scheduler.loop.machine.records.hosts.values(), "the new leader cannot read it"
     await teams.delete("cobalt", first)
     await asyncio.sleep(120)
     assert f"{guest}-0" not in await home.pods("birch"), "the new leader knows for whom it has to give way"

@@ -16,6 +16,7 @@ from scheduler.common.apiserver import timestamps
 from scheduler.controller.documents import in_force
 from scheduler.controller.documents.kinds import reservations
 from scheduler.controller.lifecycle import (
+    context,
     gang_registry,
     node_limits,
     node_shortages,
@@ -181,6 +182,7 @@ class ControlLoop:
     counted: foreign_usage.ForeignUsage | None = field(default=None, kw_only=True)
     past_use: tuple[fair_shares.PastUse, ...] = field(default=(), kw_only=True)
     past_faults: dict[str, monitors.Record] = field(default_factory=dict, kw_only=True)
+    seal: context.Seal = field(default_factory=context.Seal, kw_only=True)
     past_drains: tuple[drain_debts.Drain, ...] = field(default=(), kw_only=True)
     past_mix: mix_updates.Record = field(default=mix_updates.Record(), kw_only=True)
     past_limits: node_limits.Record = field(default=node_limits.Record(), kw_only=True)
@@ -552,6 +554,7 @@ class ControlLoop:
             ),
             force_deletes_all=settings.force_deletes_all,
             leads=self.leads,
+            seal=self.seal,
             foreign=self.foreign,
             stopped=records.stopped,
             health_table=health_signals.table(settings.health_signals),

@@ -17,7 +17,7 @@ from scheduler.common.apiserver import client, errors
 from scheduler.controller.documents import files, in_force, orphaned_overrides, statuses
 from scheduler.controller.documents.kinds import fabric, quotas, scoring
 from scheduler.controller.kueue import check_controller, inadmissible_workloads, reservations
-from scheduler.controller.lifecycle import tracked_gangs
+from scheduler.controller.lifecycle import context, tracked_gangs
 from scheduler.controller.lifecycle.views import gang_views
 from scheduler.controller.writer import (
     devices_free,
@@ -52,6 +52,7 @@ from scheduler.programs.service.replica import (
     label_records,
     lost_records,
     missed_pods,
+    name_seals,
     namespace_records,
     node_autoscalers,
     pod_mixes,
@@ -91,6 +92,8 @@ class Term:
         Called when the decision log can no longer be written.
     over : Event
         Set when the term should end, so that the next term starts a new decision log.
+    secret : str
+        What all leaders know and no team can read: the UID of the Lease. It is "" without leader election.
     latest : callable
         Checks that no later leader exists.
     mounted : Files, optional
@@ -116,6 +119,7 @@ class Term:
     cache: caches.ClusterCache = field(init=False)
     over: asyncio.Event = field(default_factory=asyncio.Event)
     latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
+    secret: str = field(default="", kw_only=True)
     mounted: files.Files | None = field(default=None, kw_only=True)
     standby: control_loop.ControlLoop | None = field(default=None, kw_only=True)
     errors: defects.Defects = field(default_factory=defects.Defects, kw_only=True)
@@ -253,6 +257,7 @@ class Term:
             counted=self.standby.foreign if self.standby else None,
             past_use=past_use,
             past_faults=past_faults,
+            seal=name_seals.EncryptingSeal(self.secret) if self.secret else context.Seal(),
         )
         if remembers:
             loop.past_drains = await debt_records.restore(hasty, self.config.namespace)
