@@ -45,11 +45,13 @@ def forbids(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang, now: f
         returns_at_once = reserved.reclaims and gang.preemptible and not gang.notice_s
         ends_in_time = now + (gang.time_limit_s or math.inf) <= reserved.needed_at
         borrows = not book.guarantor(gang) and reserved.guarantor not in book.lineage(gang.tenant)
-        return borrows and book.need(gang) > 0 and not (returns_at_once or ends_in_time)
+        # Each of the two may fit in its quota by making small jobs borrow instead.
+        both_displace = reserved.displaces and book.need(gang) <= book.nominal(gang.tenant)
+        return borrows and book.need(gang) > 0 and not (returns_at_once or ends_in_time or both_displace)
     if reserved.purpose is Purpose.STARVING:
         if ledger.is_resumable(gang) or _could_be_evicted(book, gang, owner):
             return False  # S14 checks that it gives way.
-        return now + _shortest_s(gang) > reserved.needed_at + 0.001 and is_behind(book, reserved, gang)
+        return now + _shortest_s(gang) > reserved.needed_at + 0.001 and is_behind(book, reserved, gang, now)
     return True
 
 
@@ -76,10 +78,16 @@ def forbids_growth(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang,
     )
 
 
-def is_behind(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang) -> bool:
+def is_behind(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang, now: float) -> bool:
     """Return whether a gang is certainly behind the starving gang of a reservation."""
     owner = reserved.owner
-    if book.has_quotas and book.guarantor(owner) != owner.tenant:  # Nominal quotas and fair shares come first.
+    # A reclaim in this very event may have brought the starving gang's tenant back within its quota.
+    has_returned_loan = any(
+        at == now and book.known[name].tenant == owner.tenant for name, at in book.queued_again_at.items()
+    )
+    if book.has_quotas and (
+        has_returned_loan or book.guarantor(owner) != owner.tenant
+    ):  # Nominal quotas and fair shares come first.
         rivals = bool(book.tenants) and gang.tenant != owner.tenant and gang.priority == owner.priority
         if rivals or book.guarantor(gang):
             return False

@@ -149,13 +149,13 @@ def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: 
     machine = core(patience_s=5, quotas=quotas)
     # Nodes for the leader without its followers are always reserved in vain.
     monkeypatch.setattr(reserved_nodes, "_whole", lambda state, entry: placing.restricted_request(state, entry.gang))
-    serve, turns = scheduling_pass.SchedulingPass._backfill_resumable, iter(range(50))
+    serve, turns = scheduling_pass.SchedulingPass._backfill_on_reserved_nodes, iter(range(50))
 
     def counted(current_pass: scheduling_pass.SchedulingPass) -> None:
         assert next(turns, None) is not None, "the pass does not end"
         serve(current_pass)
 
-    monkeypatch.setattr(scheduling_pass.SchedulingPass, "_backfill_resumable", counted)
+    monkeypatch.setattr(scheduling_pass.SchedulingPass, "_backfill_on_reserved_nodes", counted)
     for rack in ("r0", "r1"):
         machine.handle(events.GangSubmitted(gang(rack, 1, 1, within=f"b0/{rack}", tenant="ops")), 0)
     machine.handle(events.GangSubmitted(replace(led("first", 1), tenant="ml")), 1)

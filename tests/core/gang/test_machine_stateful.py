@@ -671,13 +671,13 @@ def test_the_invariants_hold_while_teams_preempt_and_backfill(seed: int) -> None
     """The quotas add up to the cluster, and large gangs of all priorities borrow, starve and take each other's starts."""
     dice, state = random.Random(seed), Fleet()
     queue = {"patience_s": 5.0, "reservation_idle_percent": 50.0, "awaits_pods": bool(seed & 1)}
-    quotas = ((8, math.inf, 8, math.inf, None), (8, math.inf, 8, math.inf, None), (8, 8))[seed % 3]
+    quotas = ((8, math.inf, 8, math.inf, None), (8, math.inf, 4, math.inf, None), (4, 8, 4, 8, math.inf))[seed % 3]
     state.start([[4]] * 4, queue, quotas, ("best-fit", "tas-best-fit"), [], progress_model.Stream(1, 60.0))
     for _ in range(80):
         wish = {
-            "pods": dice.choice([{"whole": 1}, {"whole": 1}, {"pair": 1}, {"node": 1}, {"node": 2}, {"node": 3}]),
+            "pods": dice.choice([{"whole": 1}, {"pair": 1}, {"pair": 1}, {"node": 1}, {"node": dice.randint(2, 4)}]),
             "tenant": dice.choice(["ml", "web"]),
-            "priority": dice.choice([0, 0, 0, 1]),
+            "priority": dice.choice([0, 0, 0, 0, 1]),
             "notice_s": dice.choice([0.0, 0.0, 120.0]),
             "lasts_s": dice.choice([600.0, 2000.0, 9000.0]),
         }
@@ -687,7 +687,21 @@ def test_the_invariants_hold_while_teams_preempt_and_backfill(seed: int) -> None
         state.idle_gpus_are_explained()
         state.reservations_end_in_a_start()
         state.who_waits_has_to()
-    assert state.book.evictions[effects.Eviction.BACKFILL]
+    assert state.book.evictions[effects.Eviction.BACKFILL if seed < 2 else effects.Eviction.PREEMPTED]
+
+
+@pytest.mark.regression
+def test_a_borrower_does_not_hand_a_covered_job_s_gpus_to_another_tenant() -> None:
+    """The urgent job of `ml` would preempt its covered one, and `web` would then reclaim the urgent job's nodes."""
+    crowd = [
+        {"pods": {"node": 2}, "tenant": "ml"},
+        {"pods": {"node": 2}, "tenant": "web"},
+        {"pods": {"node": 3}, "tenant": "ml", "priority": 1},
+    ]
+    state, quotas = Fleet(), (8, math.inf, 8, math.inf, None)
+    state.start([[4] * 3], {}, quotas, ("best-fit", "tas-best-fit"), crowd, progress_model.Stream(1, 60.0))
+    state.who_waits_has_to()
+    assert list(state.book.pods) == ["g0"] and not state.book.evictions
 
 
 @pytest.mark.slow

@@ -22,8 +22,13 @@ class Machine(decision_machine.Machine):
 
     in_force: dict[int, list[Reservation]] = field(default_factory=dict)
 
+    preemptors: dict[int, str] = field(default_factory=dict)
+    """The gangs whose decisions have followed directly on preemptions for them, by the number of the decision."""
+
     def count_decision(self) -> None:
         decision_machine.Machine.count_decision(self)
+        for claimant in filter(None, map(_victim_of, self.outbox.emitted[-1:])):
+            self.preemptors[self.decisions] = claimant.gang
         self.in_force[self.decisions] = list(self.reservations)
 
 
@@ -116,7 +121,12 @@ class Cluster:
                     continue
             book.apply(core.snapshot.topology, effect, self.now, core.config.reservation_s)
         assert not moved_for, f"S17: {moved_for} do not restart"
-        _check_nobody_is_evicted_in_vain(answer)
+        kept = {each.decision: each.gang.name for each in answer if isinstance(each, effects.Start | effects.Refill)}
+        for decision, name in core.preemptors.items():
+            assert decision in kept, f"S15: the start of {name} is withdrawn after it has evicted others"
+        core.preemptors.clear()
+        for claimant in filter(None, map(_victim_of, answer)):
+            assert claimant.gang in kept.values(), f"S15: {claimant.gang} preempts, and gets no devices"
         book.note_reservations(core.reservations, self.now)
         return answer
 
@@ -168,14 +178,11 @@ class Cluster:
         raise AssertionError("a timer is still due after it has fired")
 
 
-def _check_nobody_is_evicted_in_vain(answer: list[effects.Effect]) -> None:
-    """S15: the next decision after an eviction gives devices to the gang for which it happens."""
-    for row, each in enumerate(answer):
-        is_preemption = isinstance(each, effects.Evict) and each.by and not each.requested
-        if (is_preemption and each.reason is not effects.Eviction.MOVED) or getattr(each, "shrunk", None):
-            decisions = (other for other in answer[row:] if isinstance(other, effects.Start | effects.Refill))
-            taker = next((other for other in decisions if not getattr(other, "shrunk", None)), None)
-            assert taker and taker.gang.name == each.by.gang, f"S15: {each.gang.name} is evicted in vain"
+def _victim_of(effect: effects.Effect) -> effects.Claimant | None:
+    """Return for whom an effect preempts a gang or some of its pods, or None."""
+    if isinstance(effect, effects.Evict):
+        return None if effect.requested or effect.reason is effects.Eviction.MOVED else effect.by
+    return effect.by if isinstance(effect, effects.Refill) and effect.shrunk else None
 
 
 def _without(reserved: Reservation, own: frozenset[str], now: float) -> Reservation:
