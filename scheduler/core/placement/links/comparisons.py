@@ -132,7 +132,7 @@ class _Search:
         counts, first = Counter[tuple[object, ...]](), dict[tuple[object, ...], int]()
         for rank in (rank for rank in ranks if rank < len(wanted) and wanted[rank].gpus):
             grant = grants[rank]
-            alike = wanted[rank], self.fleet.shape[grant.node], grant.mask, grant.nic_mask
+            alike: tuple[object, ...] = wanted[rank], self.fleet.shape[grant.node], grant.mask, grant.nic_mask
             counts[alike] += 1
             first.setdefault(alike, rank)
         found: dict[Kind, Shortfall] = {}
@@ -194,7 +194,7 @@ class _Search:
         finer = levels[levels.index(self.placement.level) + 1 : -1] if self.placement.level in levels else ()
         if not finer or not set(engine.levels(self.gang)) <= set(levels):
             return None
-        placed = gangs.first(self.gang, len(self.placement.grants))
+        placed = self._on_own_models()
         # A gang that fits into one domain also fits into the domains above it, so most gangs need only the first trial.
         empty, best = node_capacity.empty_fleet(self.fleet), ""
         for level in finer:
@@ -202,6 +202,17 @@ class _Search:
                 break
             best = level
         return Shortfall(kind="spread", reason=self._why_spread(placed, best), level=best) if best else None
+
+    def _on_own_models(self) -> gangs.Gang:
+        """Return the placed pods, restricted to the GPU models that they got. A rack of other machines is not better."""
+        placed, roles = gangs.first(self.gang, len(self.placement.grants)), []
+        models = {
+            self.fleet.nodes[each.node].gpus[gpu].model.name for each in self.placement.grants for gpu in each.gpus[:1]
+        }
+        for role in placed.roles:
+            own = tuple(sorted(models.intersection(role.request.gpu_models or models))) if role.request.gpus else ()
+            roles.append(replace(role, request=replace(role.request, gpu_models=own)) if own else role)
+        return replace(placed, roles=tuple(roles))
 
     def _why_spread(self, placed: gangs.Gang, level: str) -> Reason:
         if self.moment is None or self.moment.had_running_pods:

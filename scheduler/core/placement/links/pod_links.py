@@ -143,12 +143,12 @@ def _nic_reaches(machine: nodes.NodeTopology, gpus: Sequence[devices.Gpu], nic_m
     """
     nics = [nic for nic in machine.nics if nic_mask >> nic.index & 1]
     if not gpus:
-        return ("unknown",) * len(nics)
+        return REACHES[-1:] * len(nics)
     pairs = sorted((REACHES.index(reach(machine, gpu, nic)), gpu.index, nic.index) for gpu in gpus for nic in nics)
     share, served = math.ceil(len(nics) / len(gpus)), Counter[int]()
-    matched: dict[int, Reach] = {}
+    matched: dict[int, int] = {}
     for rank, gpu, nic in pairs:
         if nic not in matched and served[gpu] < share:
-            matched[nic] = REACHES[rank]
+            matched[nic] = rank
             served[gpu] += 1
-    return tuple(matched.values())
+    return tuple(REACHES[rank] for rank in matched.values())
