@@ -74,7 +74,8 @@ def _most_freed(
     candidates: Iterable[holdings.Holding], exchanged: Collection[str], most_loss: Mapping[str, int]
 ) -> Mapping[int, int]:
     """Return the most milli-GPUs that victims can free on each node. A gang that shrinks might lose any of its pods."""
-    freed, with_exchanges, without = defaultdict[int, int](int), defaultdict[tuple[int, str], int](int), {}
+    freed = defaultdict[int, int](int)
+    with_exchanges, without = (defaultdict[tuple[int, str], int](int) for _ in range(2))
     for each in candidates:
         tenant, grants = each.gang.tenant, each.placement.grants
         is_limited = tenant in most_loss and not each.can_shrink
@@ -85,9 +86,9 @@ def _most_freed(
                 continue
             with_exchanges[grant.node, tenant] += _milli(grant)
             if each.gang.name not in exchanged:
-                without[grant.node, tenant] = without.get((grant.node, tenant), 0) + _milli(grant)
+                without[grant.node, tenant] += _milli(grant)
     for (node, tenant), milli in with_exchanges.items():
-        freed[node] += max(min(milli, most_loss[tenant]), without.get((node, tenant), 0))
+        freed[node] += max(min(milli, most_loss[tenant]), without[node, tenant])
     return freed
 
 
