@@ -16,6 +16,7 @@ from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.controller.writer import timelines
 from scheduler.core.gang import effects, events
 from scheduler.inputs.cluster import mirror
+from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs, plans
 
 BOUND = "pods"
@@ -186,11 +187,12 @@ class Observer:
             for listener in self.listeners:
                 listener.failed(timeline, problem)
 
-    def ended(self, key: str) -> None:
+    def ended(self, key: str, last_pods: Sequence[pods.Pod] = ()) -> None:
         """Drop a gang's timeline and notify the listeners."""
         timeline = self.by_gang.pop(key, None)
         if timeline is not None:
             self._forget(timeline)
+            timeline.last_pods = last_pods
             for listener in self.listeners:
                 listener.ended(timeline)
 

@@ -1,7 +1,9 @@
 """The times of one gang, from its first pod to its last binding."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs, plans
 
 
@@ -25,6 +27,8 @@ class Timeline:
         The planned pods that are not bound yet.
     last_bound : float
         When the latest binding was seen.
+    last_pods : sequence of Pod
+        Once the gang has ended, those of its pods that still exist.
     """
 
     key: str
@@ -39,3 +43,4 @@ class Timeline:
     bound: float | None = None
     pending: set[str] = field(default_factory=set)
     last_bound: float = 0.0
+    last_pods: Sequence[pods.Pod] = ()

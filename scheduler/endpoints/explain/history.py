@@ -130,7 +130,7 @@ class History(leader_listeners.Listener):
         last = self.of(timeline.key)[-1].what
         if last == effects.Wait.__name__ and not timeline.workload.members:
             return  # it never had a pod, and Kueue will request the admission check again
-        if last != effects.Evict.__name__:
+        if not ends_with_eviction(self._entries[timeline.key]):
             self._note(timeline.key, Entry(self.now(), "Ended", _after(timeline)))
         self._pack(timeline.key, timeline.workload, largest)
 
@@ -159,6 +159,11 @@ class History(leader_listeners.Listener):
             self._largest.pop(oldest, None)
 
 
+def ends_with_eviction(entries: Sequence[Entry]) -> bool:
+    """Return whether a gang has done nothing but wait since an eviction, which queues it again at once."""
+    return [entry.what for entry in entries if entry.what != effects.Wait.__name__][-1:] == [effects.Evict.__name__]
+
+
 def _pods(roles: Sequence[gangs.Role]) -> int:
     return sum(role.count for role in roles)
 
@@ -171,11 +176,19 @@ def _shared(value: Hashable) -> Any:
 
 def _after(timeline: timelines.Timeline) -> str:
     """Return the history text for a finished gang, with its run time if this leader started it."""
+    phases = {pod.phase for pod in timeline.last_pods if not pod.deleting}  # A deleted pod may exit with any code.
+    outcome = (
+        "a pod has failed"
+        if "Failed" in phases
+        else "its pods have succeeded"
+        if phases == {"Succeeded"}
+        else "its pods are gone"
+    )
     if timeline.written is None:
-        return "its pods are gone"
+        return outcome
     minutes, seconds = divmod(int(time.monotonic() - timeline.written), 60)
     hours, minutes = divmod(minutes, 60)
-    return f"its pods are gone; it ran for {hours}:{minutes:02}:{seconds:02} (h:mm:ss)"
+    return f"{outcome}; it ran for {hours}:{minutes:02}:{seconds:02} (h:mm:ss)"
 
 
 def text(effect: effects.Effect, caller: callers.Caller = callers.ADMINISTRATOR) -> str:

@@ -201,7 +201,7 @@ class Listing:
         )
 
     def _basic_row(self, workload: observed_gangs.ObservedGang, state: str, why: str, since: str) -> Row:
-        identity, gang, (kind, name) = workload.identity, workload.gang, _owner(workload)
+        identity, gang, (kind, name) = workload.identity, workload.gang, owner(workload)
         return Row(
             namespace=identity.namespace,
             kind=kind,
@@ -239,6 +239,8 @@ class Listing:
         return msgspec.structs.replace(row, run_time=gang and grounds.run_time(self.explainer.loop.machine, gang))
 
     def _finished_row(self, workload: observed_gangs.ObservedGang, entries: Sequence[history.Entry]) -> Row:
+        while entries[-1].what == effects.Wait.__name__ and history.ends_with_eviction(entries):
+            entries = entries[:-1]
         started = ""
         for each in entries[:-1]:
             if each.what == effects.Start.__name__:
@@ -258,26 +260,26 @@ def _reason(gang: TrackedGang, state: str) -> str:
 
 
 def _outcome(entries: Sequence[history.Entry]) -> str:
-    return "Evicted" if entries[-1].what == effects.Evict.__name__ else explain_gangs.ENDED
+    return "Evicted" if history.ends_with_eviction(entries) else explain_gangs.ENDED
 
 
-def _owner(workload: observed_gangs.ObservedGang) -> tuple[str, str]:
+def owner(workload: observed_gangs.ObservedGang) -> tuple[str, str]:
     """Return the kind and name of the object that stands for a gang. Of a group of plain pods, that is Muster's own."""
     if parent := workload_names.parent(workload):
         return parent.kind, parent.name
-    identity, owner = workload.identity, workload.owner
+    identity, above = workload.identity, workload.owner
     if identity.kind == identities.STANDALONE:
         return identity.kind, identity.owner
-    return ("GangPlacement", identity.name) if owner.kind in ("", "Pod") else (owner.kind, owner.name)
+    return ("GangPlacement", identity.name) if above.kind in ("", "Pod") else (above.kind, above.name)
 
 
 def _item(
     workload: observed_gangs.ObservedGang, state: str, order: float, row: Callable[[], Row], position: int | None = None
 ) -> _Item:
-    gang, owner = workload.gang, _owner(workload)
+    gang, created = workload.gang, owner(workload)
     request = gang and (gang.tenant, gang.priority, gang.own_priority, quotas.gpu_milli(gang), gang.expected_s)
-    alike = workload.identity.namespace, gang_families.of_name(*owner), state, position is None, request
-    return _Item((order, workload.identity.key), owner, alike, position, row)
+    alike = workload.identity.namespace, gang_families.of_name(*created), state, position is None, request
+    return _Item((order, workload.identity.key), created, alike, position, row)
 
 
 async def _paced[T](items: Iterable[T]) -> AsyncIterator[T]:

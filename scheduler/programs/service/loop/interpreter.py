@@ -128,7 +128,7 @@ class Interpreter:
             case Task.START_TRACKING:
                 executor.observer.met(gang)
             case Task.STOP_TRACKING:
-                executor.observer.ended(gang.key)
+                executor.observer.ended(gang.key, [*filter(None, map(self.ctx.cache.pod_of, gang.ranked))])
             case Task.CANCEL_WRITE:
                 executor.stop_waiting(gang)
             case Task.DRY_RUN:
