@@ -14,9 +14,10 @@ from dataclasses import dataclass, field
 
 from aiohttp import web
 
-from scheduler.common import bad_input, scheduler_client
+from scheduler.common import bad_input, scheduler_client, short_times
 from scheduler.common.apiserver import errors
-from scheduler.endpoints.console import files
+from scheduler.core.model import reasons
+from scheduler.endpoints.console import files, gang_names
 from scheduler.kubectl import finished_jobs, record_files
 
 UNANSWERED = (scheduler_client.Unreachable, *errors.FAILED)
@@ -54,14 +55,14 @@ class Relay:
         try:
             answer = await self.scheduler.ask(path, None, **dict(request.query))
             if (answer.get("table") or {}).get("name") == "finished":
-                answer = {**answer, "table": await self._finished(answer["table"])}
+                answer = {**answer, "table": await self._finished(answer["table"], answer["by"]["at"])}
             return web.json_response(answer)
         except scheduler_client.Refused as problem:
             return web.json_response({"detail": str(problem)}, status=404 if problem.missing else 400)
         except UNANSWERED as problem:
             return web.json_response({"detail": str(problem) or type(problem).__name__}, status=503)
 
-    async def _finished(self, of_scheduler: scheduler_client.Answer) -> scheduler_client.Answer:
+    async def _finished(self, of_scheduler: scheduler_client.Answer, now: str) -> scheduler_client.Answer:
         """Return the table of `kubectl muster history`, or else the scheduler's own with the reason."""
         if self._history is None or (self._history.done() and time.monotonic() > self._stale_at):
             self._history = asyncio.create_task(self._read_history())
@@ -69,7 +70,7 @@ class Relay:
         if isinstance(history, str):
             note = f"These are the gangs that the scheduler remembers. The record of jobs is not available: {history}"
             return {**of_scheduler, "note": note}
-        return finished_jobs.console_table(history)
+        return _table(history, now)
 
     async def _read_history(self) -> scheduler_client.Answer | str:
         """Return the latest finished jobs, or why the record cannot be read."""
@@ -81,6 +82,23 @@ class Relay:
             return str(problem) or type(problem).__name__
         finally:
             self._stale_at = time.monotonic() + FRESH_S
+
+
+def _table(history: scheduler_client.Answer, now: str) -> scheduler_client.Answer:
+    """Return the table of `kubectl muster history`, the latest job first, with names and times as in the other tabs."""
+    rows = []
+    for job in reversed(history["jobs"]):
+        key = f"{job['namespace']}/{job['name']}"
+        kind, name = gang_names.inferred_owner(key)
+        own = {
+            "NAME": ("WORKLOAD", f"{kind.lower()}/{name}"),
+            "ENDED": ("AGO", short_times.age(job["ended"], now, with_seconds=False)),
+        }
+        rows.append(
+            {"gang": key, "cells": dict(own.get(head, (head, text)) for head, text in finished_jobs.cells(job).items())}
+        )
+    note = f"These are the latest of {reasons.counted(history['total'], 'job')}. kubectl muster history lists more."
+    return {"name": "finished", "rows": rows, "note": note if history["total"] > len(rows) else ""}
 
 
 async def serve(where: scheduler_client.Location, port: int, ready: Callable[[str], None], observer: str = "") -> None:

@@ -85,14 +85,6 @@ def cells(job: scheduler_client.Answer) -> dict[str, str]:
     }
 
 
-def console_table(answer: scheduler_client.Answer) -> scheduler_client.Answer:
-    """Return the jobs as a table for the console, the latest first."""
-    jobs, total = answer["jobs"], answer["total"]
-    rows = [{"gang": f"{job['namespace']}/{job['name']}", "cells": cells(job)} for job in reversed(jobs)]
-    note = f"These are the latest of {reasons.counted(total, 'job')}. kubectl muster history lists more."
-    return {"name": "finished", "rows": rows, "note": note if total > len(jobs) else ""}
-
-
 def table(paper: tables.Paper, answer: scheduler_client.Answer, namespace: str) -> None:
     """Print the jobs, the latest last."""
     if not answer["jobs"]:

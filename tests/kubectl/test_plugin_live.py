@@ -258,11 +258,14 @@ async def look(address: str, own: str, other: str) -> None:
         await page.resize(1400, 900)
         await page.call("Page.navigate", url=address)
         await page.shows(" free, ", "#use")
-        await page.click("Decisions")
-        await page.shows(f"{own}/gang-train", "#list")
-        assert other not in await page.text("body")
-        await page.click(f"{own}/gang-train", "#list")
+        for tab in ("Running", "Decisions"):
+            await page.click(tab, "[role=tablist]")
+            await page.shows("gangplacement/gang-train", "#list")
+            assert other not in await page.text("body")
+        await page.click("gangplacement/gang-train", "#list")
         await page.shows("train-1", "#detail")
+        await page.shows("gang-train", ".tree .selected")
+        assert own in await page.text("#detail") and other not in await page.run("document.body.innerHTML")
         assert page.problems == []
 
 

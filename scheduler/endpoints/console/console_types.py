@@ -5,6 +5,7 @@ Responses that are polled every second use compact rows, because 5,000 nodes hav
 
 import msgspec
 
+from scheduler.core.placement.links import node_trees
 from scheduler.endpoints.explain import answer_types
 from scheduler.endpoints.explain.answer_types import Value
 from scheduler.endpoints.explain.queue import listings
@@ -19,29 +20,33 @@ class MapDomain(Value, frozen=True):
 
 
 class MapMachine(Value, frozen=True):
-    """A kind of node: how many GPUs it has, and the pairs of them that NVLink joins."""
+    """A kind of node: how many GPUs it has, the pairs of them that NVLink joins, and their names."""
 
     gpus: int
     joints: list[tuple[int, int]]
+    names: list[str]
 
 
 class MapGang(Value, frozen=True):
     """A gang that holds devices, with the number by which the node rows refer to it.
 
-    `workload` is the object that the user created, such as "Deployment ml/chat", or "" if it is unknown.
+    `workload` is the object that the user created, such as "Deployment ml/chat", or "" if it is unknown. `name` is that
+    object as kubectl names it, such as "deployment/chat".
     """
 
     number: int
     gang: str
     tenant: str
     workload: str = ""
+    name: str = ""
 
 
 class MapNode(msgspec.Struct, frozen=True, array_like=True):
     """A node as a row: its number, whether it takes pods, failed GPUs as bits, and for each GPU who has it.
 
     `owners` has numbers of gangs; 0 for a free GPU, -1 for one that several gangs share, -2 for one of a pod without a gang,
-    -3 for one of a gang that the caller may not see, -4 for one held by a device plugin, -5 for one held by another driver.
+    -3 for one of a gang that the caller may not see, -4 for one held by a device plugin, -5 for one held by another driver,
+    -6 for one of a terminating pod whose gang was evicted or has ended.
     """
 
     node: int
@@ -155,7 +160,8 @@ class Overview(Value, frozen=True):
     `total_waiting` counts gangs that do not run, also where fewer are listed. `running` has the largest of the
     `totalRunning` gangs. `freeGpus` is as in `Top`. Waiting gangs of one workload with the same message are listed
     once, and `replicas` has their number by the `namespace/name` of that entry. `queue` has the waiting rows of
-    `/explain/queue`. `table` is null unless the request names one.
+    `/explain/queue`. `table` is null unless the request names one. `names` has the workloads of the listed gangs as
+    kubectl names them, by `namespace/name`. With `restricted`, the caller may read only some namespaces.
     """
 
     by: answer_types.Replica
@@ -174,6 +180,8 @@ class Overview(Value, frozen=True):
     replicas: dict[str, int] = msgspec.field(default_factory=dict)
     queue: list[listings.Row] = msgspec.field(default_factory=list)
     table: Table | None = None
+    names: dict[str, str] = msgspec.field(default_factory=dict)
+    restricted: bool = False
 
 
 class NodeDevice(Value, frozen=True):
@@ -209,7 +217,7 @@ class Node(Value, frozen=True):
 
     `linksAre` is ``stated`` by the driver, ``assumed`` from the machine model, or ``unknown``. Where `kubeletChooses`, a device
     plugin serves the node: `devices` count its GPUs, and their order says nothing about which one a pod has. `health`
-    describes the health signals that fire on the node, or is "".
+    describes the health signals that fire on the node, or is "". `tree` has its sockets, PCIe switches, GPUs and NICs.
     """
 
     by: answer_types.Replica
@@ -221,6 +229,7 @@ class Node(Value, frozen=True):
     use: answer_types.NodeUse
     devices: list[NodeDevice]
     links: list[NodeLink]
+    tree: node_trees.NodeTree
     links_are: str = "stated"
     kubelet_chooses: bool = False
     health: str = ""

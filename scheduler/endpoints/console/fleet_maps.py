@@ -10,11 +10,11 @@ from numpy.typing import NDArray
 
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import topologies
-from scheduler.endpoints.console import console_types
+from scheduler.endpoints.console import console_types, gang_names
 from scheduler.endpoints.explain import explain_gangs, loop_views, unavailable_gpus
 
 FREE, SHARED, OTHERS, HIDDEN = 0, -1, -2, -3
-HELD_BY_PLUGIN, HELD_BY_DRIVER = -4, -5
+HELD_BY_PLUGIN, HELD_BY_DRIVER, TERMINATING = -4, -5, -6
 
 REST_S, REST_STANDBY_S = 0.5, 10.0
 """Minimum intervals between rebuilds of the map. A standby waits longer, because it must derive every gang."""
@@ -38,7 +38,7 @@ class FleetMap:
     clock: Callable[[], float] = time.monotonic
     version: int = 0
     _origin: Origin | None = None
-    _seen: tuple[int, int] = (-1, -1)
+    _seen: tuple[int, ...] = ()
     _looked_at: float = -np.inf
     _rows: Ints = field(default_factory=lambda: np.zeros((0, 0), dtype=np.int64))
     _changed: Ints = field(default_factory=lambda: np.zeros(0, dtype=np.int64))
@@ -77,7 +77,13 @@ class FleetMap:
             machines=_machines(topology) if whole else [],
             kinds=topology.shape[topology.gpus > 0].tolist() if whole else [],
             gangs=[
-                console_types.MapGang(number=number, gang=gang, tenant=tenant, workload=explainer.workload_name(gang))
+                console_types.MapGang(
+                    number=number,
+                    gang=gang,
+                    tenant=tenant,
+                    workload=explainer.workload_name(gang),
+                    name=gang_names.spelled(explainer, gang),
+                )
                 for gang, (number, version, tenant) in self._gangs.items()
                 if version > after and shows(gang)
             ],
@@ -87,7 +93,8 @@ class FleetMap:
     def _update(self, explainer: explain_gangs.Explain, origin: Origin) -> None:
         """Rebuild the map of GPU owners and record which nodes changed, unless it is current or was just rebuilt."""
         now, loop = self.clock(), explainer.loop
-        seen, rest_s = (id(loop.compiled), loop.machine.snapshot.version), REST_S if loop.leads else REST_STANDBY_S
+        seen = id(loop.compiled), loop.machine.snapshot.version, len(loop.machine.foreign.ending)
+        rest_s = REST_S if loop.leads else REST_STANDBY_S
         if origin == self._origin and (seen == self._seen or now < self._looked_at + rest_s):
             return
         self._looked_at, self._seen = now, seen
@@ -110,8 +117,12 @@ class FleetMap:
         unavailable = unavailable_gpus.of(loop.compiled, snapshot, loop.machine.foreign)
         size = len(snapshot.topology.nodes), snapshot.topology.width
         # Tainted GPUs are also recorded as foreign allocations, although no pod uses them.
-        strange, tainted = loop.machine.foreign.grants(), unavailable.every
-        others = owners([(grant.node, grant.mask & ~int(tainted[grant.node]), OTHERS) for grant in strange], *size)
+        foreign, tainted = loop.machine.foreign, unavailable.every
+        others = owners(
+            [(grant.node, grant.mask & ~int(tainted[grant.node]), OTHERS) for grant in foreign.grants()], *size
+        )
+        leaving = owners([(grant.node, grant.mask, TERMINATING) for grant in foreign.taken_by(foreign.ending)], *size)
+        others[(others == OTHERS) & (leaving == TERMINATING)] = TERMINATING
         numbered = ((self._gangs[placement.gang.name][0], placement.grants) for placement in held)
         own = owners([(grant.node, grant.mask, number) for number, grants in numbered for grant in grants], *size)
         # A standby records all allocations as foreign, so an overlap does not mean sharing there.
@@ -175,7 +186,11 @@ def _machines(topology: topologies.Topology) -> list[console_types.MapMachine]:
     """Return the GPU count and the NVLink-connected GPU pairs of each distinct node hardware layout, in `shapes` order."""
     machines = [shape.machine for shape in topology.shapes]
     return [
-        console_types.MapMachine(gpus=len(machine.gpus), joints=[(link.a, link.b) for link in machine.nvlinks])
+        console_types.MapMachine(
+            gpus=len(machine.gpus),
+            joints=[(link.a, link.b) for link in machine.nvlinks],
+            names=[gpu.name for gpu in machine.gpus],
+        )
         for machine in machines
     ]
 

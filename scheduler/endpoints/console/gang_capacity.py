@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from scheduler.common.http import problems
 from scheduler.controller.lifecycle import tracked_gangs
+from scheduler.controller.messages import wording
 from scheduler.core.gang.diagnosis import blockers
 from scheduler.endpoints.console import console_types
 from scheduler.endpoints.explain import explain_gangs, explain_whatif
@@ -26,6 +27,9 @@ def find_capacity(
         return lambda: console_types.Room(by=by, gang=key, text=why, clearing=None)
     if tracked.state is tracked_gangs.State.REJECTED:
         why = f"waiting does not help: {tracked.status.message}"
+        return lambda: console_types.Room(by=by, gang=key, text=why, clearing=None)
+    if tracked.withheld is not None:
+        why = f"nothing that is running, because {wording.describe([tracked.withheld])}"
         return lambda: console_types.Room(by=by, gang=key, text=why, clearing=None)
     state, entry = machine.copy(explainer.loop.clock()), machine.queue.waiting.get(key)
     asked, refusal = entry.gang if entry else gang, explainer.refusal(tracked)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 import msgspec
 
 from scheduler.core.model import reasons
-from scheduler.endpoints.console import console_types
+from scheduler.endpoints.console import console_types, gang_names
 from scheduler.endpoints.explain.queue import cells, listings
 
 ONLY_SCHEDULER = (
@@ -63,8 +63,7 @@ def _of_log(gang: console_types.EndedGang) -> listings.Row:
 def _plain_row(namespace: str, gang: str, state: str) -> listings.Row:
     return listings.Row(
         namespace,
-        "GangPlacement",
-        gang,
+        *gang_names.inferred_owner(f"{namespace}/{gang}"),
         gang,
         tenant="",
         priority=0,

@@ -6,11 +6,15 @@ from scheduler.common.http import problems
 from scheduler.controller.messages import health_messages
 from scheduler.core.model import plugin_resources
 from scheduler.endpoints.console import console_types
-from scheduler.endpoints.explain import explain_fleet, explain_gangs, unavailable_gpus
+from scheduler.endpoints.explain import explain_fleet, explain_gangs, explain_links, unavailable_gpus
 
 
-def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int]) -> console_types.Node:
+def node(
+    explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int], selected: str = ""
+) -> console_types.Node:
     """Describe a node's GPUs and NVLinks for the console. `used_mib` is the memory usage by GPU UUID.
+
+    `selected` is the key of the gang whose devices are marked.
 
     Raises `NotFound` if the node does not exist or Muster cannot use it.
     """
@@ -60,6 +64,7 @@ def node(explainer: explain_gangs.Explain, name: str, used_mib: Mapping[str, int
             console_types.NodeLink(a=link.a, b=link.b, links=link.links, gbps=link.links * link.gbps)
             for link in hardware.nvlinks
         ],
+        tree=explain_links.node_trees_of(loop, explainer.readable, [row], selected)[0],
         links_are=hardware.links.value,
         kubelet_chooses=plugin_resources.is_plugin_node(hardware),
         health=health_messages.state(machine.faults.signals.get(name, ())),

@@ -8,7 +8,7 @@ from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.messages import workload_names
 from scheduler.core.model import gangs
 from scheduler.core.placement import placements
-from scheduler.endpoints.console import console_types, fleet_maps
+from scheduler.endpoints.console import console_types, fleet_maps, gang_names
 from scheduler.endpoints.explain import explain_calendar, explain_fleet, explain_gangs, history, recorded_gangs
 from scheduler.inputs.workloads import observed_gangs
 
@@ -35,6 +35,8 @@ def overview(
     held = (each for each in fleet_maps.current_placements(explainer) if shows(each.gang.name))
     running = [each for each in held if each.gang.name not in unplanned]
     largest = heapq.nsmallest(most, running, key=lambda each: (-each.gang.gpus, each.gang.name))
+    decisions, ended = _decisions(explainer, most), _ended(explainer, recorded, most)
+    keys = {f"{each.namespace}/{each.name}" for listed in (lines, decisions, ended) for each in listed}
     return console_types.Overview(
         by=top.by,
         devices=top.devices,
@@ -54,14 +56,16 @@ def overview(
         total_waiting=len(waiting)
         - sum(len(group) for group, line in zip(groups, lines, strict=True) if line.state == "Running"),
         waiting=[line for line in lines if line.state != "Running"],
-        decisions=_decisions(explainer, most),
-        ended=_ended(explainer, recorded, most),
+        decisions=decisions,
+        ended=ended,
         left_out=top.left_out,
         reservations=explain_calendar.calendar(explainer).reservations,
         total_running=len(running),
         running=[_running_gang(explainer, each) for each in largest],
         free_gpus=top.free_gpus,
         replicas={group[0].key: len(group) for group in groups if len(group) > 1},
+        names={key: gang_names.spelled(explainer, key) for key in keys | {each.gang.name for each in largest}},
+        restricted=explainer.caller.is_restricted,
     )
 
 

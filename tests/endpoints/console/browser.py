@@ -47,11 +47,14 @@ class Page:
     Attributes
     ----------
     problems : list of str
-        What the page threw, logged as an error, or was refused by its own rules.
+        The requests that failed, and what the page's own rules refused. A test clears those that it expects.
+    exceptions : list of str
+        What the page's scripts threw. No test expects any.
     """
 
     socket: aiohttp.ClientWebSocketResponse
     problems: list[str] = field(default_factory=list)
+    exceptions: list[str] = field(default_factory=list)
     _answers: dict[int, asyncio.Future[dict[str, Any]]] = field(default_factory=dict)
 
     async def call(self, method: str, **parameters: Any) -> dict[str, Any]:
@@ -72,7 +75,7 @@ class Page:
             if "id" in said:
                 self._answers[said["id"]].set_result(said)
             elif said["method"] == "Runtime.exceptionThrown":
-                self.problems.append(str(said["params"]["exceptionDetails"]))
+                self.exceptions.append(str(said["params"]["exceptionDetails"]))
             elif said["method"] == "Log.entryAdded" and said["params"]["entry"]["level"] == "error":
                 self.problems.append(str(said["params"]["entry"]))
 
@@ -86,6 +89,7 @@ class Page:
         """Wait until an expression is true, and return its value."""
         end = time.monotonic() + WAIT_S
         while not (value := await self.run(script)):
+            assert self.exceptions == []
             if time.monotonic() > end:
                 text = await self.run("document.body.innerText")
                 raise AssertionError(f"{script} did not become true; problems {self.problems}; the page shows:\n{text}")
@@ -109,14 +113,27 @@ class Page:
     async def click(self, text: str, within: str = "body") -> None:
         """Click, as with a mouse, on the link or button that has a text."""
         script = f"""(() => {{
-            const all = [...document.querySelector({within!r}).querySelectorAll("a, button")];
+            const all = [...document.querySelector({within!r})?.querySelectorAll("a, button") ?? []];
             const wanted = all.find((each) => each.innerText.includes({text!r}));
-            wanted?.scrollIntoView({{block: "center"}});
+            wanted?.scrollIntoView({{block: "center", inline: "nearest"}});
             const box = wanted?.getBoundingClientRect();
             return box && [box.x + box.width / 2, box.y + box.height / 2];
         }})()"""
         x, y = await self.until(script)
         await self.point(x, y)
+
+    async def select(self, selector: str, value: str) -> None:
+        """Choose an option of a list."""
+        chosen = f"Object.assign(document.querySelector({selector!r}), {{value: {value!r}}})"
+        await self.run(f"{chosen}.dispatchEvent(new Event('change'))")
+
+    async def colour(self, selector: str) -> str:
+        """Return the background of an element as a canvas spells it, such as "#dfe5e1"."""
+        element = f"document.querySelector({selector!r})"
+        parts = await self.until(
+            f"{element} && getComputedStyle({element}).backgroundColor.match(/[0-9]+/g).map(Number)"
+        )
+        return "#" + bytes(parts).hex()
 
     async def point(self, x: float, y: float) -> None:
         """Click at a point."""
@@ -170,6 +187,7 @@ async def opened() -> AsyncIterator[Page]:
                         await page.call(f"{domain}.enable")
                     yield page
                     listening.cancel()
+                    assert page.exceptions == []
         finally:
             with contextlib.suppress(ProcessLookupError):
                 child.kill()

@@ -5,10 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.endpoints.console import browser
+from tests.endpoints.console import browser, scenes
 from tests.support import live
 from tests.testbed import fixtures
-from tests.testbed.machine import ports
 
 
 @pytest.fixture
@@ -24,10 +23,6 @@ async def page() -> AsyncIterator[browser.Page]:
 @pytest.fixture
 async def home(tmp_path: Path, page: browser.Page) -> AsyncIterator[live.Cluster]:
     """Return a cluster of eight nodes whose console the page shows."""
-    async with live.cluster(tmp_path, "hgx-h100=8") as cluster:
-        port = ports.one()
-        await cluster.start(port=port)
-        await page.call("Page.navigate", url=f"http://127.0.0.1:{port}/")
+    async with live.cluster(tmp_path, "hgx-h100=8") as cluster, scenes.console(cluster, page, "../"):
         await page.shows("64 free", "#use")
         yield cluster
-        await page.call("Page.navigate", url="about:blank")  # it would report that the scheduler is gone

@@ -41,6 +41,7 @@ def explainer(
         gangs=types.SimpleNamespace(heeded=lambda: ()),
         admission=types.SimpleNamespace(stops=(), tenant_namespaces={}),
         tenant=lambda namespace: namespace,
+        live=types.SimpleNamespace(machine=lambda _: None),
         store=collections.defaultdict(dict),
     )
     compiled = types.SimpleNamespace(

@@ -14,18 +14,10 @@ from scheduler.endpoints.explain import history
 from scheduler.kubectl import controls
 from tests.core.placement import fleets
 from tests.endpoints import given
-from tests.endpoints.console import browser, large_fleets, pictures
+from tests.endpoints.console import browser, large_fleets, pictures, scenes
 from tests.support import calendars, live
 
 MARKUP = "<img src=x onerror=document.title='run'>"
-COLOUR_BY = "Object.assign(document.getElementById('colours'), {{value: '{}'}}).dispatchEvent(new Event('change'))"
-
-
-def cells(shapes):
-    """Return the GPUs among the map's shapes. They are the largest but for the background and labels."""
-    _, *filled = (each for each in shapes if each["kind"] == "fill")
-    area = max(each["width"] * each["height"] for each in filled if 2 * each["height"] >= each["width"])
-    return [each for each in filled if each["width"] * each["height"] == area]
 
 
 async def gang(home: live.Cluster, name: str, size: int, **settings: str) -> None:
@@ -42,9 +34,9 @@ async def test_one_click_leads_from_a_gang_that_waits_to_its_reason_and_to_what_
     await page.shows("8 free", "#use")
     await page.click("gang-next", "#list")
     await page.shows("16 more GPUs in the cluster", "#detail")
-    await page.shows("default/gang-train (56 GPUs", "#room")
+    await page.shows("gangplacement/gang-train (56 GPUs", "#room")
     assert "Estimated start\nunknown" in await page.text("#detail")
-    await page.click("default/gang-train", "#room")
+    await page.click("gangplacement/gang-train", "#room")
     await page.shows("gpu-0 gpu-1 gpu-2 gpu-3", "#detail")
     await pictures.take(page, "gang")
 
@@ -68,7 +60,7 @@ async def test_fifteen_waiting_workloads_fit_on_a_screen_beside_a_map_that_fills
     assert "1h30m" in await page.text(".queue")
     background, *_ = shapes = await pictures.painted(page)
     for start, length in (("x", "width"), ("y", "height")):
-        assert max(each[start] + each[length] for each in cells(shapes)) > 0.75 * background[length]
+        assert max(each[start] + each[length] for each in pictures.cells(shapes)) > 0.75 * background[length]
 
 
 async def test_tenants_have_a_colour_each_and_bars_that_are_scaled_to_the_quota(
@@ -95,7 +87,11 @@ async def test_tenants_have_a_colour_each_and_bars_that_are_scaled_to_the_quota(
     quota = half["quota"]
     assert half == pytest.approx({"quota": quota, "used": quota / 2}, abs=1)
     assert over == pytest.approx({"quota": quota, "used": quota, "borrowed": quota / 2}, abs=1)
-    assert sorted(Counter(each["colour"] for each in cells(await pictures.painted(page))).values()) == [16, 24, 24]
+    assert sorted(Counter(each["colour"] for each in pictures.cells(await pictures.painted(page))).values()) == [
+        16,
+        24,
+        24,
+    ]
 
 
 async def test_gpu_hours_are_plotted(home: live.Cluster, page: browser.Page) -> None:
@@ -115,7 +111,7 @@ async def test_excluded_and_reserved_nodes_do_not_look_free(home: live.Cluster, 
     item = {"apiVersion": API_VERSION, "kind": "Reservation", "metadata": {"name": "pdu"}, "spec": spec}
     await home.api.create(paths.of(API_VERSION, "reservations"), item)
     await page.shows("48 free, 0 failed, 8 reserved, 8 on excluded nodes", "#use")
-    colours = Counter(each["colour"] for each in cells(await pictures.painted(page)))
+    colours = Counter(each["colour"] for each in pictures.cells(await pictures.painted(page)))
     assert colours["#dfe5e1"] == 48, "only these have the colour of free GPUs"
 
     await gang(home, "train", 3)
@@ -171,11 +167,11 @@ async def test_the_map_names_nodes_and_gangs_and_frames_the_nearest_rack(
     assert set(nodes) <= set(texts) and (texts.count("gang-pretrain"), texts.count("gang-finetune")) == (3, 2)
     await pictures.take(page, "running")
     background, *_ = shapes = await pictures.painted(page)
-    assert max(each["x"] + each["width"] for each in cells(shapes)) > 0.75 * background["width"]
+    assert max(each["x"] + each["width"] for each in pictures.cells(shapes)) > 0.75 * background["width"]
 
     await page.click("Waiting (1)")
     await page.click("gang-next", "#list")
-    await page.shows("default/gang-finetune (16 GPUs", "#room")
+    await page.shows("gangplacement/gang-finetune (16 GPUs", "#room")
     shapes = await pictures.painted(page)
     [frame] = [shape for shape in shapes if shape["kind"] == "stroke"]
     framed = {
@@ -207,14 +203,13 @@ async def test_no_gang_has_a_colour_like_that_of_shared_or_failed_gpus(page: bro
         await page.shows("0 free", "#use")
         await page.click("Running (64)")
         await page.shows("gangplacement/<img63", "#list")
-        await page.run(COLOUR_BY.format("workload"))
+        await page.select("#colours", "workload")
         for scheme in ("light", "dark"):
             await page.prefer(scheme)
-            gangs = {each["colour"] for each in cells(await pictures.painted(page))}
+            gangs = {each["colour"] for each in pictures.cells(await pictures.painted(page))}
             assert len(gangs) > 50
             for meaning in ("shared", "failed"):
-                style = f"getComputedStyle(document.querySelector('[data-colour={meaning}]')).backgroundColor"
-                legend = hue("#" + bytes(await page.run(f"{style}.match(/[0-9]+/g).map(Number)")).hex())
+                legend = hue(await page.colour(f"[data-colour={meaning}]"))
                 assert min(180 - abs(abs(hue(colour) - legend) - 180) for colour in gangs) > 30
             await pictures.take(page, f"many-{scheme}")
         await page.call("Page.navigate", url="about:blank")
@@ -224,7 +219,7 @@ async def test_the_page_follows_gangs_from_their_start_to_their_end(home: live.C
     await gang(home, "train", 2)
     await page.shows("48 free", "#use")
     await page.click("Decisions")
-    await page.shows("default/gang-train\nstarted", "#list")
+    await page.shows("gangplacement/gang-train\nstarted", "#list")
     await pictures.take(page, "decisions")
     for name in ("train-0", "train-1"):
         await home.api.delete(f"/api/v1/namespaces/default/pods/{name}", grace_s=0)
@@ -265,10 +260,10 @@ async def test_a_device_leads_to_its_gang_and_the_keyboard_to_each_node(home: li
     await page.until(f"""(() => {{ const map = document.getElementById("map");
         for (let y = 0; y < {size}; y += 4) {{
             map.dispatchEvent(new PointerEvent("pointermove", {{ clientX: {x} + 12, clientY: {y} + y }}));
-            if (document.getElementById("pointed").innerText.includes("GPU 0: gang default/")) return window.hit = y + 4;
+            if (document.getElementById("pointed").innerText.includes("GPU 0: gangplacement/")) return window.hit = y + 4;
         }} }})()""")
     await page.point(x + 12, y + await page.run("window.hit"))
-    await page.shows("default/train", "#detail h2")
+    await page.shows("gang-train", "#detail h2")
     await page.press("Escape")
     await page.until("document.getElementById('detail').hidden")
     await page.until("document.activeElement.id === 'map'")
@@ -316,7 +311,7 @@ async def test_high_contrast_keeps_the_colours_of_the_map(page: browser.Page) ->
         await page.shows("16 nodes", "#use")
         filled = "document.querySelectorAll('[data-colour]:not([data-colour=closed])')"  # that one is only a frame
         inks = f"[...{filled}].map((each) => getComputedStyle(each).backgroundColor)"
-        assert await page.run(f"new Set({inks}).size") == await page.run(f"{inks}.length") == 9
+        assert await page.run(f"new Set({inks}).size") == await page.run(f"{inks}.length") == 11
         await page.call("Page.navigate", url="about:blank")
 
 
@@ -330,7 +325,7 @@ async def test_a_screen_reader_hears_each_answer_and_nothing_twice(home: live.Cl
     await page.until("document.activeElement.id === 'detail'")
     await page.call("Accessibility.enable")
     nodes = (await page.call("Accessibility.getFullAXTree"))["nodes"]
-    [name] = [node["name"]["value"] for node in nodes if "default/big: " in node.get("name", {}).get("value", "")]
+    [name] = [node["name"]["value"] for node in nodes if "gang-big: " in node.get("name", {}).get("value", "")]
     assert await page.text("#why") in name
     asked = "performance.getEntriesByType('resource').filter(({name}) => name.includes('overview'))"
     await page.until(f"{asked}.length > 5")
@@ -345,15 +340,11 @@ async def test_a_screen_reader_hears_each_answer_and_nothing_twice(home: live.Cl
 
 async def test_a_failed_gpu_is_marked_with_its_taint(home: live.Cluster, page: browser.Page) -> None:
     node = sorted(item["metadata"]["name"] for item in (await home.api.list("/api/v1/nodes"))[0])[0]
-    rule = {"apiVersion": "resource.k8s.io/v1", "kind": "DeviceTaintRule", "metadata": {"name": "broken"}}
-    selector = {"driver": "gpu.muster.dev", "pool": node, "device": "gpu-3"}
-    taint = {"key": "gpu.muster.dev/xid", "value": "79", "effect": "NoSchedule"}
-    await home.api.create(
-        "/apis/resource.k8s.io/v1/devicetaintrules", rule | {"spec": {"deviceSelector": selector, "taint": taint}}
-    )
+    await scenes.fail_gpu(home, node, "gpu-3")
     await page.shows("63 free, 1 failed", "#use")
     await page.run("document.getElementById('search').focus()")
     await page.write(f"node {node}")
+    await page.press("Enter")
     await page.shows("gpu.muster.dev/xid=79:NoSchedule", "#detail")
 
 
@@ -391,12 +382,10 @@ async def test_a_gang_far_back_in_a_long_queue_is_found_and_counted(home: live.C
     await page.shows("2 more, further back in the queue", "#detail")
     for name in ("first", "second", "third"):
         await page.run("document.getElementById('search').focus()")
-        await page.run("document.getElementById('search').value = ''")
         await page.write(f"default/{name}")
         await page.press("Enter")
-        await page.shows(f"default/{name}", "#detail h2")
+        await page.shows(f"gang-{name}", "#detail h2")
     await page.run("document.getElementById('search').focus()")
-    await page.run("document.getElementById('search').value = ''")
     await page.write("nobody")
     await page.press("Enter")
     await page.until("document.getElementById('search').validationMessage.includes('namespace/name')")
@@ -406,6 +395,7 @@ async def test_the_map_shows_how_full_the_memory_is_and_reports_where_nobody_kno
     core = large_fleets.machine("fleet_16")
     [first, second, *_] = core.scoring.topology.nodes[0].gpus
     size = first.model.memory_mib
+    large_fleets.start(core, "ml/train", 16)
     known = large_fleets.Known(**{first.uuid: size // 2, second.uuid: 0})
     for memory, text in (
         (known, "filled to the share of GPU memory in use"),
@@ -415,8 +405,11 @@ async def test_the_map_shows_how_full_the_memory_is_and_reports_where_nobody_kno
         async with given.listening(face) as url:
             await page.call("Page.navigate", url=f"{url}/console/")
             await page.shows("16 nodes", "#use")
-            await page.run(COLOUR_BY.format("memory"))
+            await page.select("#colours", "memory")
             await page.shows(text, "#memory")
+            shapes, used = await pictures.painted(page), await page.colour("[data-colour=gang]")
+            filled = [each["height"] for each in shapes if each["colour"] == used and each["height"]]
+            assert filled == ([pictures.cells(shapes)[0]["height"] / 2] if memory else [])
             await pictures.take(page, f"memory-{'known' if memory else 'unknown'}")
             await page.run(f"location.hash = '#/node/{core.scoring.topology.nodes[0].name}'")
             await page.shows("unknown", "#detail")

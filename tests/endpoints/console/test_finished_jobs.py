@@ -40,11 +40,14 @@ async def test_the_tab_has_the_rows_of_history_or_says_why_not(
             await page.call("Page.navigate", url=await address)
             await page.shows("Finished", "#lists")
             await page.click("Finished")
-            await page.shows(MARKUP, "#list")
+            await page.shows("job/a", "#list")
             await pictures.take(page, "finished")
             shown_heads, *shown = await page.rows("#list tr")
-            assert [head.upper() for head in shown_heads] == heads[1:], "each namespace is its tenant"
-            assert shown == [row[1:] for row in reversed(printed)] and len(shown) == 3
+            renamed = [{"NAME": "WORKLOAD", "ENDED": "AGO"}.get(head, head) for head in heads[1:]]
+            assert [head.upper() for head in shown_heads] == renamed, "each namespace is its tenant"
+            assert [row[1:4] + row[5:] for row in shown] == [row[2:5] + row[6:] for row in reversed(printed)]
+            assert sorted(row[0] for row in shown) == [f"gangplacement/{MARKUP}", "job/a", "job/b"]
+            assert not any(":" in row[4] for row in shown), "an age, not a timestamp"
             files.clear()
             await page.shows("The record of jobs is not available: the observer is down", "#list")
             await page.call("Page.navigate", url="about:blank")

@@ -24,10 +24,12 @@
     return shapes;
   },
 
-  async drawing() {
+  /** Return the page down to the end of the map, or only the part of it that a selector names. */
+  async drawing(only) {
     const shapes = await this.painted();
     scrollTo(0, 0);
-    const height = Math.ceil(document.getElementById("fleet").getBoundingClientRect().bottom) + 16;
+    const bounds = document.querySelector(only || "#fleet").getBoundingClientRect();
+    const height = Math.ceil(bounds.bottom) + 16;
     const lines = [];
     const round = (number) => Math.round(number * 10) / 10;
     const escaped = (text) => text.replace(/[&<>]/g, (sign) => `&#${sign.charCodeAt(0)};`);
@@ -35,6 +37,11 @@
     const text = ({ x, y, width }, words, paint) => lines.push(`<text x="${round(x)}" y="${round(y)}" textLength="${round(width)}" lengthAdjust="spacingAndGlyphs" ${paint}>${escaped(words)}</text>`);
 
     const writeWords = (node, style) => {
+      if (style.writingMode === "sideways-lr") {
+        const { x, y, width, height: tall } = node.parentElement.getBoundingClientRect();
+        const turned = `translate(${round(x + width * 0.7)} ${round(y + tall / 2)}) rotate(-90)`;
+        return lines.push(`<text transform="${turned}" text-anchor="middle" font-size="${parseFloat(style.fontSize)}" fill="${style.color}">${escaped(node.data)}</text>`);
+      }
       const rows = []; // a text wraps where the browser has wrapped it
       for (let at = 0; at < node.length; at += 1) {
         const range = document.createRange();
@@ -56,10 +63,12 @@
       const [style, box] = [getComputedStyle(element), element.getBoundingClientRect()];
       if (!(style.display === "contents" || element.checkVisibility()) || box.right < 0 || box.top > height) return;
       const has = (side) => parseFloat(style[`border${side}Width`]) > 0 && style[`border${side}Color`] !== "rgba(0, 0, 0, 0)";
-      const fill = style.backgroundColor === "rgba(0, 0, 0, 0)" || style.backgroundClip === "text" ? "none" : style.backgroundColor;
+      const plain = style.backgroundColor.replace(/color\(srgb (.*)\)/, (_, parts) => `rgb(${parts.split(" ").map((part) => Math.round(part * 255)).join(", ")})`);
+      const fill = plain === "rgba(0, 0, 0, 0)" || style.backgroundClip === "text" ? "none" : plain;
       const radius = Math.min(parseFloat(style.borderTopLeftRadius), round(box.height / 2));
       const frame = has("Left") ? ` stroke="${style.borderLeftColor}"` : style.outlineStyle === "solid" && !element.matches(":focus") ? ` stroke="${style.outlineColor}"` : "";
       if (fill !== "none" || frame) rect(box, `rx="${radius}" fill="${fill}"${frame}`);
+      if (element.matches(".stub")) rect({ x: box.right - 3.5, y: box.y + box.height / 2 - 3.5, width: 7, height: 7 }, `rx="3.5" fill="${fill}"`);
       if (!frame && has("Top")) rect({ x: box.x, y: box.y, width: box.width, height: 1 }, `fill="${style.borderTopColor}"`);
       if (element.matches("select, input")) {
         const words = element.selectedOptions?.[0].text ?? element.placeholder;
@@ -78,9 +87,10 @@
     };
 
     const width = document.documentElement.clientWidth;
-    rect({ x: 0, y: 0, width, height }, `fill="${getComputedStyle(document.body).backgroundColor}"`);
-    writeElement(document.body);
-    const head = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${height}" font-family="DejaVu Sans, Verdana, sans-serif">`;
+    const view = only ? { x: round(bounds.x - 12), y: round(bounds.y - 12), width: round(bounds.width + 24), height: round(bounds.height + 24) } : { x: 0, y: 0, width, height };
+    rect(view, `fill="${getComputedStyle(only ? document.getElementById("detail") : document.body).backgroundColor}"`);
+    writeElement(document.querySelector(only || "body"));
+    const head = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="${Object.values(view).join(" ")}"${only ? ` width="${view.width}"` : ""} font-family="DejaVu Sans, Verdana, sans-serif">`;
     return [head, ...lines, "</svg>", ""].join("\n");
   },
 }

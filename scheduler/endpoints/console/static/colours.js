@@ -15,8 +15,10 @@ export function of(kind, name, opacity = 1) {
   return [`hsl(${hue} ${saturation}% ${light}% / ${opacity})`, `hsl(${hue} ${saturation - 10}% ${Math.min(80, 95 - light * 0.9).toFixed()}% / ${opacity})`];
 }
 
-/** Give an element the background of a tenant, and return it. */
-export function paint(element, tenant, opacity = 1) {
-  element.style.background = `light-dark(${of("tenant", tenant, opacity).join(", ")})`;
+export const inBothThemes = (kind, name, opacity) => `light-dark(${of(kind, name, opacity).join(", ")})`;
+
+/** Give an element the background of a tenant or workload, and return it. */
+export function paint(element, name, opacity = 1, kind = "tenant") {
+  element.style.background = inBothThemes(kind, name, opacity);
   return element;
 }

@@ -1,6 +1,8 @@
-// One gang or one node in full.
+// One gang in full.
 
-import { age, count, element, facts, gangLink, nodeLink, place, state, table, when } from "./elements.js";
+import { age, count, element, facts, gangLink, gangLinks, joined, nodeLink, place, section, state, when } from "./elements.js";
+import * as names from "./names.js";
+import * as topology from "./topology.js";
 
 const UNITS = { pods: "pod", GPUs: "GPU", NICs: "NIC" };
 
@@ -14,85 +16,69 @@ export function nearest({ refusal }) {
 }
 
 /** Return why a gang is where it is, or why it waits and what would help. `room` is null until it is known. */
-export function gang(answer, room) {
+export function gang(answer, room, colourOf) {
   const { gang: line, refusal } = answer;
   const isOverQuota = refusal?.reason === "TenantQuotaExceeded"; // then no domain is to blame
   const waits = ["Waiting", "Rejected", "Incomplete"].includes(line.state);
-  const lack = nearest(answer);
+  const key = `${line.namespace}/${line.name}`;
+  const evicted = eviction(answer);
+  const terminating = evicted && !line.domain ? answer.members.filter((member) => member.node).length : 0;
+  const lack = terminating ? null : nearest(answer); // its own GPUs are not free yet
   return [
-    element("div", { class: "row" }, element("h2", {}, `${line.kind === "Annotated" ? "Gang" : line.kind} ${line.namespace}/${line.owner || line.name}`), state(line.state), element("span", { class: "quiet" }, line.since && `for ${age(line.since)}`)),
-    element("p", { class: "answer", id: "why" }, (line.cause ? `${line.reason}: ${[line.cause, line.remedy].filter(Boolean).join("; ")}` : line.why) || refusal?.text || "Its devices are allocated."),
+    element("div", { class: "row" }, element("h2", {}, names.of(key)), state(line.state), element("span", { class: "quiet" }, line.since && line.state !== "Ended" ? `for ${age(line.since)}, ` : "", `in namespace ${line.namespace}`)),
+    evicted && element("p", { class: "answer", id: "evicted" }, `Evicted ${age(evicted.at)} ago: ${evicted.text}.`),
+    evicted && line.state === "Ended" ? null : element("p", { class: "answer", id: "why" }, why(answer)),
     line.furtherCauses.length ? element("ul", { class: "causes", "aria-label": "Further causes" }, line.furtherCauses.map((cause) => element("li", {}, cause))) : null,
     facts({
       "Position": answer.queue && `${answer.queue.position} of ${answer.queue.total} in the cluster's queue`,
       "Estimated start": waits && line.state !== "Rejected" ? line.starts?.text || "unknown" : "",
       "Needs": lack && `${lack.amount} in ${place("", lack.name)}`,
       "Blocked by": line.state === "Waiting" ? element("span", { id: "room" }, roomText(room)) : "",
-      "Pods": line.state === "Ended" ? "" : `${line.placed} of ${line.wanted} placed`,
+      "Pods": line.state === "Ended" ? "" : `${line.placed} of ${line.wanted} placed${terminating ? `, ${terminating} terminating` : ""}`,
       "Requests": answer.roles.map((role) => `${count(role.count, "pod")}${role.name === "pods" ? "" : ` of role ${role.name}`}${role.asks && `, ${role.count > 1 ? "each " : ""}with ${role.asks}`}`).join("; "),
       "Tenant": line.tenant && `${line.tenant}, priority ${line.priority}`,
       "Domain": line.domain && place(line.level, line.domain),
+      "Next best": answer.compared.slice(1).filter((each) => each.terms.length).map((each) => place(each.level, each.domain)).join(", "),
       "Bandwidth": line.bandwidthMbS ? `${Math.round(line.bandwidthMbS / 1000)} GB/s predicted${line.linksAssumed ? " (links assumed)" : ""}` : "",
       "Decision ID": answer.decisionId,
     }),
-    ...section("Reserved nodes", answer.kept, ["Node", "Free at", "Used by"], (node) => [nodeLink(node.node), node.freeAt, links(node.usedBy)]),
-    ...section("Devices", answer.members.filter((member) => member.node), ["Rank", "Pod", "Node", "Devices"], (member) => [`${member.rank}`, member.pod, nodeLink(member.node), member.devices.map((device) => device.device).join(" ")]),
+    ...connections(answer, key, colourOf),
+    ...section("Reserved nodes", answer.kept, ["Node", "Free at", "Used by"], (node) => [nodeLink(node.node), node.freeAt, gangLinks(node.usedBy)]),
+    ...section("Devices", answer.members.filter((member) => member.node && !terminating), ["Rank", "Pod", "Node", "Devices"], (member) => [`${member.rank}`, unbroken(member.pod), unbroken(nodeLink(member.node, key)), member.devices.map(({ device }) => [unbroken(device), " "])]),
     ...section("Rejected domains", isOverQuota ? [] : answer.passedOver, ["Domain", "Reason"], (domain) => [place(domain.level, domain.domain), domain.why]),
-    ...section("Scores (lower is better)", answer.compared.filter((domain) => domain.terms.length), ["Domain", "Score"], (domain) => [place(domain.level, domain.domain), domain.terms.map((term) => `${term.name} ${term.value}`).join(", ")]),
     ...section("History", answer.history.toReversed(), ["Time", "Decision", "Message"], (entry) => [when(entry.at), entry.what, [entry.text, entry.because && element("div", { class: "quiet" }, `Trigger: ${entry.because}`)].filter(Boolean)]),
   ];
 }
 
-function roomText(room) {
-  if (!room) return "searching…";
-  if (!room.clearing) return room.text;
-  const victims = room.clearing.gangs.map((victim) => [gangLink(victim.gang, victim.workload || victim.gang), ` (${count(victim.gpus, "GPU")}, priority ${victim.priority})`]);
-  return [...joined(victims), room.clearing.allowed ? "; Muster would preempt these pods" : ""];
+/** Return the eviction after which a gang has not started again, or null. */
+function eviction({ gang: line, history }) {
+  const last = history.findLast(({ what }) => ["Start", "Evict", "Ended"].includes(what));
+  return last?.what === "Evict" && line.state !== "Running" ? last : null;
 }
 
-/** Return one node: its devices, who has them, and how they are linked. `withheld` is why its free GPUs are not available. */
-export function node(answer, withheld) {
-  const { use } = answer;
-  const sound = (answer.closed && "node excluded") || (answer.health && "node suspect") || "healthy";
-  const isLinked = answer.links.length > 0;
+function why({ gang: line, refusal, history }) {
+  const end = line.state === "Ended" && history.findLast(({ what }) => what === "Ended");
+  if (end) return `Ended ${age(end.at)} ago: ${end.text}.`;
+  return (line.cause ? `${line.reason}: ${[line.cause, line.remedy].filter(Boolean).join("; ")}` : line.why) || refusal?.text || "Its devices are allocated.";
+}
+
+/** Return how a gang's devices are connected, in words, and a drawing of one node for each way. */
+function connections({ links, nodeTrees, gang: line }, key, colourOf) {
+  if (!links) return [];
   return [
-    element("h2", {}, `Node ${answer.name}`),
-    element("p", { class: "answer" }, answer.closed ? `Unschedulable: ${withheld ?? answer.closed}` : `${use.free + use.inMaintenance} of ${count(use.gpus, "GPU")} ${withheld ?? (use.inMaintenance ? "in maintenance" : "free")}`),
-    facts({
-      "Health": answer.health && `The node ${answer.health}.`,
-      "Domain": answer.domain,
-      "Machine model": answer.machine,
-      "GPU driver": answer.driverVersion,
-      "CPU free": `${use.cpuFreeMilli / 1000} of ${use.cpuMilli / 1000}`,
-      "Memory free": `${Math.round(use.memoryFreeMib / 1024)} of ${Math.round(use.memoryMib / 1024)} GiB`,
-      "Gangs": links(use.gangs),
-    }),
-    ...section("Devices", answer.devices, ["Device", "Model", "Health", "Allocated", "Memory in use", "Gangs"], (device) => [
-      device.name,
-      `${device.model}, ${Math.round(device.memoryMib / 1024)} GiB`,
-      device.held ? `healthy, ${device.held}` : device.taints.join(", ") || (device.failed ? "failed" : sound),
-      (device.failed || device.held) && !device.gangs.length ? "" : `${Math.round((1000 - device.freeMilli) / 10)} %`,
-      device.memoryUsedMib === null ? "unknown" : `${Math.round(device.memoryUsedMib / 1024)} GiB`,
-      links(device.gangs),
-    ]),
-    ...(answer.kubeletChooses ? [element("p", { class: "quiet" }, "A device plugin serves this node. The rows only count its GPUs: the kubelet chooses which one a pod gets.")] : []),
-    element("h3", {}, answer.linksAre === "assumed" ? "NVLink (assumed from the machine model)" : "NVLink"),
-    isLinked ? matrix(answer) : element("p", { class: "quiet" }, answer.linksAre === "unknown" ? "The links between these devices are unknown." : "No NVLinks between these GPUs."),
+    element("h3", {}, "How its devices are connected"),
+    element("div", { id: "links" }, [links.text, ...links.comparison].map((text, at) => element("p", { class: at ? links.quality : "answer" }, `${text[0].toUpperCase()}${text.slice(1)}.`))),
+    nodeTrees.map((tree) => [element("p", { class: "on-node" }, "Node ", nodeLink(tree.node, key)), topology.draw(tree, colourOf)]),
+    line.nodes > nodeTrees.length ? element("p", { class: "quiet" }, `It runs on ${line.nodes} nodes. To see another one, click its name under Devices.`) : null,
   ];
 }
 
-function matrix(answer) {
-  if (answer.kubeletChooses) return [element("p", {}, `Up to ${Math.round(Math.max(...answer.links.map((link) => link.gbps)))} GB/s in one direction between two GPUs.`)];
-  const speeds = answer.devices.map(() => answer.devices.map(() => ""));
-  for (const { a, b, gbps } of answer.links) speeds[a][b] = speeds[b][a] = `${Math.round(gbps)}`;
-  const rows = answer.devices.map((device, at) => [device.name, ...speeds[at]]);
-  return [element("p", { class: "quiet" }, "GB/s in one direction"), table(["", ...answer.devices.map((device) => device.name)], rows)];
+const unbroken = (name) => element("span", { class: "unbroken" }, name);
+
+function roomText(room) {
+  if (!room) return "searching…";
+  if (!room.clearing) return room.text;
+  const victims = room.clearing.gangs.map((victim) => [gangLink(victim.gang), ` (${count(victim.gpus, "GPU")}, priority ${victim.priority})`]);
+  return [joined(victims), room.clearing.allowed ? "; Muster would preempt these pods" : ""];
 }
 
-function section(title, items, heads, row) {
-  return items.length ? [element("h3", {}, title), table(heads, items.map(row))] : [];
-}
-
-const links = (keys) => (keys.length ? element("span", {}, ...joined(keys.map((key) => [gangLink(key)]))) : "");
-
-const joined = (parts) => parts.flatMap((part, at) => (at ? [", ", ...part] : part));

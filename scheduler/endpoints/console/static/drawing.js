@@ -1,7 +1,7 @@
 // Draws the cluster: a cell for each GPU, a block for each node, a box for each domain. Only the visible part is drawn.
 
 import * as colours from "./colours.js";
-import { FREE, HELD_BY_DRIVER, HELD_BY_PLUGIN, HIDDEN, OTHERS, SHARED } from "./fleet.js";
+import { FREE, HELD_BY_DRIVER, HELD_BY_PLUGIN, HIDDEN, OTHERS, SHARED, TERMINATING } from "./fleet.js";
 import * as labels from "./labels.js";
 
 const LARGEST = 72;
@@ -22,6 +22,7 @@ export class Drawing {
     this.cell = 0; // 0 fits the whole cluster
     this.colouring = "tenant";
     this.marked = ""; // key of the gang that is shown
+    this.markedDevices = new Map(); // the names of its devices by node, since a shared GPU has no one owner
     this.nearest = null; // {name, text}: the domain or node that comes nearest to fitting the waiting gang that is shown
     this.current = -1;
     this.boxes = [];
@@ -45,8 +46,7 @@ export class Drawing {
 
   /** Scroll to the gang that is shown, or to its nearest domain. */
   reveal() {
-    const isMarked = (owner) => this.fleet.gangs.get(owner)?.gang === this.marked;
-    const number = this.marked ? this.fleet.nodes.findIndex((node) => node.owners.some(isMarked)) : -1;
+    const number = this.fleet.nodes.findIndex((node) => this.markedDevices.has(node.name));
     const area = this.#nearestAreas()[0] ?? (number >= 0 && this.#areaOf(number));
     if (area) this.#scrollTo(area);
   }
@@ -226,6 +226,10 @@ export class Drawing {
         this.#node(node, area.x, area.y + box.block.head, box.block.columns, inks);
         if (box.block.head) this.#names(node, area, box.block.columns, inks);
         else this.#count(gangs, node, area);
+        if (!node.open) {
+          context.strokeStyle = inks.closed;
+          context.strokeRect(area.x - 1.5, area.y + box.block.head - 1.5, area.width + 1, area.height - box.block.head + 1);
+        }
         if (number === this.current) {
           context.strokeStyle = inks.text;
           context.strokeRect(area.x - 1.5, area.y - 1.5, area.width + 2, area.height + 2);
@@ -241,8 +245,8 @@ export class Drawing {
   #names(node, { x, y, width }, columns, inks) {
     const { context, size, tall } = this;
     const workloadOf = (gpu) => (this.#isNamed(node.owners[gpu]) ? this.fleet.gangs.get(node.owners[gpu]).workload : "");
-    context.fillStyle = inks.quiet;
-    context.fillText(labels.fit(context, labels.nodeName(node.name), width + 2), x, y + labels.LINE - 3);
+    context.fillStyle = node.open ? inks.quiet : inks.closed;
+    context.fillText(labels.fit(context, labels.nodeName(node.name) + (node.open ? "" : " ⊘"), width + 2), x, y + labels.LINE - 3);
     const named = new Set();
     node.owners.forEach((owner, gpu) => {
       if (!this.#isNamed(owner) || named.has(workloadOf(gpu))) return;
@@ -316,13 +320,15 @@ export class Drawing {
     const inset = size >= 6 ? gap + 1 : gap;
     for (let gpu = 0; gpu < node.owners.length; gpu += 1) {
       const isFailed = (node.failed >> gpu) & 1;
-      context.fillStyle = isFailed ? inks.failed : this.#ink(node, node.owners[gpu], inks);
       const [left, upper] = [x + (gpu % columns) * size, y + Math.floor(gpu / columns) * tall];
       const isShared = !isFailed && node.owners[gpu] === SHARED;
       if (this.colouring === "memory" && !isFailed) {
         this.#memory(node.memory[gpu] ?? -1, left, upper, size - inset, tall - inset, inks);
         continue;
       }
+      context.fillStyle = inks.paper; // over the links
+      if (isShared) context.fillRect(left, upper, size - inset, tall - inset);
+      context.fillStyle = isFailed ? inks.failed : this.#ink(node, node.owners[gpu], inks, gpu);
       context.fillRect(left, upper, size - inset, (tall - inset) / (isShared ? 2 : 1)); // not by its colour alone
       const isWithheld = !isFailed && node.owners[gpu] === FREE && (!node.open || this.fleet.withheld.has(node.name));
       if (isWithheld && size >= 6) this.#hollow(left, upper, size - inset, tall - inset, node.open, inks);
@@ -354,11 +360,18 @@ export class Drawing {
     this.context.fillRect(x, y + tall - height, size, height);
   }
 
-  #ink(node, owner, inks) {
+  /** Return whether the gang that is shown has a GPU, or a MIG partition of it. */
+  #isMarked(node, gpu) {
+    return this.markedDevices.get(node.name)?.some((device) => `${device}-`.startsWith(`${node.machine.names[gpu]}-`));
+  }
+
+  #ink(node, owner, inks, gpu = -1) {
     if (owner === FREE && !node.open) return inks.closed;
     if (owner === FREE) return this.fleet.withheld.has(node.name) ? inks.reserved : inks.free;
-    if (owner === SHARED) return inks.shared;
-    if (owner === OTHERS || owner === HIDDEN) return inks.others;
+    if (owner === SHARED) return this.marked && !this.#isMarked(node, gpu) ? inks.faded : inks.shared;
+    if (owner === OTHERS) return inks.others;
+    if (owner === HIDDEN) return this.marked ? inks.faded : inks.hidden;
+    if (owner === TERMINATING) return inks.terminating;
     if (owner === HELD_BY_PLUGIN || owner === HELD_BY_DRIVER) return inks.held;
     const gang = this.fleet.gangs.get(owner);
     if (this.marked && gang?.gang !== this.marked) return inks.faded;

@@ -1,6 +1,7 @@
 // Makes elements. Strings become text and never markup: they may be names that users have chosen.
 
 import * as clock from "./clock.js";
+import * as names from "./names.js";
 
 /** Return an element; null and undefined are left out, both as attributes and as children. */
 export function element(name, attributes = {}, ...children) {
@@ -30,17 +31,43 @@ export function state(name) {
 
 export const address = (...parts) => `#/${parts.map(encodeURIComponent).join("/")}`;
 
-/** Return a link to a gang by its key, `namespace/name`; text for one that the reader may not see. */
-export function gangLink(key, text = key) {
-  if (!key.includes("/")) return element("span", {}, text);
+export function gangAddress(key) {
   const [namespace, ...name] = key.split("/");
-  return element("a", { href: address("gang", namespace, "gang", name.join("/")) }, text);
+  return address("gang", namespace, "gang", name.join("/"));
 }
+
+/** Return a link to a gang by its key, `namespace/name`; text for one that the reader may not see. */
+export function gangLink(key, text = names.of(key)) {
+  if (!key.includes("/")) return element("span", {}, key);
+  return element("a", { href: gangAddress(key), title: names.inFull(key) }, text);
+}
+
+/** Put elements in the place of others, unless they are the same. The focus and the scrolling of tables stay. */
+export function replace(parent, children) {
+  const fresh = element("div", {}, children);
+  if (fresh.innerHTML === parent.innerHTML) return;
+  const places = "a, button, [tabindex]";
+  const focused = [...parent.querySelectorAll(places)].indexOf(document.activeElement);
+  const offsets = [...parent.querySelectorAll(".wide")].map((table) => table.scrollLeft);
+  parent.replaceChildren(...fresh.childNodes);
+  parent.querySelectorAll(".wide").forEach((table, at) => table.scrollTo({ left: offsets[at] ?? 0 }));
+  if (focused >= 0) parent.querySelectorAll(places)[focused]?.focus({ preventScroll: true });
+}
+
+export const part = (id) => document.getElementById(id);
+
+/** Return a heading with a table, or nothing if there are no items. */
+export const section = (title, items, heads, row) => (items.length ? [element("h3", {}, title), table(heads, items.map(row))] : []);
+
+export const joined = (parts) => parts.flatMap((each, at) => (at ? [", ", each] : [each]));
+
+export const gangLinks = (keys) => (keys.length ? element("span", {}, joined([...new Set(keys)].map((key) => gangLink(key)))) : "");
 
 /** Return a domain with its level, as in "rack a/r1". */
 export const place = (level, domain) => (domain === "cluster" ? "the cluster" : `${level} ${domain}`.trim());
 
-export const nodeLink = (name) => element("a", { href: address("node", name) }, name);
+/** Return a link to a node. With the key of a gang, the node is drawn with the devices of that gang marked. */
+export const nodeLink = (name, key) => element("a", { href: key ? address("node", name, key) : address("node", name) }, name);
 
 const UNITS = [[86_400, "d"], [3_600, "h"], [60, "min"]];
 

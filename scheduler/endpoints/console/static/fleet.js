@@ -1,11 +1,14 @@
 // What is known of the fleet: the scheduler's map, kept up to date from what it says has changed.
 
+import * as names from "./names.js";
+
 export const FREE = 0;
 export const SHARED = -1;
 export const OTHERS = -2;
 export const HIDDEN = -3;
 export const HELD_BY_PLUGIN = -4;
 export const HELD_BY_DRIVER = -5;
+export const TERMINATING = -6;
 
 export class Fleet {
   constructor() {
@@ -34,7 +37,10 @@ export class Fleet {
       this.nodes = map.names.map((name, at) => ({ name, machine: map.machines[map.kinds[at]], open: true, failed: 0, owners: [], memory: [] }));
     }
     this.version = map.version;
-    for (const { number, gang, tenant, workload } of map.gangs) this.gangs.set(number, { gang, tenant, workload: workload || gang });
+    for (const { number, gang, tenant, name } of map.gangs) {
+      names.learn({ [gang]: name });
+      this.gangs.set(number, { gang, tenant, workload: names.inFull(gang) });
+    }
     for (const [at, open, failed, owners] of map.nodes) Object.assign(this.nodes[at], { open, failed, owners });
     return { isNew, isChanged: isNew || map.nodes.length > 0 };
   }
@@ -54,8 +60,19 @@ export class Fleet {
     if (owner === HIDDEN) return "used by another tenant";
     if (owner === HELD_BY_PLUGIN) return "held by the device plugin";
     if (owner === HELD_BY_DRIVER) return "held by another driver";
+    if (owner === TERMINATING) return "held by a terminating pod";
     const gang = this.gangs.get(owner);
-    return gang ? `${gang.workload}${gang.tenant && ` of tenant ${gang.tenant}`}` : "used by a gang";
+    return gang ? `${gang.workload}${gang.tenant && `, tenant ${gang.tenant}`}` : "used by a gang";
+  }
+
+  /** Return the workloads on the map, the largest first, each with one of its gangs and its number of GPUs. */
+  workloads() {
+    const found = new Map();
+    for (const owner of this.nodes.flatMap((node) => node.owners)) {
+      const gang = this.gangs.get(owner);
+      if (gang) found.set(gang.workload, { ...gang, gpus: (found.get(gang.workload)?.gpus ?? 0) + 1 });
+    }
+    return [...found.values()].sort((a, b) => b.gpus - a.gpus);
   }
 
   /** Return the keys of the gangs that hold devices, and of which tenant they are. */

@@ -1,5 +1,7 @@
 // Writes names on the map. The canvas draws them as text, whatever users have put into them.
 
+import * as names from "./names.js";
+
 export const FONT = "11px system-ui, sans-serif";
 export const LINE = 14; // pixels
 
@@ -7,8 +9,8 @@ const SHORTEST = 3; // letters of a name that is cut
 const CACHED = 20_000;
 const fitted = new Map();
 
-/** Return the name of a gang's workload without its namespace. */
-export const workloadName = ({ workload }) => workload.slice(workload.indexOf("/") + 1);
+/** Return the name of a gang's workload without its kind, for which a cell is too small. */
+export const workloadName = ({ gang }) => names.bare(gang);
 
 /** Return a node's name without its DNS domain. */
 export const nodeName = (name) => (/^[\d.]+$/.test(name) ? name : name.split(".")[0]);

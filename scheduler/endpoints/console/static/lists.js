@@ -1,6 +1,7 @@
 // The lists beside the map: waiting and running gangs, tenants, decisions, finished gangs, reservations and capacity.
 
 import { count, element, facts, gangLink, nodeLink, state, table, when } from "./elements.js";
+import * as names from "./names.js";
 import { elastic, queue, rows, total } from "./queue.js";
 import * as tenants from "./tenants.js";
 
@@ -25,7 +26,6 @@ function waiting(news) {
   ];
 }
 
-const NAMES = ["WORKLOAD", "NAME"];
 const HEADINGS = { "GPUS": "GPUs", "GPU-HOURS": "GPU-hours" };
 
 /** Return a table whose headings and cells come from the code of `kubectl muster`. Like the queue, it omits redundant namespaces. */
@@ -33,7 +33,7 @@ function printed(name, empty, { table: answer }) {
   if (answer?.name !== name) return element("p", { class: "quiet" }, "Loading…");
   const hasNamespaces = answer.rows.some(({ cells }) => cells.NAMESPACE !== cells.TENANT);
   const heads = Object.keys(answer.rows[0]?.cells ?? {}).filter((head) => head !== "NAMESPACE" || hasNamespaces);
-  const cell = ({ gang, cells }, head) => (NAMES.includes(head) ? element("span", { class: "workload", title: cells[head] }, gangLink(gang, elastic(cells[head]))) : cells[head] || "-");
+  const cell = ({ gang, cells }, head) => (head === "WORKLOAD" ? element("span", { class: "workload", title: cells[head] }, gangLink(gang, elastic(cells[head]))) : cells[head] || "-");
   const lines = answer.rows.map((row) => heads.map((head) => cell(row, head)));
   return [
     lines.length ? element("div", { class: "queue" }, table(heads.map((head) => HEADINGS[head] ?? head[0] + head.slice(1).toLowerCase()), lines)) : element("p", { class: "quiet" }, empty),
@@ -54,6 +54,8 @@ const HAPPENED = {
   Notice: "got notice of eviction",
   NoticeWithdrawn: "keeps running",
   Conflict: "has a device conflict",
+  EvictPods: "lost pods",
+  Ended: "ended",
   Released: "was ungated",
   RolledBack: "was rolled back",
 };
@@ -61,7 +63,7 @@ const HAPPENED = {
 function decisions(news) {
   return entries(
     news.decisions.map((decision) => [
-      element("div", { class: "row" }, gangLink(`${decision.namespace}/${decision.name}`), HAPPENED[decision.what] ?? decision.what, when(decision.at)),
+      element("div", { class: "row" }, gangLink(`${decision.namespace}/${decision.name}`), HAPPENED[decision.what] ?? decision.what, element("span", { class: "quiet" }, `in namespace ${decision.namespace},`), when(decision.at)),
       element("div", {}, decision.text),
       decision.because && element("div", { class: "quiet" }, `Trigger: ${decision.because}`),
     ]),
@@ -90,12 +92,12 @@ function fleet(news) {
     facts({
       "GPUs": `${news.devices.gpus}`,
       "Free": `${news.devices.free}`,
-      "In use": `${news.devices.whole} whole, ${news.devices.shared} shared, ${news.devices.partitioned} partitioned`,
-      "Used by pods without a gang": `${news.devices.others}`,
+      "In use": `${news.devices.whole} whole, ${news.devices.shared} shared, ${news.devices.partitioned} partitioned${news.devices.others ? `; pods without a gang and terminating pods hold ${news.devices.others} of these` : ""}`,
       "Held by the device plugin": `${news.devices.heldByPlugin || ""}`,
       "Held by another driver": `${news.devices.heldByDriver || ""}`,
       "Failed": `${news.devices.failed}`,
-      "Free on unschedulable nodes": `${news.devices.closed}`,
+      "Idle on excluded nodes": `${news.devices.closed}`,
+      "Idle in maintenance": `${news.devices.inMaintenance}`,
     }),
     freeGpus(news),
     element("h3", {}, "Fragmentation"),
@@ -111,25 +113,30 @@ export const LISTS = {
   running: { title: "Running", write: running, table: "running", size: (news) => news.totalRunning },
   tenants: { title: "Tenants", write: tenants.list, size: (news) => news.tenants.length },
   decisions: { title: "Decisions", write: decisions },
-  ended: { title: "Finished", write: ended, table: "finished" },
-  calendar: { title: "Reservations", write: calendar, size: (news) => news.reservations.length },
-  fleet: { title: "Capacity", write: fleet },
+  finished: { title: "Finished", write: ended, table: "finished" },
+  reservations: { title: "Reservations", write: calendar, size: (news) => news.reservations.length },
+  capacity: { title: "Capacity", write: fleet },
 };
 
 /** Return what a tenant has and waits for. */
 export function tenant(name, news, fleet) {
   const own = news.tenants.find((each) => each.tenant === name);
-  const running = fleet.running().filter((gang) => gang.tenant === name);
+  if (!own) {
+    const why = news.restricted ? "Your token shows no tenant of this name. It shows only the tenants of the namespaces that you may read." : "No tenant of this name has a quota or a gang.";
+    return [element("h2", {}, `Tenant ${name}`), element("p", { class: "answer" }, why)];
+  }
+  const keys = [...news.running, ...fleet.running()].filter((gang) => gang.tenant === name).map(({ gang }) => gang);
+  const running = new Map(keys.map((key) => [names.inFull(key), key]));
   const lines = rows(news).filter((row) => row.tenant === name);
-  const more = news.totalWaiting > total(rows(news)) ? Math.max(0, (own?.waiting ?? 0) - total(lines)) : 0;
+  const more = news.totalWaiting > total(rows(news)) ? Math.max(0, own.waiting - total(lines)) : 0;
   return [
     element("h2", {}, `Tenant ${name}`),
-    own ? facts({ "GPUs": tenants.use(own), "New starts": own.stopped ? "stopped by an administrator" : "", "Quota": own.quota === null ? "not set" : `${own.quota}, and up to ${own.borrow} borrowed` }) : element("p", {}, "This tenant has no gangs."),
+    facts({ "GPUs": tenants.use(own), "New starts": own.stopped ? "stopped by an administrator" : "", "Quota": own.quota === null ? "not set" : `${own.quota}, and up to ${own.borrow} borrowed` }),
     element("h3", {}, "Waiting"),
     lines.length ? queue(lines) : null,
     lines.length || more ? null : element("p", { class: "quiet" }, "None."),
     more ? element("p", { class: "quiet" }, `${more} more, further back in the queue.`) : null,
     element("h3", {}, "Running"),
-    entries(running.map((gang) => gangLink(gang.gang)), "None."),
+    entries([...running.values()].map((key) => gangLink(key)), "None."),
   ];
 }

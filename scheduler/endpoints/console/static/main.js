@@ -1,20 +1,19 @@
 // Asks again and again, and shows what the address names.
 
 import * as colours from "./colours.js";
-import * as details from "./details.js";
 import { Drawing } from "./drawing.js";
-import { address, count, element } from "./elements.js";
+import { address, count, element, gangAddress, part, replace } from "./elements.js";
 import { Fleet } from "./fleet.js";
-import { LISTS, tenant } from "./lists.js";
+import { LISTS } from "./lists.js";
 import { ofBrowser } from "./memories.js";
+import * as names from "./names.js";
+import { Panel } from "./panel.js";
 import { ask, hasToken, useToken } from "./questions.js";
+import { nameOf } from "./queue.js";
+import { Search } from "./search.js";
 import * as tenants from "./tenants.js";
-import { usage } from "./usage.js";
 
 const REST_MS = 1500;
-const MATCHES = 20;
-
-const part = (id) => document.getElementById(id);
 
 /** Write a text, unless it is there: screen readers read out whatever is written into a status or an alert. */
 function say(id, text) {
@@ -39,12 +38,6 @@ const drawing = new Drawing({
 
 let news = null;
 let list = "waiting";
-let shown = ""; // the address that the detail is for
-
-function gangAddress(key) {
-  const [namespace, ...name] = key.split("/");
-  return address("gang", namespace, "gang", name.join("/"));
-}
 
 function described({ node, gpu }) {
   const memory = node.memory[gpu] >= 0 ? `; ${node.memory[gpu]} % of its memory in use` : "";
@@ -55,6 +48,8 @@ function described({ node, gpu }) {
 
 // Lists
 
+const KEYS = { tenant: () => tenants.key(news), workload: () => tenants.workloadKey(fleet.workloads()), memory: () => [] };
+
 function writeList() {
   if (!news) return;
   const tabs = Object.entries(LISTS).map(([name, { title, size }]) => {
@@ -63,26 +58,15 @@ function writeList() {
     return element("button", { type: "button", role: "tab", id: `tab-${name}`, "aria-selected": `${isChosen}`, "aria-controls": "list", tabindex: isChosen ? 0 : -1 }, text);
   });
   replace(document.querySelector("[role=tablist]"), tabs);
-  replace(part("key"), tenants.key(news));
+  replace(part("key"), KEYS[drawing.colouring]());
+  part("of-other-teams").hidden = !news.restricted;
   replace(part("list"), [LISTS[list].write(news)].flat());
   part("list").setAttribute("aria-labelledby", `tab-${list}`);
 }
 
-/** Put elements in the place of others, unless they are the same; what had the focus keeps it. */
-function replace(parent, children) {
-  const fresh = element("div", {}, children);
-  if (fresh.innerHTML === parent.innerHTML) return;
-  const places = "a, button, [tabindex]";
-  const focused = [...parent.querySelectorAll(places)].indexOf(document.activeElement);
-  parent.replaceChildren(...fresh.childNodes);
-  if (focused >= 0) parent.querySelectorAll(places)[focused]?.focus({ preventScroll: true });
-}
-
 function choose(name) {
-  list = name;
-  writeList();
+  setView("tab", name);
   part(`tab-${name}`).focus();
-  if (LISTS[name].table) update();
 }
 
 document.querySelector("[role=tablist]").addEventListener("click", (event) => {
@@ -90,144 +74,23 @@ document.querySelector("[role=tablist]").addEventListener("click", (event) => {
   if (tab) choose(tab.id.slice("tab-".length));
 });
 document.querySelector("[role=tablist]").addEventListener("keydown", (event) => {
-  const names = Object.keys(LISTS);
+  const tabs = Object.keys(LISTS);
   const step = { ArrowRight: 1, ArrowLeft: -1 }[event.key];
-  if (step) choose(names[(names.indexOf(list) + step + names.length) % names.length]);
+  if (step) choose(tabs[(tabs.indexOf(list) + step + tabs.length) % tabs.length]);
 });
 
-// Details
+// Details and search
 
-const DETAIL_MS = 5000; // the answer about a gang that waits costs the scheduler time,
-const ROOM_MS = 30_000; // and a search for victims even more
+const panel = new Panel(fleet, drawing);
+const search = new Search(part("search"), part("matches"), fleet);
 
-/** What each kind of detail shows, as soon as it is known. */
-const DETAILS = {
-  async *gang(namespace, kind, name) {
-    const path = [namespace, kind, name].map(encodeURIComponent).join("/");
-    const asked = shown;
-    const answer = await ask(`gangs/${path}`);
-    if (asked !== shown) return; // the map belongs to what was opened meanwhile
-    const key = `${answer.gang.namespace}/${answer.gang.name}`;
-    drawing.marked = fleet.running().some(({ gang }) => gang === key) ? key : "";
-    drawing.nearest = details.nearest(answer);
-    if (revealed !== shown) drawing.reveal();
-    revealed = shown;
-    drawing.draw();
-    yield details.gang(answer, room.path === path ? room.answer : null);
-    if (answer.gang.state !== "Waiting" || (room.path === path && performance.now() < room.askedAt + ROOM_MS)) return;
-    room = { path, askedAt: performance.now(), answer: await ask(`room/${path}`) };
-    yield details.gang(answer, room.answer);
-  },
-  async *node(name) {
-    yield details.node(await ask(`nodes/${encodeURIComponent(name)}`), fleet.withheld.get(name));
-  },
-  async *usage(since = "7d") {
-    yield usage(await ask("usage", { since, by: "tenant" }));
-  },
-  async *tenant(name) {
-    if (news) yield tenant(name, news, fleet);
-  },
-};
-let room = {}; // which gangs would have to end for a waiting gang, as of the last answer
-let revealed = ""; // the address to whose gang the map has scrolled
-let writtenAt = 0;
-let opener = null; // had the focus before the detail, and has it again after
-let waiter = null; // has the focus until the first answer about a new detail
-
-function writeDetail(children) {
-  const close = element("a", { href: "#/", id: "close" }, "Close");
-  replace(part("detail"), [close, ...children]);
-}
-
-/** Write an answer. The first one gets the focus, and its name says what was asked for and what is so. */
-function writeAnswer(children) {
-  const detail = part("detail");
-  writeDetail(children);
-  detail.setAttribute("aria-label", [...detail.querySelectorAll("h2, .answer")].map((each) => each.textContent).join(": "));
-  if (waiter && waiter === document.activeElement) detail.focus();
-  waiter = null;
-}
-
-function decoded(text) {
-  try {
-    return decodeURIComponent(text);
-  } catch {
-    return text;
-  }
-}
-
-async function showDetail() {
-  const [kind, ...names] = location.hash.slice(2).split("/").map(decoded);
-  const isOpen = Object.hasOwn(DETAILS, kind);
-  const isNew = shown !== location.hash;
-  if (!isNew && performance.now() < writtenAt + DETAIL_MS) return;
-  writtenAt = performance.now();
-  shown = location.hash;
-  const detail = part("detail");
-  const wasWithin = detail.contains(document.activeElement);
-  if (isOpen && detail.hidden) opener = document.activeElement;
-  detail.hidden = !isOpen;
-  if (!isOpen && wasWithin) (opener?.isConnected ? opener : part("list")).focus({ preventScroll: true });
-  if (isNew) [drawing.marked, drawing.nearest, revealed] = ["", null, ""];
-  if (isOpen) {
-    if (isNew) writeDetail([element("p", {}, "Loading…")]);
-    const asked = shown;
-    if (isNew) waiter = document.activeElement;
-    try {
-      for await (const children of DETAILS[kind](...names)) {
-        if (asked !== location.hash) return; // another was opened meanwhile
-        writeAnswer(children);
-      }
-    } catch (error) {
-      if (![400, 403, 404].includes(error.status)) throw error; // that is not about what was asked for
-      writeAnswer([element("p", { class: "answer" }, error.message)]);
-    }
-  }
-  drawing.draw();
-}
-
-addEventListener("hashchange", () => showDetail().catch(report));
-
-// Search
-
-const search = part("search");
-
-function known() {
-  const gangs = [...fleet.gangs.values()].map(({ gang }) => gang);
-  const others = [...(news?.waiting ?? []), ...(news?.ended ?? [])].map((gang) => `${gang.namespace}/${gang.name}`);
-  return [
-    ...[...new Set([...gangs, ...others])].map((key) => [`gang ${key}`, gangAddress(key)]),
-    ...fleet.nodes.map(({ name }) => [`node ${name}`, address("node", name)]),
-    ...(news?.tenants ?? []).map(({ tenant }) => [`tenant ${tenant}`, address("tenant", tenant)]),
-  ];
-}
-
-search.addEventListener("input", () => {
-  search.setCustomValidity("");
-  const wanted = search.value.toLowerCase();
-  const matches = wanted ? known().filter(([text]) => text.toLowerCase().includes(wanted)) : [];
-  const exact = matches.find(([text]) => text === search.value);
-  if (exact) {
-    location.hash = exact[1];
-    search.value = "";
-  }
-  part("matches").replaceChildren(...matches.slice(0, MATCHES).map(([text]) => element("option", { value: text })));
-});
-search.addEventListener("keydown", (event) => {
-  if (event.key !== "Enter" || !search.value) return;
-  const wanted = search.value.trim();
-  const first = known().find(([text]) => text.toLowerCase().includes(wanted.toLowerCase()));
-  const isGang = /^[^\s/]+\/[^\s/]+$/.test(wanted); // the lists are short; the scheduler knows all gangs
-  if (first || isGang) location.hash = first ? first[1] : gangAddress(wanted);
-  else search.setCustomValidity("No match. To open a gang that is not listed, enter namespace/name.");
-  search.reportValidity();
-});
-
+addEventListener("hashchange", () => panel.show().catch(report));
 addEventListener("keydown", (event) => {
   const isTyping = event.target.matches?.("input, select, textarea");
   if (event.key === "/" && !isTyping) {
     event.preventDefault();
-    search.focus();
+    part("search").focus();
+    part("search").select();
   }
   if (event.key === "Escape" && location.hash.length > 2 && !part("entry").open) location.hash = "#/";
 });
@@ -249,19 +112,38 @@ matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => draw
 part("smaller").addEventListener("click", () => drawing.zoom(-2));
 part("larger").addEventListener("click", () => drawing.zoom(2));
 part("whole").addEventListener("click", () => drawing.zoom(0));
-part("colours").addEventListener("change", (event) => {
-  drawing.colouring = event.target.value;
+part("colours").addEventListener("change", (event) => setView("colours", event.target.value));
+
+/** The choices that the query of the address holds, so that links and reloads keep them. The first is the default. */
+const VIEWS = { tab: Object.keys(LISTS), colours: [...part("colours").options].map((option) => option.value) };
+
+function setView(name, value) {
+  const url = new URL(location);
+  if (value === VIEWS[name][0]) url.searchParams.delete(name);
+  else url.searchParams.set(name, value);
+  history.replaceState(null, "", url);
+  showView();
+  if (name === "colours" || LISTS[list].table) update();
+}
+
+function showView() {
+  const chosen = (name) => VIEWS[name].find((value) => value === new URL(location).searchParams.get(name)) ?? VIEWS[name][0];
+  if (drawing.colouring !== chosen("colours")) memoryAt = -Infinity;
+  list = chosen("tab");
+  drawing.colouring = part("colours").value = chosen("colours");
   part("memory").hidden = drawing.colouring !== "memory";
-  memoryAt = -Infinity;
   drawing.draw();
-  update();
-});
+  writeList();
+}
+
+addEventListener("popstate", showView);
 
 part("entry").addEventListener("submit", (event) => {
   event.preventDefault();
   useToken(part("token").value.trim());
   fleet.version = ""; // who has this token may see other gangs than the last reader
-  room = {};
+  names.forget();
+  panel.forget();
   part("entry").close();
 });
 part("entry").addEventListener("close", () => update());
@@ -301,6 +183,10 @@ async function refresh() {
     else if (isChanged) drawing.draw();
   }
   news = await ask(LISTS[list].table ? `overview/${LISTS[list].table}` : "overview");
+  panel.news = search.news = news;
+  names.learn(news.names);
+  names.learn(Object.fromEntries(news.queue.map((row) => [`${row.namespace}/${row.gang}`, nameOf(row)])));
+  names.learn(Object.fromEntries((news.table?.rows ?? []).map(({ gang, cells }) => [gang, cells.WORKLOAD.replace(/\[x\d+]$/, "")])));
   if (fleet.takeFree(news.freeGpus)) drawing.draw();
   const { gpus, closed, inMaintenance, failed, heldByPlugin, heldByDriver } = news.devices;
   const ofNodes = news.freeGpus.filter((each) => each.nodes.length && each.cause !== "Excluded");
@@ -312,7 +198,7 @@ async function refresh() {
   say("status", news.by.leads ? `live from ${news.by.identity}` : `${news.by.identity}: ${news.by.note}`);
   writeList();
   await refreshMemory();
-  await showDetail();
+  await panel.show();
   part("problem").hidden = true;
 }
 
@@ -330,4 +216,5 @@ async function update() {
 }
 
 document.addEventListener("visibilitychange", () => document.hidden || update());
+showView();
 update();

@@ -1,7 +1,7 @@
 // The queue, with the rows and columns of `kubectl muster queue`.
 
 import * as clock from "./clock.js";
-import { address, duration, element, table } from "./elements.js";
+import { duration, element, gangAddress, table } from "./elements.js";
 
 const NONE = "-";
 const TAIL = 10; // characters at the end of a long name that are always shown
@@ -10,8 +10,13 @@ const TAIL = 10; // characters at the end of a long name that are always shown
 export function rows(news) {
   if (news.by.leads) return news.queue;
   const count = (gang) => news.replicas[`${gang.namespace}/${gang.name}`] ?? 1;
-  return news.waiting.map((gang) => ({ ...gang, gang: gang.name, name: gang.owner || gang.name, reason: gang.state, count: count(gang) }));
+  return news.waiting.map((gang) => {
+    const [kind, name] = news.names[`${gang.namespace}/${gang.name}`].split("/");
+    return { ...gang, gang: gang.name, kind, name, reason: gang.state, count: count(gang) };
+  });
 }
+
+export const nameOf = (row) => `${row.kind.toLowerCase()}/${row.name}`;
 
 /** Return for how many gangs some rows stand. */
 export const total = (some) => some.reduce((sum, row) => sum + row.count, 0);
@@ -34,8 +39,8 @@ export function elastic(name) {
 }
 
 function workload(row) {
-  const href = address("gang", row.namespace, "gang", row.gang);
-  const name = `${row.kind.toLowerCase()}/${row.name}`;
+  const href = gangAddress(`${row.namespace}/${row.gang}`);
+  const name = nameOf(row);
   return element("span", { class: "workload" }, element("a", { href, title: `${name} in namespace ${row.namespace}` }, elastic(name)), row.count > 1 ? element("span", {}, `× ${row.count}`) : null);
 }
 

@@ -1,7 +1,7 @@
-// What tenants use of their quotas.
+// What tenants use of their quotas, and the key to the map's colours.
 
 import * as colours from "./colours.js";
-import { address, count, element, state, table } from "./elements.js";
+import { address, count, element, gangLink, state, table } from "./elements.js";
 
 const LONGEST = 3; // quotas that a bar can show
 const IN_KEY = 6;
@@ -50,11 +50,22 @@ export function list({ tenants }) {
   return table(heads, tenants.map((each) => [[name(each), stop(each)], ...cells(each), `${each.running}`, `${each.waiting}`]));
 }
 
+/** Return the key to a map that is coloured by workload: the largest of `Fleet.workloads`. */
+export function workloadKey(workloads) {
+  const row = ({ gang, workload, tenant, gpus: used }) => {
+    const named = element("span", { class: "tenant" }, colours.paint(element("i"), workload, 1, "workload"), gangLink(gang));
+    return element("li", {}, named, element("span", { class: "quiet" }, tenant), element("span", {}, count(used, "GPU")));
+  };
+  return [workloads.slice(0, IN_KEY).map(row), rest(workloads)];
+}
+
+const rest = (all) => (all.length > IN_KEY ? element("li", { class: "quiet" }, `and ${all.length - IN_KEY} more`) : null);
+
 /** Return the key to the map's colours: the tenants that use most. */
 export function key({ tenants }) {
   const largest = new Set(tenants.toSorted((a, b) => b.gpuMilli - a.gpuMilli).slice(0, IN_KEY));
   const shown = tenants.filter((each) => largest.has(each));
   const scale = scaleOf(shown);
   const rows = shown.map((each) => element("li", {}, name(each), each.quota === null ? element("span") : bar(each, scale), element("span", {}, use(each), stop(each))));
-  return [rows, tenants.length > IN_KEY ? element("li", { class: "quiet" }, `and ${tenants.length - IN_KEY} more`) : null];
+  return [rows, rest(tenants)];
 }

@@ -92,10 +92,13 @@ class Console:
             explain_routes.Question(
                 "/explain/nodes/{name}",
                 "explainNode",
-                "One node: its devices with health and gangs, and the NVLinks between them.",
+                "One node: its devices with health and gangs, and how they are connected.",
                 console_types.Node,
                 self._node,
-                (explain_routes.Parameter("name", "Name of the node."),),
+                (
+                    explain_routes.Parameter("name", "Name of the node."),
+                    explain_routes.Parameter("gang", "`namespace/name` of a gang whose devices are marked.", str, ""),
+                ),
             ),
             explain_routes.Question(
                 "/explain/room/{namespace}/{kind}/{name}",
@@ -152,7 +155,8 @@ class Console:
             log.warning("the decision log can't be read", folder=str(folder), problem=str(error))
 
     async def _node(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
-        return node_devices.node(self.explainer(asked), asked.words["name"], (await self.memory.latest()).used_mib)
+        use = await self.memory.latest()
+        return node_devices.node(self.explainer(asked), asked.words["name"], use.used_mib, asked.words["gang"])
 
     async def _find_capacity(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:
         words = asked.words
