@@ -14,9 +14,8 @@ from dataclasses import dataclass, field
 
 from aiohttp import web
 
-from scheduler.common import bad_input, scheduler_client, short_times
+from scheduler.common import bad_input, scheduler_client
 from scheduler.common.apiserver import errors
-from scheduler.core.model import reasons
 from scheduler.endpoints.console import files, gang_names
 from scheduler.kubectl import finished_jobs, record_files
 
@@ -70,7 +69,7 @@ class Relay:
         if isinstance(history, str):
             note = f"These are the gangs that the scheduler remembers. The record of jobs is not available: {history}"
             return {**of_scheduler, "note": note}
-        return _table(history, now)
+        return finished_jobs.console_table(history, now, gang_names.inferred_owner)
 
     async def _read_history(self) -> scheduler_client.Answer | str:
         """Return the latest finished jobs, or why the record cannot be read."""
@@ -82,23 +81,6 @@ class Relay:
             return str(problem) or type(problem).__name__
         finally:
             self._stale_at = time.monotonic() + FRESH_S
-
-
-def _table(history: scheduler_client.Answer, now: str) -> scheduler_client.Answer:
-    """Return the table of `kubectl muster history`, the latest job first, with names and times as in the other tabs."""
-    rows = []
-    for job in reversed(history["jobs"]):
-        key = f"{job['namespace']}/{job['name']}"
-        kind, name = gang_names.inferred_owner(key)
-        own = {
-            "NAME": ("WORKLOAD", f"{kind.lower()}/{name}"),
-            "ENDED": ("AGO", short_times.age(job["ended"], now, with_seconds=False)),
-        }
-        rows.append(
-            {"gang": key, "cells": dict(own.get(head, (head, text)) for head, text in finished_jobs.cells(job).items())}
-        )
-    note = f"These are the latest of {reasons.counted(history['total'], 'job')}. kubectl muster history lists more."
-    return {"name": "finished", "rows": rows, "note": note if history["total"] > len(rows) else ""}
 
 
 async def serve(where: scheduler_client.Location, port: int, ready: Callable[[str], None], observer: str = "") -> None:

@@ -3,7 +3,7 @@
 import csv
 import io
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from scheduler.common import bad_input, saved_files, scheduler_client, short_times
 from scheduler.common.apiserver import timestamps
@@ -83,6 +83,23 @@ def cells(job: scheduler_client.Answer) -> dict[str, str]:
         "RAN": short_times.duration(job["runS"]) if job["nodes"] else "-",
         "GPU-HOURS": f"{job['gpuHours']:.1f}",
     }
+
+
+def console_table(
+    answer: scheduler_client.Answer, now: str, owner_of: Callable[[str], tuple[str, str]]
+) -> scheduler_client.Answer:
+    """Return the jobs as a table for the console, the latest first, with names and times as in its other tables.
+
+    `owner_of` returns the kind and name of the workload for a gang's key.
+    """
+    rows = []
+    for job in reversed(answer["jobs"]):
+        key = f"{job['namespace']}/{job['name']}"
+        (kind, name), ago = owner_of(key), short_times.age(job["ended"], now, with_seconds=False)
+        own = {"NAME": ("WORKLOAD", f"{kind.lower()}/{name}"), "ENDED": ("AGO", ago)}
+        rows.append({"gang": key, "cells": dict(own.get(head, (head, text)) for head, text in cells(job).items())})
+    note = f"These are the latest of {reasons.counted(answer['total'], 'job')}. kubectl muster history lists more."
+    return {"name": "finished", "rows": rows, "note": note if answer["total"] > len(rows) else ""}
 
 
 def table(paper: tables.Paper, answer: scheduler_client.Answer, namespace: str) -> None:

@@ -1,14 +1,14 @@
 """The current state of advance reservations, for their status, `kubectl muster calendar`, the console and replays."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
 
-from scheduler.controller.messages import audiences, calendar_messages, wording
+from scheduler.controller.messages import calendar_messages, wording
 from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import reserved_capacity
 from scheduler.core.gang.reservations import booked_quotas, calendars
 from scheduler.core.model import reasons
-from scheduler.core.model.causes import Cause
 
 Phase = Literal["Refused", "Scheduled", "Blocked", "Active", "Ended"]
 
@@ -57,12 +57,12 @@ def of(
     entry: reserved_capacity.Entry,
     now: float,
     epoch_s: float | None = None,
-    audience: audiences.Audience | None = None,
+    name_of: Callable[[str], str] = str,
 ) -> State:
     """Compute the phase, nodes and blocking gangs of an advance node reservation.
 
     `now` is on the scheduler's own clock, which read 0 at `epoch_s`. An empty calendar does not know that time.
-    Without an `audience`, the messages may name anybody.
+    `name_of` returns what the reader may see of a gang's key.
     """
     epoch_s = state.calendar.epoch_s if epoch_s is None else epoch_s
     problems = (*calendars.problems(state, entry, epoch_s), *booked_quotas.problems(state, entry))
@@ -79,8 +79,7 @@ def of(
         phase = "Scheduled"
     else:
         phase = "Blocked" if staying else "Active"
-    cause = _for_audience(state, entry.refusal, audience) if entry.refusal and audience else entry.refusal
-    refusal = wording.describe([cause]) if cause else ""
+    refusal = wording.describe([entry.refusal]) if entry.refusal else ""
     return State(
         name,
         phase,
@@ -91,27 +90,11 @@ def of(
         sum(int(fleet.gpus[fleet.row[node]]) for node in nodes if node in fleet.row),
         entry.refusal.reason if entry.refusal else "",
         refusal + "; its earlier booking stays in force" * bool(refusal and booking),
-        tuple(
-            f"{audience.gang(gang) if audience else gang} ({calendar_messages.PROTECTIONS[why]})"
-            for gang, why in staying
-        ),
+        tuple(f"{name_of(gang)} ({calendar_messages.PROTECTIONS[why]})" for gang, why in staying),
         tuple(wording.describe([each]) for each in problems if phase != "Ended"),
     )
 
 
-def _for_audience(state: state_views.StateView, cause: Cause, audience: audiences.Audience) -> Cause:
-    """Hide the Reservations of other tenants, since administrators name them after the team or its job."""
-    facts, entries = dict(audience.cause(cause).facts), state.calendar.entries
-    if names := facts.get("reservations"):
-        tenants = (entries[name].wanted.tenant if name in entries else audiences.ANOTHER_TENANT for name in names)
-        if any(audience.tenant(tenant) is audiences.ANOTHER_TENANT for tenant in tenants):
-            facts["reservations"] = (wording.Hidden("another Reservation"),)
-    return Cause.of(cause.reason, cause.source, **facts)
-
-
-def every(state: state_views.StateView, now: float, audience: audiences.Audience | None = None) -> list[State]:
+def every(state: state_views.StateView, now: float) -> list[State]:
     """Return the states of all reservations, sorted by start time."""
-    return sorted(
-        (of(state, each, now, audience=audience) for each in state.calendar.entries.values()),
-        key=lambda each: each.start,
-    )
+    return sorted((of(state, each, now) for each in state.calendar.entries.values()), key=lambda each: each.start)

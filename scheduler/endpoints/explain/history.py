@@ -221,7 +221,7 @@ def _words(effect: effects.Effect) -> str | Callable[[callers.Caller], str]:
             deleted = reasons.counted(len(pods), "pod was deleted", "pods were deleted")
             return f"{deleted}: {_with_detail(gang_messages.why_evicted(reason, 0), detail)}"
         case effects.Notice(_, reason, left_s, _, by):
-            return functools.partial(notice_messages.describe, reason, left_s, by)
+            return functools.partial(_notice, reason, left_s, by)
         case effects.NoticeWithdrawn():
             return notice_messages.WITHDRAWN
         case effects.Expire(_, placement):
@@ -239,6 +239,11 @@ def _for_whom(text: str, by: effects.Claimant | None, caller: callers.Caller) ->
         return text + gang_messages.for_whom(by)
     exchange = f", because {gang_messages.EXCHANGED.format(tenant='its tenant')}" if by.in_exchange else ""
     return f"{text}; evicted for {caller.claimant(by)}{exchange}"
+
+
+def _notice(reason: effects.Eviction, left_s: float, by: effects.Claimant | None, caller: callers.Caller) -> str:
+    for_whom = notice_messages.claimant(by) if by is None or caller.knows(by) else caller.claimant(by)
+    return notice_messages.describe(reason, left_s, for_whom)
 
 
 def _for_reservation(why: str, name: str, held: str, by: effects.Claimant | None, caller: callers.Caller) -> str:

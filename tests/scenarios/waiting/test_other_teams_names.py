@@ -209,8 +209,11 @@ async def test_bookings_stops_and_quotas_that_are_not_lent(home):
     await teams.book("cobalt", 24, 40)
     await teams.stop_queue("cobalt")
     await asyncio.sleep(60)
+    await teams.book("birch", 24, 40)  # It is refused, and the reason is the other booking.
     await teams.submit("birch", 2)
     await teams.assert_private()
+    [calendar] = (text for text in await teams.answers("birch") if text.startswith("/explain/calendar"))
+    assert "another Reservation" in calendar, calendar
     teams.assert_told(
         "birch", "another tenant does not lend", "because a Reservation has started", "a Reservation holds"
     )
