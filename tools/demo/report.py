@@ -11,8 +11,9 @@ STYLE = Path(__file__).with_name("report.css")
 
 METHOD = (
     "First fit is a model of kube-scheduler's allocator, which takes the first matching devices in the order of the "
-    "ResourceSlices. The tests compare the model with the real allocator. It gets the same slices, requests and devices "
-    "in use as Muster. Only one node has the requested GPU product, so the choice of a node plays no part.",
+    "ResourceSlices. The model gets the same slices, requests and devices in use as Muster. A test confirms that the "
+    "real allocator makes the same choices, also for the earlier pods. Only one node has the requested GPU product, "
+    "so the choice of a node plays no part.",
     "These situations were chosen to show a difference. On an idle node, first fit usually chooses well, because Muster's "
     "driver lists the devices in a suitable order. With kube-scheduler, a claim can also require an NVLink pair or a "
     "common NUMA node through matchAttribute. The claims here have no such constraint. The section Devices in "

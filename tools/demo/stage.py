@@ -63,8 +63,9 @@ class Stage:
         return [item for item in items if item["spec"]["nodeName"] == node]
 
     async def objects(self) -> JsonDict:
-        """Return the nodes, pods, slices and claims as one list, as `kubectl get -o json` prints it."""
-        kinds = {"Node": "v1", "Pod": "v1", "ResourceSlice": paths.RESOURCE, "ResourceClaim": paths.RESOURCE}
+        """Return the nodes, pods, Events, slices and claims as one list, as `kubectl get -o json` prints it."""
+        kinds = dict.fromkeys(("Node", "Pod", "Event"), "v1")
+        kinds |= dict.fromkeys(("ResourceSlice", "ResourceClaim"), paths.RESOURCE)
         items = []
         for kind, version in kinds.items():
             listed, _ = await self.home.api.list(paths.of(version, f"{kind.lower()}s"))

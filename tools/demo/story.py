@@ -2,6 +2,8 @@
 
 import asyncio
 import itertools
+import re
+import textwrap
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -24,6 +26,8 @@ PARTITIONED = stage.Node("h100-pcie", "h100-pcie-pairs", "c", mig_on_demand=True
 
 RACKS = {rack: [stage.Node(f"h100-{rack}{n}", "hgx-h100", rack) for n in (1, 2)] for rack in "ab"}
 CLUSTER = (BRIDGED, SWITCHED, PARTITIONED, *itertools.chain(*RACKS.values()))
+
+TRANSCRIPT_WIDTH = 112
 
 FORECAST_S = 2 * forecasts.REST_S
 """How long to wait for the start time of a waiting job. On a busy machine, the explanation may have to do without it."""
@@ -72,15 +76,16 @@ async def inference_pool(scene: stage.Stage) -> Chapter:
         f"The pool adds two replicas, each with a {partition.profile} partition.",
         panels,
         outcome=_created_partitions(scene, PARTITIONED),
-        note="A GPU that has a partition cannot be used as a whole GPU.",
+        note="A GPU that has a partition cannot be used as a whole GPU. Replicas on one GPU also fail together, so Muster "
+        "spreads a pool over several nodes if it can. Here, only one node has this GPU product.",
     )
 
 
 async def jobset(scene: stage.Stage) -> Chapter:
     some_node = RACKS["a"][0]
     await workloads.start_pod(scene, "indexer", [_gpus(some_node, 4)])
-    requests = [_gpus(some_node, 4), DeviceRequest("nic", 4)]
-    pods = await workloads.create_jobset(scene, "train", 4, requests, expected_seconds="2h")
+    requests = [_gpus(some_node, 8), DeviceRequest("nic", 8)]
+    pods = await workloads.create_jobset(scene, "train", 2, requests, expected_seconds="2h")
     await workloads.run(scene, *pods)
     panels = []
     for rack, members in RACKS.items():
@@ -91,8 +96,8 @@ async def jobset(scene: stage.Stage) -> Chapter:
             )
         )
     return Chapter(
-        "Two racks have two HGX H100 nodes each, and a pod is using four of their GPUs. A JobSet has four pods with four "
-        "GPUs and four NICs each. It does not mention racks.",
+        "Two racks have two HGX H100 nodes each, and a pod is using four of their GPUs. A JobSet has two pods with eight "
+        "GPUs and eight NICs each. It does not mention racks.",
         panels,
         await _explain(scene, "jobset/train"),
     )
@@ -199,5 +204,10 @@ def _created_partitions(scene: stage.Stage, node: stage.Node) -> str:
 
 
 async def _explain(scene: stage.Stage, workload: str) -> str:
+    """Return the command and the summary that it prints, without the drawing of a node that may follow."""
     output = await scene.kubectl_muster("explain", workload, "-n", workloads.NAMESPACE)
-    return f"$ kubectl muster explain {workload}\n{output.rstrip()}"
+    lines = [f"$ kubectl muster explain {workload}"]
+    for line in itertools.takewhile(bool, output.splitlines()):
+        label = re.match(r" +[\w ]+: +", line)
+        lines += textwrap.wrap(line, TRANSCRIPT_WIDTH, subsequent_indent=" " * (label.end() if label else 0))
+    return "\n".join(lines)

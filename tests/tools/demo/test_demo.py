@@ -182,13 +182,19 @@ def test_the_replicas_leave_more_whole_gpus_under_muster(demo: Demo) -> None:
     assert whole_gpus[0] > whole_gpus[1]
 
 
+def test_the_scheduler_has_treated_the_replicas_as_a_pool(demo: Demo) -> None:
+    for pod in COMPARED[4]:
+        messages = [event["message"] for event in demo.of_kind("Event") if event["involvedObject"]["name"] == pod]
+        assert any("replica of InferencePool default/chat" in message for message in messages)
+
+
 def test_the_jobset_is_in_the_rack_that_the_demo_names(demo: Demo) -> None:
     pods = [name for name in demo.claims() if name.startswith("train-")]
     racks = {node["metadata"]["name"]: node["metadata"]["labels"]["muster.dev/rack"] for node in demo.of_kind("Node")}
     [rack] = {racks[result["pool"]] for result in demo.results(*pods)}
-    assert [len(demo.results(pod)) for pod in pods] == [8] * 4
+    assert [len(demo.results(pod)) for pod in pods] == [16, 16]
     assert f"in rack {rack}" in demo.step(5)
-    assert f"<b>Rack {rack}</b>4 of the" in demo.section(5)
+    assert f"<b>Rack {rack}</b>2 of the" in demo.section(5)
     assert len(demo.pictures(5)) == 4
     for picture in demo.pictures(5):
         assert picture.chosen == demo.allocated(picture.node, *pods)
