@@ -104,6 +104,9 @@ async def test_no_answer_names_what_the_caller_may_not_read(
             else:
                 assert status == 403 and names(text) == names(path), (path, text)
         assert names(*(text for path, _, text in answers if not names(path))) == own
+        [running] = (orjson.loads(text)["table"] for path, _, text in answers if path == "/explain/overview/running")
+        workloads = [row["cells"]["WORKLOAD"] for row in running["rows"]]
+        assert workloads and all(map(names, workloads)), "KIND/NAME is no name in the namespace KIND"
 
 
 async def test_namespaces_without_gangs_cost_no_review(home: live.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -118,18 +121,6 @@ async def test_namespaces_without_gangs_cost_no_review(home: live.Cluster, monke
         assert (await session.get("/explain/gangs")).ok
         assert (await session.post("/explain/whatif", data=yaml.safe_dump(live.pod("new")))).ok
     assert len(rights.reviewed - {""}) <= readers.MOST_ASKED
-
-
-async def test_a_team_reads_its_own_names_whatever_they_look_like(
-    home: live.Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(home.api, "create", Rights(home).answer)
-    asker = questions.Asker(questions.free_port())
-    await home.start(port=asker.port, protect="explain", preempt="execute")
-    await furnish(home)
-    answers = {path: text for path, _, text in await asked(asker, "amber")}
-    [row] = orjson.loads(answers["/explain/overview/running"])["table"]["rows"]
-    assert row["cells"]["WORKLOAD"] == "gangplacement/gang-amber-train"
 
 
 FOREIGN, OWN = effects.Claimant("birch/birch-0", "birch"), effects.Claimant("amber/amber-0", "amber")
