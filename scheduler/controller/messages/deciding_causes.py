@@ -130,6 +130,7 @@ RULES = {
     "MinRuntime": Rule(OF_USE),
     "Cooldown": Rule(OF_USE),
     "LongerJobsYield": Rule(OF_USE),
+    "PreemptionContested": Rule(OF_USE),
     "ClaimOfSeveralGangs": Rule(remedy=WAIT_FOR_PROTECTED),
     "LowerPriorityStays": Rule(OF_USE, WAIT_FOR_PROTECTED),
     "BorrowersStay": Rule(OF_USE, WAIT_FOR_PROTECTED),

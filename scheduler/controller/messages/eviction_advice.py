@@ -9,9 +9,10 @@ from scheduler.controller.messages import waits, wording
 from scheduler.core.gang import decision_machine
 from scheduler.core.gang.diagnosis import preemptible_gangs
 from scheduler.core.gang.parts import holdings, run_times
+from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.preemption import rights
-from scheduler.core.gang.queries import gang_times, placing
-from scheduler.core.gang.ways import repairs
+from scheduler.core.gang.queries import demands, gang_times, placing
+from scheduler.core.gang.ways import contested_starts, repairs, victims
 from scheduler.core.model import gangs, reasons
 from scheduler.core.model.causes import Cause
 from scheduler.core.placement.feasibility import refusals
@@ -75,6 +76,10 @@ wording.define(
         f"preemption would not help: {domain} would still lack {reasons.amount(missing, unit)}, which other pods are "
         "using"
     ),
+    PreemptionContested=(
+        "it does not preempt other workloads now, because {gang} is also waiting and would immediately take the GPUs "
+        "from it"
+    ),
     NeverAllPods="all {size} pods can never run together, even in an empty cluster",
     NextPodHasQuota=(
         "the quota is too small for all pending pods together; it allows one more pod, but that pod does not fit on "
@@ -93,15 +98,16 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
     """Return the causes why preemption does not start a gang: the victims are protected, or it would not help."""
     notices = wait.machine.notices
     if (postponed := notices.postponed.get(gang.name)) is not None:
-        victims = {each.gang.name for each in postponed.victims} or set(notices.victims())
+        noticed = {each.gang.name for each in postponed.victims} or set(notices.victims())
         ends = tuple(
-            (name, round(wait.epoch_s + notices.given[name].until)) for name in sorted(victims & set(notices.given))
+            (name, round(wait.epoch_s + notices.given[name].until)) for name in sorted(noticed & set(notices.given))
         )
         return [Cause.of("NoticeEnds", ends=ends)] if ends else []
     if wait.is_far_back:
         return ()
     staying = [*_lower_priority(wait, gang), *_by_pod_priority(wait, gang), *_protected(wait, gang)]
-    return *(staying or _futile(wait, gang)), *([*_above_minimum(wait, gang)] or _overtaken(wait, gang))
+    obstacles = staying or [*_futile(wait, gang)] or _contested(wait, gang)
+    return *obstacles, *([*_above_minimum(wait, gang)] or _overtaken(wait, gang))
 
 
 @waits.when()
@@ -155,6 +161,19 @@ def _futile(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     left = refusals.refuse(free, gang, [machine.scoring.demand(role.request) for role in gang.roles])
     if left.reason in (Reason.CPU, Reason.MEMORY) and left.missing:
         yield Cause.of("PreemptionFutile", domain=left.nearest, missing=left.missing, unit=left.resource)
+
+
+def _contested(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+    """Yield a cause if a gang has victims, but another waiting gang would evict it as soon as it has started."""
+    machine, entry = wait.machine, wait.machine.queue.waiting.get(gang.name)
+    if entry is None or not (machine.config.preempt and gang.preempts and _lacks_capacity_or_quota(wait, gang)):
+        return
+    # Without such a reservation, a rival is too unlikely to be worth a search for victims.
+    reserved = (*machine.reservations.starving, *machine.reservations.of(Purpose.NOMINAL).values())
+    if any(each.owner.name != gang.name for each in reserved):
+        proposal = victims.VictimSearch(machine, demands.of_waiting(entry)).propose()
+        if taker := contested_starts.next_taker(machine, proposal):
+            yield Cause.of("PreemptionContested", gang=taker)
 
 
 def _has_cpus_and_memory(machine: decision_machine.MachineView, gang: gangs.Gang) -> bool:

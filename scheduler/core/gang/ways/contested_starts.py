@@ -18,12 +18,14 @@ from scheduler.core.gang.ways.victims import VictimSearch
 from scheduler.core.model import gangs
 
 
-def is_contested(state: StateView, proposal: Proposal) -> bool:
-    """Return whether another waiting gang would evict the gang that a proposal with victims starts."""
-    if _lets_its_host_start(state, proposal):
-        return True
+def next_taker(state: StateView, proposal: Proposal | None) -> str:
+    """Return the waiting gang that would at once evict the gang which a proposal starts by preemption, or ""."""
+    if not (proposal and proposal.victims and proposal.demand.entry):
+        return ""
+    if host := _host_that_could_start(state, proposal):
+        return host
     if proposal.reason is not effects.Eviction.YIELDED and not _would_borrow(state, proposal.demand.gang):
-        return False  # Only its own tenant could take the devices, and a quota must not wait for that.
+        return ""  # Only its own tenant could take the devices, and a quota must not wait for that.
     gang, after = proposal.demand.gang, replace(proposal.trial(state), taken=proposal.needed).view
     placement = followed_gangs.leaders(gang, proposal.placement, state.scoring, state.tiers)
     started = holdings.Holding(gang, placement, state.queue.waiting[gang.name].number, state.decisions + 1, state.now)
@@ -37,15 +39,15 @@ def is_contested(state: StateView, proposal: Proposal) -> bool:
         found = VictimSearch(after, demands.of_waiting(rival)).propose()
         return found is not None and any(each.gang.name == gang.name for each in found.victims)
 
-    return any(map(preempts_it, _rivals(after, started)))
+    return next((each.gang.name for each in _rivals(after, started) if preempts_it(each)), "")
 
 
 def _would_borrow(state: StateView, gang: gangs.Gang) -> bool:
     return bool(state.ledger.quotas) and not standings.Standing(gang, state.eviction_context(state.now)).is_covered
 
 
-def _lets_its_host_start(state: StateView, proposal: Proposal) -> bool:
-    """Return whether the gang would backfill for a starving gang that can start without the victims, and so evicts it."""
+def _host_that_could_start(state: StateView, proposal: Proposal) -> str:
+    """Return a starving gang for which the gang would backfill, and that can start without the victims, or ""."""
     entry = state.queue.waiting[proposal.demand.gang.name]
     for name in exclusions.hosts_at(state, entry, proposal.placement):
         if name in evictable_backfill.hosts(state, entry):
@@ -54,8 +56,8 @@ def _lets_its_host_start(state: StateView, proposal: Proposal) -> bool:
             lent = [grant for other in sorted(others) for grant in state.held[other].placement.grants]
             free = proposal.trial(state).view.capacity.open_to(host.gang, lent)
             if placing.fits(state, free, placing.request_of_waiting(state, host)):
-                return True
-    return False
+                return name
+    return ""
 
 
 def _rivals(state: StateView, started: holdings.Holding) -> Iterable[queues.Waiting]:

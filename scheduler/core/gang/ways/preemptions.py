@@ -44,9 +44,7 @@ def with_other_pods(search: VictimSearch) -> Proposal | None:
 
 def _uncontested(state: StateView, found: Proposal | None) -> Proposal | None:
     """Return a proposal, unless it starts a gang that would lose the GPUs of its victims at once."""
-    if found and found.victims and found.demand.entry:
-        return None if contested_starts.is_contested(state, found) else found
-    return found
+    return None if contested_starts.next_taker(state, found) else found
 
 
 def _with_ever_more_pods(search: VictimSearch) -> Iterator[Proposal | None]:
