@@ -33,6 +33,7 @@ from scheduler.core.gang.queries import (
     evictable_backfill,
     exclusions,
     longer_jobs,
+    resumable_gangs,
     share_claims,
 )
 from scheduler.core.gang.reservations import calendars, idle_budget, nominal_quotas
@@ -187,10 +188,6 @@ class Machine(machine_state.MachineState):
                 return eviction_offers.of(search.context, found.evicted, found.moves, placement)
         return None
 
-    def _restarts_for_others(self, name: str) -> bool:
-        """Return whether a running job may be restarted for gangs that do not outrank it."""
-        return name in self.held.resumable or (name in self.records.hosts and name in self.held)
-
     # Each event goes to its handler, which returns whether capacity may have been freed.
 
     def _note(self, event: events.Event, now: float) -> bool:
@@ -277,12 +274,12 @@ class Machine(machine_state.MachineState):
                 return cluster_events.supply_changed(self, supply)
             case events.BudgetAllows(budget, pods):
                 self.disruptions.allow(budget, pods)
-                return any(map(self._restarts_for_others, self.records.covers))
+                return any(resumable_gangs.restarts_for_equals(self, name) for name in self.records.covers)
             case events.BudgetsChanged(name, broken, cover):
                 known = self.knows(name)
                 self.records.set_budgets(name, broken if known else 0, cover if known else ())
                 is_replica = any(name in each for each in self.disruptions.movable.values())
-                return is_replica or self._restarts_for_others(name)
+                return is_replica or resumable_gangs.restarts_for_equals(self, name)
             case events.CheckpointWritten(name, ago_s):
                 if name in self.held:
                     self.held.saved(name, now - ago_s)
@@ -307,11 +304,11 @@ class Machine(machine_state.MachineState):
             case events.GangLacksRetries(name, lacks):
                 if name in self.held:
                     self.held.set_lacks_retries(name, lacks, self.lacks_pods(name))
-                return (self.config.defragment or self._restarts_for_others(name)) and not lacks
+                return (self.config.defragment or resumable_gangs.restarts_for_equals(self, name)) and not lacks
             case events.RestartChecked(name, nodes):
                 self.records.set_restarts_on(name, nodes if self.knows(name) else None)
                 if (entry := self.queue.waiting.get(name)) is None:
-                    return bool(self.queue.waiting) and self._restarts_for_others(name)
+                    return bool(self.queue.waiting) and resumable_gangs.restarts_for_equals(self, name)
                 return evictable_backfill.may_gain(self, entry)
             case events.ServiceChecked(service, replicas, vacated):
                 self.disruptions.set_movable(service, replicas, vacated)

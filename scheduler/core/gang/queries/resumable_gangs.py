@@ -20,6 +20,11 @@ def is_restartable_job(gang: gangs.Gang) -> bool:
     return not (gang.parents or any(role.followers for role in gang.roles))
 
 
+def restarts_for_equals(state: state_views.StateView, name: str) -> bool:
+    """Return whether a running job is resumable or a backfiller, so that gangs of its own priority may restart it."""
+    return name in state.held.resumable or (name in state.records.hosts and name in state.held)
+
+
 def survives_restart(state: state_views.StateView, name: str) -> bool:
     """Return whether a gang's job is known to outlive an eviction; see `events.RestartChecked`."""
     return not state.config.awaits_pods or state.records.of(name).restarts_on is not None
