@@ -248,7 +248,9 @@ async def test_without_a_scheduler_gangs_are_told_from_records_and_events(home: 
     for arguments, kind in answers:
         said = await plugin.call(*arguments, *nowhere, "-o", "json")
         assert said.code == 0, said.err
-        explained[arguments[-1]] = msgspec.convert(said.json, kind)
+        own = {field.encode_name for field in msgspec.structs.fields(kind)}
+        of_gang = {field.encode_name for field in msgspec.structs.fields(answer_types.Gang)} - own  # beside a pod's
+        explained[arguments[-1]] = msgspec.convert({key: said.json[key] for key in said.json.keys() - of_gang}, kind)
     assert {member.pod: member.node for member in explained["gang-first"].members} == nodes
     assert len(explained["gang-first"].members[0].devices) == 8 and explained["gang-first"].history
     assert explained["gang-second"].refusal.reason == "InsufficientGPUs"

@@ -18,9 +18,12 @@ import psutil
 import pytest
 import yaml
 
-from scheduler.common.apiserver import client, paths
+from scheduler.common import scheduler_client
+from scheduler.common.apiserver import client, errors, paths
 from scheduler.common.apiserver.json_objects import JsonDict
+from scheduler.endpoints.webhook import webhook
 from tests.endpoints.console import browser
+from tests.endpoints.webhook import reviews
 from tests.kubectl import plugin
 from tests.live import sites, teams, work
 from tests.patience import patient, until
@@ -166,6 +169,25 @@ async def test_kubectl_finds_the_plugin_and_the_plugin_the_scheduler(team: teams
     assert said.code == 3 and "services/proxy" in said.err and "docs/reference/kubectl.md" in said.err
     said = await kubectl.muster("explain", "gang", "nothing", "-n", team.name, config=reader)
     assert said.code == 4 and "gang-train" in said.err
+
+
+async def test_a_deployment_is_explained_under_the_names_that_kubectl_takes(team: teams.Team, tmp_path: Path) -> None:
+    kubectl, reader = Kubectl(team, tmp_path), await account(team, "reader", role())
+    await team.apply(work.deployment("chat", 2))
+    pods = await team.bound(2)
+    [replicas] = await team.list("apps/v1", "replicasets")
+    for name in (["deploy/chat"], ["Deployments.v1.apps", "chat"], ["rs", replicas["metadata"]["name"]]):
+        said = await kubectl.muster("explain", *name, "-n", team.name, "-o", "json", config=reader)
+        assert said.code == 0, said.err
+        assert {each["pod"] for each in said.json["workload"]["gangs"]} == set(pods)
+    await team.delete("apps/v1", "deployments", "chat")
+
+
+async def test_a_user_of_the_plugin_cannot_ask_the_webhook(team: teams.Team) -> None:
+    path = scheduler_client.Location().prefix() + webhook.PATH
+    async with await client.Client.connect(await account(team, "reader", role())) as api:
+        with pytest.raises(errors.ApiError, match="400"):
+            await api.request("POST", path, reviews.body(reviews.pod()))
 
 
 async def test_the_permissions_of_the_guide_for_researchers_suffice(team: teams.Team, tmp_path: Path) -> None:
