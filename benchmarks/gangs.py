@@ -1,5 +1,6 @@
 """Gangs with departures on public traces: waits and predicted bandwidth under our policy and two that others use."""
 
+import contextlib
 import functools
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,6 +10,7 @@ from scheduler.core.placement.pricing import targets
 from scheduler.inputs import policies
 from simulator import defaults, scenario
 from simulator.collectives import runtimes
+from simulator.compiled import NeedsEngineError
 from simulator.fleet import fleets
 from simulator.report import figures
 from simulator.trace import pods, traces
@@ -37,8 +39,10 @@ def measured(path: Path, policy: str, compiled: bool = False) -> dict[str, float
         learns=True,
         runtime=runtimes.by_name("collectives"),
     )
-    run = scenario.run_compiled if compiled else scenario.run
-    return figures.measures(run(made).outcome)
+    if compiled:
+        with contextlib.suppress(NeedsEngineError):
+            return figures.measures(scenario.run_compiled(made).outcome)
+    return figures.measures(scenario.run(made).outcome)
 
 
 def measurements(given: Path | None) -> Iterator[tuple[str, figure.Measurement]]:

@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from scheduler.core.gang import machine_state, queue_config
 from scheduler.core.gang.constraints import one_model
+from scheduler.core.gang.queries import resumable_gangs
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import reasons, requests
 from scheduler.core.model.gangs import Gang, Role, TopologyConstraint
@@ -96,6 +97,15 @@ def refusal(
             example = trace.names[trace.shape == number][:1].tolist()
             return f"{f'job {example[0]}' if example else shape.gang.name}: {why}"
     return ""
+
+
+def may_lend_reserved_nodes(trace: jobs.Trace, queue: queue_config.QueueConfig) -> bool:
+    """Return whether jobs may start on the nodes of a starving gang and be evicted later, which only the engine does.
+
+    A compiled replay of such jobs is exact until it reserves nodes, and then raises `NeedsEngineError`.
+    """
+    can_restart = any(resumable_gangs.is_restartable_job(shape.gang) for shape in trace.shapes)
+    return queue.preempt and queue.mode == "quick" and can_restart
 
 
 def _likes(trace: jobs.Trace) -> tuple[list[Gang], Ints]:
@@ -197,6 +207,7 @@ class Compiled:
         if len(distinct) > 1:
             self.slowed = self.slowed._replace(speed_rank=rank.astype(np.int64))
         self.strict = queue.mode == "fifo"
+        self._may_lend = may_lend_reserved_nodes(trace, queue)
         self.refused = _refused(trace, scored, tiers)
         submitted = peers.submitted(trace, scored, queue.preempt)
         self.classes, self.pods, self.ganged, kind, examples = _classes(submitted, scored, self.refused)
@@ -330,6 +341,8 @@ class Compiled:
         if self._backfill is not None:
             return bool(backfill.advance(state, self._backfill, steps, self.slowed))
         more = bool(replays.advance(state, steps, self.slowed))
+        if self._may_lend and state.plans.time[states.CHOSEN_AT] < np.inf:
+            raise NeedsEngineError("it knows no preemption on the nodes of a starving job; see --no-preempt")
         self._refuse_several_pools(state.plans)
         return more
 

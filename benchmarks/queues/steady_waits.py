@@ -82,9 +82,10 @@ def scoring(policy: str, gpus: int) -> scorings.Scoring:
 
 
 def replayed(trace: jobs.Trace, cell: Cell, policy: str = policies.DEFAULT) -> Measures:
-    """Replay jobs until the last one arrives, under a policy with its default queue."""
+    """Replay jobs until the last one arrives, under a policy with its default queue but without preemption."""
     scored = scoring(policy, cell.gpus)
-    run = compiled.Compiled(trace, scored, defaults.queue(scored.policy)).learning(policy == policies.DEFAULT)
+    queue = defaults.queue(scored.policy, preempt=False)  # Compiled code does not lend the nodes of a starving gang.
+    run = compiled.Compiled(trace, scored, queue).learning(policy == policies.DEFAULT)
     while coming := len(trace) - run.arrived:
         run.advance(min(coming, compiled.CHUNK))
     return measures(run.outcome(), cell.largest) | {IDLE: 100 * run.reserved_idle_gpu_s / (cell.gpus * run.now)}

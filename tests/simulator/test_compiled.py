@@ -379,13 +379,13 @@ def test_a_small_cluster_of_the_benchmark_is_the_same_replay(traces: Path, told)
     cell = steady_arrivals.Cell("gavel-philly/2869ce.csv", 32, 80, 0.85)
     trace = told(steady_arrivals.draw(steady_arrivals.source(traces, cell.source), cell, 1).head(400), 1)
     scored = scorings.compile_scoring(policies.load("muster"), steady_arrivals.fleet(cell.gpus))
-    same_replay(trace, scored, defaults.INSTALLED, compiled.CHUNK)
+    same_replay(trace, scored, BY_PRIORITY, compiled.CHUNK)
 
 
 def test_the_queue_quick_is_the_same_replay_on_a_public_trace(traces: Path) -> None:
     trace = waits.demand(traces / "gavel-philly/2869ce.csv", 0.95, seed=1)
     scored = scorings.compile_scoring(policies.load("muster"), waits.fleet(), targets.from_requests(trace.requests()))
-    same_replay(trace, scored, defaults.INSTALLED, compiled.CHUNK)
+    same_replay(trace, scored, BY_PRIORITY, compiled.CHUNK)
 
 
 def test_a_large_job_without_a_run_time_starts_after_two_weeks_of_a_stream_of_smaller_ones() -> None:
@@ -400,7 +400,7 @@ def test_a_large_job_without_a_run_time_starts_after_two_weeks_of_a_stream_of_sm
         shape=[2, 0, 1] + [0] * 347,
     )
     scored = scorings.compile_scoring(policies.load("muster"), waits.fleet())
-    log = map(json.loads, same_replay(trace, scored, defaults.INSTALLED, compiled.CHUNK))
+    log = map(json.loads, same_replay(trace, scored, BY_PRIORITY, compiled.CHUNK))
     starts = {line["gang"]: line["t"] / waits.HOUR for line in log if line["effect"] == "Start"}
     assert starts["job-2"] == 2 + 336 + 2
 
@@ -527,12 +527,39 @@ def test_jobs_that_can_preempt_nothing_are_compiled_under_the_defaults(name: str
         trace = replace(trace, shapes=shapes, duration_s=trace.duration_s * 500, expected_s=trace.duration_s * 500)
     scored = scorings.compile_scoring(policies.load(name), fleet)
     queue = defaults.queue(scored.policy, mode, preempt=True, charge="blocked")
+    if mode == "quick" and seed:  # Here jobs starve, and only those that cannot restart stay off the reserved nodes.
+        shapes = tuple(replace(each, gang=replace(each.gang, movable=False)) for each in trace.shapes)
+        trace = replace(trace, shapes=shapes)
     log, fast = same_replay(trace, scored, queue, 50), compiled.Compiled(trace, scored, queue).finish()
     with mock.patch.object(shortcuts, "_outranks_any", return_value=True):
         searching = replay.Replay(trace, scored, queue).run()
     for column in COLUMNS:
         np.testing.assert_array_equal(getattr(fast.jobs, column), getattr(searching.jobs, column), column)
     assert any(json.loads(line)["effect"] == "Wait" for line in log)
+
+
+@pytest.mark.regression
+def test_with_preemption_a_replay_is_the_same_or_is_left_to_the_engine() -> None:
+    """The engine lends the nodes of a starving gang to other jobs, which compiled code does not."""
+    scored, differed, same = scorings.compile_scoring(policies.load("muster"), steady_arrivals.fleet(32)), 0, 0
+    for seed in range(12):
+        random = np.random.default_rng(seed)
+        run_s = random.integers(1, 30, 40) * waits.HOUR
+        trace = build(
+            "mixed",
+            [pods.training(gpus, pods.PodSize(8)) for gpus in (1, 4, 8, 32)],
+            names=[f"job-{number}" for number in range(40)],
+            submit_s=np.sort(random.integers(100 + 400 * (seed % 3), size=40)) * waits.HOUR,
+            duration_s=run_s,
+            expected_s=run_s,
+            shape=random.integers(3 + seed % 2, size=40),
+        )
+        try:
+            same_replay(trace, scored, defaults.INSTALLED, 50)
+            same += 1
+        except compiled.NeedsEngineError:
+            differed += bool(replay.Replay(trace, scored, defaults.INSTALLED).run().evictions)
+    assert same and differed
 
 
 def with_one_pod(gang: Gang, fleet: topologies.Topology) -> Gang:
