@@ -1,5 +1,7 @@
 """Bundles the inputs of one replay, and runs it with progress reports and the option to interrupt it."""
 
+from __future__ import annotations
+
 import signal
 import threading
 from collections.abc import Callable, Iterator
@@ -8,7 +10,7 @@ from dataclasses import dataclass, field
 from types import FrameType
 
 from scheduler.common import lazy_imports
-from scheduler.controller.messages import calendar_states, refusal_messages
+from scheduler.controller.messages import refusal_messages
 from scheduler.core.gang import effects, events, queue_config
 from scheduler.core.gang.parts import holdings
 from scheduler.core.model import fabrics
@@ -20,7 +22,8 @@ from simulator.collectives import crossings, runtimes
 from simulator.collectives.speeds import EQUAL, Speeds
 from simulator.trace import jobs
 
-with lazy_imports.deferred():  # It imports numba.
+with lazy_imports.deferred():  # They import numba and the API client, which most replays do not need.
+    from scheduler.controller.messages import calendar_states
     from simulator import compiled
 
 CHUNKS = 500
@@ -142,15 +145,13 @@ def run(
     waited: dict[str, Waited] = {}
 
     def note(effect: effects.Effect, _: float) -> None:
-        if isinstance(effect, effects.Wait):
-            waited.setdefault(
-                effect.gang.name, Waited(effect.rejection.reason.value, refusal_messages.summary(effect.rejection))
-            )
+        if isinstance(effect, effects.Wait) and effect.gang.name not in waited:
+            waited[effect.gang.name] = Waited(effect.rejection.reason.value, refusal_messages.summary(effect.rejection))
 
     running = made.replay(log, note)
     running.accounted = accounted
     busiest = Busiest(running.machine.snapshot.copy())
-    booked = calendar_states.every(running.machine, 0.0)
+    booked = calendar_states.every(running.machine, 0.0) if made.calendar else []
 
     def look() -> None:
         snapshot = running.machine.snapshot

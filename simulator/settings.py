@@ -1,16 +1,20 @@
 """The ``Quotas``, ``Tenant`` and ``Faults`` documents of a replay."""
 
+from __future__ import annotations
+
 from pathlib import Path
 from typing import Annotated, Literal
 
 import pydantic
 
-from scheduler.common import bad_input, document
+from scheduler.common import bad_input, document, lazy_imports
 from scheduler.core.gang import queue_config, tenant_specs
-from scheduler.inputs.policies import quota_documents, tenant_documents
 from simulator import faults, recorded_faults
-from simulator.fleet import cluster_queues
 from simulator.trace import content, jobs
+
+with lazy_imports.deferred():  # Only a replay with quotas needs these.
+    from scheduler.inputs.policies import quota_documents, tenant_documents
+    from simulator.fleet import cluster_queues
 
 Seconds = Annotated[float, pydantic.Field(ge=0, le=1e12, allow_inf_nan=False)]
 

@@ -15,9 +15,6 @@ from simulator.trace.formats import kubernetes
 LEVEL_LABELS = levels.merge(())
 """Labels that the live scheduler takes for levels by itself; data centres may have others for blocks and racks."""
 
-NOTES = "notes"
-"""Attribute of a fabric's graph: what its reader left out."""
-
 UNOFFERED = "with GPUs that are left out, as they are neither allocatable nor in a ResourceSlice of the dump"
 NO_NODE = "left out: the dump has their ResourceSlices, but no Node"
 
@@ -63,7 +60,7 @@ def read(file: str, data: bytes, level_labels: tuple[str, ...] = LEVEL_LABELS) -
         raise fleet_documents.FleetError("two nodes have this name", file=file, field="metadata.name", value=twice)
     made = _fabric(file, by_name, level_labels)
     names = [_name(file, index, item) for index, item in enumerate(closed)]
-    made.graph.graph[NOTES] = (
+    made.graph.graph[fleet_documents.NOTES] = (
         *(f"left out, as it is cordoned or not ready: {name}" for name in names),
         *devices.notes(),
         *_slice_notes(nodes, by_name),

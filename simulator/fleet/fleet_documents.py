@@ -13,6 +13,9 @@ from scheduler.core.model.machine_models import catalog
 
 MAX_COUNT = 100_000
 
+NOTES = "notes"
+"""Attribute of a fabric's graph: what its reader left out."""
+
 Name = Annotated[str, pydantic.Field(pattern=r"^[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?$", max_length=200)]
 Count = Annotated[int, pydantic.Field(ge=1, le=MAX_COUNT, strict=True)]
 

@@ -1,20 +1,25 @@
 """Loads the fleet that ``--fleet`` names: a preset, a Fleet document, a list of machines, or a dump of a cluster."""
 
+from __future__ import annotations
+
 from pathlib import Path
 
-from scheduler.common import document, saved_files
+from scheduler.common import document, lazy_imports, saved_files
 from scheduler.core.model import fabrics
 from scheduler.programs.observer import records
-from simulator.fleet import build, dump, fleet_documents, inventories, openb, presets, recorded, slurm_nodes
+from simulator.fleet import build, fleet_documents, presets
 from simulator.trace import content, jobs
-from simulator.trace.formats import kubernetes
+
+with lazy_imports.deferred():  # A preset or a Fleet document needs none of these readers.
+    from simulator.fleet import dump, inventories, openb, recorded, slurm_nodes
+    from simulator.trace.formats import kubernetes
 
 MAX_BYTES = 1 << 29
 
 YAML_SUFFIXES = (".yaml", ".yml")
 
 
-def read(name: str, *, rack_nodes: int = 0, level_labels: tuple[str, ...] = dump.LEVEL_LABELS) -> fabrics.Fabric:
+def read(name: str, *, rack_nodes: int = 0, level_labels: tuple[str, ...] | None = None) -> fabrics.Fabric:
     """Return the fabric of a preset or of a file.
 
     Parameters
@@ -24,7 +29,7 @@ def read(name: str, *, rack_nodes: int = 0, level_labels: tuple[str, ...] = dump
     rack_nodes : int
         For node lists: nodes of a rack, 0 for one flat domain.
     level_labels : tuple of str
-        For dumps: node labels that name the domains, coarsest first.
+        For dumps: node labels that name the domains, coarsest first; by default the usual ones.
 
     Raises
     ------
@@ -47,7 +52,7 @@ def read(name: str, *, rack_nodes: int = 0, level_labels: tuple[str, ...] = dump
     is_slurm = slurm_nodes.is_list(head)
     if not is_slurm and content.is_document(head):
         if content.is_dump(head):
-            return dump.read(name, data, level_labels)
+            return dump.read(name, data, dump.LEVEL_LABELS if level_labels is None else level_labels)
         return build.fleet(document.read(path, fleet_documents.FleetError))
     with openb.fleet_errors(name):
         source = slurm_nodes.split(name, data) if is_slurm else inventories.split(name, data)
@@ -61,13 +66,13 @@ def read(name: str, *, rack_nodes: int = 0, level_labels: tuple[str, ...] = dump
             "no list of machines: columns have other names", file=name, line=1, remedy=remedy
         )
     fleet = openb.read(source, rack_nodes)
-    fleet.graph.graph[dump.NOTES] = tuple(source.notes)
+    fleet.graph.graph[fleet_documents.NOTES] = tuple(source.notes)
     return fleet
 
 
 def notes(fleet: fabrics.Fabric) -> tuple[str, ...]:
     """Return what was left out when a fleet was read."""
-    left: tuple[str, ...] = fleet.graph.graph.get(dump.NOTES, ())
+    left: tuple[str, ...] = fleet.graph.graph.get(fleet_documents.NOTES, ())
     return left
 
 

@@ -9,7 +9,7 @@ import numpy as np
 
 from scheduler.core.model import fabrics, nodes, plugin_resources
 from scheduler.core.model.machine_models import catalog, gpu_products
-from simulator.fleet import dump, fleet_documents, machines, openb
+from simulator.fleet import fleet_documents, machines, openb
 from simulator.trace import caveats, column_maps, content, jobs, layouts, tables, tres
 
 NAMES = {
@@ -135,7 +135,7 @@ def _read(source: tables.Table) -> fabrics.Fabric:
     used = {*columns.values(), *(plain[level] for level in levels)}
     if "gres" not in columns and (unused := [column for column in source.frame.columns if column not in used]):
         source.notes.append(f"columns that were not used: {', '.join(unused)}")
-    fleet.graph.graph[dump.NOTES] = (*usual, *left, *found.notes(), *source.notes)
+    fleet.graph.graph[fleet_documents.NOTES] = (*usual, *left, *found.notes(), *source.notes)
     return fleet
 
 

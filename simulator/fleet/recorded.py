@@ -7,7 +7,7 @@ from pathlib import Path
 
 from scheduler.core.model import fabrics, reasons
 from scheduler.programs.observer import records
-from simulator.fleet import dump
+from simulator.fleet import dump, fleet_documents
 from simulator.trace import caveats, content
 
 GONE = "left out: gone when the record was saved"
@@ -21,7 +21,7 @@ def read(folder: Path) -> fabrics.Fabric:
     state = read_state(folder)
     names = at_saving(state) or at_peak(state)
     fleet = with_nodes(folder, state, names)
-    fleet.graph.graph[dump.NOTES] = (*fleet.graph.graph[dump.NOTES], *_notes(state, names))
+    fleet.graph.graph[fleet_documents.NOTES] = (*fleet.graph.graph[fleet_documents.NOTES], *_notes(state, names))
     return fleet
 
 

@@ -1,10 +1,12 @@
 """Reads the jobs of a saved record together with its cluster, whose nodes and Tenants may have changed over time."""
 
+from __future__ import annotations
+
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from scheduler.common import document
+from scheduler.common import document, lazy_imports
 from scheduler.core.gang import decision_machine, effects, events, queue_config
 from scheduler.core.model import fabrics, gangs, reasons
 from scheduler.core.placement import scorings
@@ -12,10 +14,12 @@ from scheduler.core.snapshot import topologies
 from scheduler.inputs import policies
 from scheduler.programs.observer import records
 from simulator import faults, settings
-from simulator.fleet import recorded
 from simulator.report import units
 from simulator.trace import jobs, traces
 from simulator.trace.formats import observed
+
+with lazy_imports.deferred():  # Only a saved record needs these.
+    from simulator.fleet import recorded
 
 CHANGED = 0.02
 """The share of the node-hours by which the recorded cluster may differ from a constant one and still count as constant."""

@@ -2,7 +2,10 @@
 
 import polars as pl
 
-from scheduler.inputs.workloads import gang_families
+from scheduler.common import lazy_imports
+
+with lazy_imports.deferred():  # It imports the readers of pods.
+    from scheduler.inputs.workloads import gang_families
 
 
 def templates_of(names: list[str]) -> list[str]:

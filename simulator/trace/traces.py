@@ -1,5 +1,7 @@
 """Reads a trace in any supported format. The format is detected from the content, and only then from the file name."""
 
+from __future__ import annotations
+
 import functools
 import json
 import re
@@ -10,6 +12,7 @@ from typing import Any
 
 import numpy as np
 
+from scheduler.common import lazy_imports
 from simulator.trace import bad_rows, column_maps, content, jobs, pods, pools, tables
 from simulator.trace.formats import (
     alibaba,
@@ -17,7 +20,6 @@ from simulator.trace.formats import (
     burstgpt,
     elasticflow,
     gavel,
-    kubernetes,
     mapped_columns,
     mooncake,
     muster_columns,
@@ -31,6 +33,9 @@ from simulator.trace.formats import (
     swf,
     unread_formats,
 )
+
+with lazy_imports.deferred():  # It imports the readers of Kubernetes objects.
+    from simulator.trace.formats import kubernetes
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
+import atexit
+import gc
 import importlib
 import io
 import sys
 
 OWN = ("scheduler", "dra_driver", "simulator", "muster_gateway")
 
+YOUNG_OBJECTS = 500_000
+"""New objects between two garbage collections of the simulator. Its imports create fewer."""
+
 
 def simulator() -> int | None:
     """Run ``muster-sim``."""
+    # Imports and replays create hardly any cycles, and the objects that are left at the exit need not be examined.
+    gc.set_threshold(YOUNG_OBJECTS)
+    atexit.register(gc.freeze)
     return _run("muster-sim", "simulator.cli", "sim")
 
 

@@ -1,5 +1,7 @@
 """The record of a cluster's jobs: Muster's columns, and the time in which each pod held its GPUs."""
 
+from __future__ import annotations
+
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -8,11 +10,14 @@ import msgspec
 import numpy as np
 import polars as pl
 
+from scheduler.common import lazy_imports
 from scheduler.core.model import gangs, reasons, requests
 from scheduler.programs.observer import records
 from simulator.trace import backlogs, bad_rows, caveats, content, gpu_slices, jobs, pods, repeats, requeues, tables
-from simulator.trace.dumps import gpu_requests, workload_runs
 from simulator.trace.formats import job_lists, muster_columns
+
+with lazy_imports.deferred():  # They import the readers of Kubernetes objects.
+    from simulator.trace.dumps import gpu_requests, workload_runs
 
 COLUMNS = (*muster_columns.REQUIRED, "first_start_s", "start_s", "end_s", "estimated", "pod_runs")
 
