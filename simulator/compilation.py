@@ -1,20 +1,27 @@
 """Decides whether compiling the kernel saves time, and compiles it once for all traces, queues and workers."""
 
+from __future__ import annotations
+
 import functools
 
+from scheduler.common import lazy_imports
 from scheduler.core.gang import queue_config
 from scheduler.core.placement import scorings
 from scheduler.core.snapshot import topologies
 from scheduler.inputs import policies
-from simulator import compiled, kernel, pieces
+from simulator import pieces
 from simulator.fleet import fleets
 from simulator.trace import jobs, pods
 
-if kernel.AVAILABLE:
+with lazy_imports.deferred():  # They import numba, which takes longer than a small replay.
+    from simulator import compiled, kernel
     from simulator.kernel import notices
 
 ENGINE_S, LOADING_S, COMPILING_S = 0.002, 2.0, 90.0
 """Rough processor times: of one job in the engine, of loading the cached code, and of compiling it."""
+
+WITHOUT_QUEUE_S = 0.0007
+"""The processor time of one job in the engine if no job waits."""
 
 LOOPS: tuple[queue_config.Mode, ...] = ("skip", "backfill", "quick")
 """A queue mode for each compiled loop. The loops share most of their functions, so they are compiled together."""
@@ -26,8 +33,12 @@ class _NotCached(Exception):
 
 def pays(replayed_jobs: float) -> bool:
     """Return whether compiled code replays so many jobs, over all replays, sooner than the engine."""
-    engine_s = replayed_jobs * ENGINE_S
-    return kernel.AVAILABLE and (engine_s > COMPILING_S or (engine_s > LOADING_S and is_cached()))
+    return is_long(replayed_jobs) or (replayed_jobs * ENGINE_S > LOADING_S and kernel.AVAILABLE and is_cached())
+
+
+def is_long(replayed_jobs: float) -> bool:
+    """Return whether the engine needs longer for so many jobs than a compilation. The cache plays no part in that."""
+    return replayed_jobs * ENGINE_S > COMPILING_S and kernel.AVAILABLE
 
 
 def is_cached() -> bool:

@@ -252,3 +252,8 @@ class Outcome:
     partial: str = ""
     gpu_time: GpuTime | None = None
     account: accounts.Account | None = None
+
+    @property
+    def has_waits(self) -> bool:
+        """Return whether any job has waited. Only then are there wait reasons and reserved GPUs."""
+        return bool(self.jobs.wait_s.any() or (self.jobs.state == State.PENDING).any())

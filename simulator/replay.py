@@ -4,6 +4,8 @@ The machine makes all decisions. This module simulates the world around it: when
 devices, what fails, and how much work a failure costs.
 """
 
+from __future__ import annotations
+
 import copy
 import json
 import math
@@ -14,7 +16,8 @@ from typing import Any
 
 import numpy as np
 
-from scheduler.controller.messages import notice_messages, refusal_messages
+from scheduler.common import lazy_imports
+from scheduler.controller.messages import refusal_messages
 from scheduler.core.accounting import accounts, gpu_meters
 from scheduler.core.gang import decision_machine, effects, events, queue_config
 from scheduler.core.gang.parts import queues
@@ -27,7 +30,10 @@ from scheduler.core.snapshot import demands, fleet_caches, snapshots, topologies
 from simulator import clock, faults, outcomes, peers, pieces, shrunk_jobs
 from simulator.collectives import crossings, recordings, runtimes
 from simulator.collectives.speeds import EQUAL, Speeds
-from simulator.trace.jobs import JobShape, Trace
+from simulator.trace.jobs import Floats, JobShape, Trace
+
+with lazy_imports.deferred():  # It imports the API client, and only the decision log needs it.
+    from scheduler.controller.messages import notice_messages
 
 PIECE = 256
 """Events between two looks of `Replay.run` at the outside."""
@@ -246,6 +252,13 @@ class Replay:
         """Return how many jobs have finished or were rejected."""
         return self._done
 
+    def waits_so_far(self) -> Floats:
+        """Return how long each job has waited until now. No wait can become shorter."""
+        waits = self.jobs.wait_s.copy()
+        for row in np.flatnonzero(self.jobs.state == outcomes.State.PENDING).tolist():
+            waits[row] += self._clock.now - self._queued_s[row]
+        return waits
+
     def run(
         self, progress: Callable[[int, int, float], None] | None = None, stopped: Callable[[], bool] = lambda: False
     ) -> outcomes.Outcome:
@@ -276,8 +289,8 @@ class Replay:
     def outcome(self, partial: str = "") -> outcomes.Outcome:
         """Return what has been found so far."""
         now, jobs, refusals = self._clock.now, self.jobs.copy(), dict(self._refusals)
+        jobs.wait_s[:] = self.waits_so_far()
         for row in np.flatnonzero(jobs.state == outcomes.State.PENDING).tolist():
-            jobs.wait_s[row] += now - self._queued_s[row]
             why = self.machine.why(str(self.trace.names[row]))
             if why is not None:
                 refusals[row] = why

@@ -122,6 +122,13 @@ json_option = click.option(
 )
 
 
+exact_option = click.option(
+    "--exact",
+    is_flag=True,
+    help="Use no estimates by compiled code to shorten a long search. With quotas or preemption this can take hours.",
+)
+
+
 class Workers(click.ParamType[workers.Processes]):
     """The type of the option ``--workers``: a number of processes, or the address of a Dask scheduler."""
 

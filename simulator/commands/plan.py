@@ -27,9 +27,12 @@ with lazy_imports.deferred():
     from simulator.fleet import fleets
     from simulator.observed import saved_clusters
     from simulator.planning import (
+        batches,
         calibrations,
         cases,
+        columns,
         deciding_submissions,
+        demand_levels,
         demands,
         goals,
         machine_terms,
@@ -74,7 +77,7 @@ def runtime_options(default: str) -> Callable[[Callable[..., Any]], Callable[...
 
 HELP_GROUPS = {
     "Cluster and demand": ("--fleet", "--add", "--load", "--faults", "--outage"),
-    "Goal": ("--goal", "--grow", "--growth", "--draws"),
+    "Goal": ("--goal", "--grow", "--growth", "--draws", "--exact"),
     "Speed, cost and power": ("--speed", "--price", "--power", "--energy-price", "--max-power"),
     "Scheduling rules": (
         *("--queue", "--least-bandwidth", "--patience", "--reservation-idle-percent", "--policy", "--target"),
@@ -234,6 +237,7 @@ class _GroupedHelp(click.Command):
     show_default=True,
     help="Number of times the trace is resampled to estimate the uncertainty.",
 )
+@console.exact_option
 @runtime_options("none")
 @inputs.PREEMPT
 @inputs.FAIR_SHARE_AFTER
@@ -265,18 +269,15 @@ def command(trace: str, workers: workers.Processes, as_json: bool, out: Path | N
     target = results.output_folder(out, names, console.input_files(spec.model_dump())) if out else None
     workers = planner.prepare(workers, with_report=out is not None)
     with scenario.interruptible() as stopped:
-        running = (workers, stopped)
-        answered = planner.answer(running)
+        answered = planner.answer(workers, stopped)
         if target:
-            if cases.FAST_JOBS * cases.OFTEN < len(planner.made[0].trace) <= plan_pages.MAP_JOBS:
-                console.note(["the map of the report needs one replay in the engine, up to a minute"])
-            with target.writing() as folder:
-                write(folder, planner.question, answered, running)
+            with target.writing() as folder, replay.progress("report", "replays") as step:
+                write(folder, planner.question, answered, batches.Runner(workers, stopped, step))
                 if spec.propose_quotas:
                     whole_files.write_text(folder / results.QUOTAS, quota_proposals.document(planner.proposed))
         if stopped():
             raise click.Abort
-    sentences, table, result = answered
+    sentences, sheets, result = answered
     if as_json:
         console.put_json(result)
         return
@@ -287,29 +288,23 @@ def command(trace: str, workers: workers.Processes, as_json: bool, out: Path | N
         click.echo()
     click.echo("\n".join(sentences[len(opening) :]))
     console.assumptions(result["assumptions"])
-    console.show([table])
+    console.show(sheets)
     if out:
         click.echo(f"{out / 'report.html'}", err=True)
 
 
-def write(
-    folder: Path,
-    question: plan_pages.Question,
-    answered: tuple[list[str], sheet.Sheet, dict[str, Any]],
-    running: Running,
-) -> None:
+type Answered = tuple[list[str], list[sheet.Sheet], dict[str, Any]]
+"""The sentences, the tables, and everything for programs."""
+
+
+def write(folder: Path, question: plan_pages.Question, answered: Answered, runner: batches.Runner) -> None:
     """Write the page, and its figures for programs."""
-    sentences, table, result = answered
-    with replay.progress("report", "replays") as step:
-        text = plan_pages.page_of(question, (sentences, table, console.call()), running, step)
+    sentences, sheets, result = answered
+    text = plan_pages.page_of(question, (sentences, sheets, console.call()), runner)
     if text is None:
         raise click.Abort
     whole_files.write_text(folder / "report.html", text)
     results.write_mark(folder, result)
-
-
-Running = tuple[workers.Processes, workers.Stopped]
-"""Processes, and whether to stop."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -404,48 +399,14 @@ class Reading:
         return demands.cut(submissions.numbered(trace), size.gpus_per_node)
 
 
-@dataclass(slots=True, eq=False)
-class Measuring:
-    """Replays a case on one resampled demand, and returns its figures. Each process prepares a case only once."""
-
-    columns: Sequence[cases.Case]
-    price: float
-    ready: dict[int, cases.Ready]
-    extras: tables.Extras = field(default_factory=lambda: tables.Extras())
-
-    def __call__(self, item: tuple[int, int], stopped: workers.Stopped) -> dict[str, float] | None:
-        """Return the figures of a case, by number, and a seed."""
-        number, seed = item
-        if number not in self.ready:
-            self.ready = {number: cases.Ready(self.columns[number], cases.OFTEN)}
-        result = self.ready[number].run(seed, stopped)
-        if result is None:
-            return None
-        rows = tables.rows(self.columns[0].trace, self.price, self.extras)
-        return {row.name: row.value(result) for row in rows} | tables.mean_waits(result)
-
-
-def _values(measuring: Measuring, draws: int, running: Running) -> list[list[dict[str, float]]]:
-    """Return the figures of every case and draw."""
-    (processes, stopped), made = running, measuring.columns
-    items = [(number, seed) for number in range(len(made)) for seed in range(draws + 1)]
-    values: list[dict[str, float]] = []
-    with replay.progress("plan", "replays") as step:
-        for answer in workers.answers(measuring, items, processes, stopped):
-            if answer is None:
-                raise click.Abort
-            values.append(answer)
-            step(len(values), len(items))
-    return [values[number * (draws + 1) : (number + 1) * (draws + 1)] for number in range(len(made))]
-
-
 class _Planner:
     """Reads the cases of a plan, then calibrates, searches and measures; purchases that it finds become cases too."""
 
     def __init__(self, reading: Reading, goal: goals.Goal | None) -> None:
         self.reading, self.spec, self.goal = reading, reading.spec, goal
         spec = reading.spec
-        made = [reading.case("today", spec), *(reading.case(case.name, case) for case in spec.cases)]
+        first = tables.TODAY if spec.load in (None, 1) else WORDS["load"].format(spec.load)
+        made = [reading.case(first, spec), *(reading.case(case.name, case) for case in spec.cases)]
         clusters, stated = [case.fleet for case in made], defaults.run_time(case.policy for case in made)
         terms = machine_terms.of_plan(spec, clusters).with_run_time(stated, *clusters)
         self.made = [replace(case, terms=terms) for case in made]
@@ -464,47 +425,59 @@ class _Planner:
         self.calibration: calibrations.Calibration | None = None
         self.deciding: deciding_submissions.Deciding | None = None
         self.fits_queue = any(each.queue == FITTED for each in (spec, *spec.cases))
-        self.question = plan_pages.Question(today, goal, "", None, self.draws)
+        self.question = plan_pages.Question(today, goal, self.draws)
 
-    def answer(self, running: Running) -> tuple[list[str], sheet.Sheet, dict[str, Any]]:
-        """Return the sentences, the table, and everything for programs."""
-        sentences = self._calibrate(running)
+    def answer(self, processes: workers.Processes, stopped: workers.Stopped) -> Answered:
+        """Calibrate, search and measure."""
+        with replay.progress("calibration", "rules") as step:
+            sentences = self._calibrate(batches.Runner(processes, stopped, step))
         today, spec, goal = self.made[0], self.spec, self.goal
-        shop, others = mixes.Shop(today, self.traces), self.made[1:]
-        found = self._mix(shop, goal, running) if goal and (len(spec.kinds) > 1 or spec.max_power_kw) else None
-        searched = [self._machines(shop, goal, running)] if goal and spec.kinds and not found else []
-        searched += self._held_fixed(shop, goal, found, others, running) if goal and spec.kinds else []
-        searched += [self._month(goal, running)] if goal and spec.growth_percent else []
-        lost = any(case.broken.any or (case.queue.preempt and case.may_have_victims) for case in self.made)
-        extras = tables.Extras(goal, lost, bool(today.terms.power_kw))
-        rows = tables.rows(today.trace, today.terms.usual_price, extras)
-        values = _values(Measuring(self.made, today.terms.usual_price, {}, extras), self.draws, running)
+        with replay.progress("plan", "replays") as step:
+            runner = batches.Runner(processes, stopped, step, later=self._replays_for_table())
+            levels, searched = self._purchases(goal, runner) if goal and spec.kinds else ([], [])
+            searched += [self._month(goal, runner)] if goal and spec.growth_percent else []
+            runner.later = 0
+            bought = {level.after().name for level in levels if level.found.best is not None}
+            if (measured := columns.measure(self.made, goal, self.draws, bought, runner)) is None:
+                raise click.Abort
+        rows, values = measured
         by_name = {case.name: own for case, own in zip(self.made, values, strict=True)}
-        if goal and found:
-            searched.insert(0, plan_answers.of_mix(shop, goal, found, by_name[shop.case(found.best or {}).name]))
+        searched[:0] = [level.sentence(by_name, len(levels) > 1 or today.load != 1) for level in levels]
         said = plan_answers.of_cases(self.made, rows, values)
         if goal and not searched:
             said.insert(0, plan_answers.of_goal(goal, by_name))
         answers = [*searched, *said[bool(searched) :]]
-        stuck = unstartable_jobs.of_cases(self.made, [own[0][tables.NEVER] for own in values], goal, running[1])
+        stuck = unstartable_jobs.of_cases(self.made, [own[0][tables.NEVER] for own in values], goal, stopped)
         sentences += [*answers[:1], *stuck, *answers[1:], *plan_answers.of_backlog(today.trace)]
         if spec.propose_quotas:
             shares = units.listing([f"{quota.tenant} {quota.nominal}" for quota in self.proposed], 10)
             sentences.append(
                 f"The proposed quotas guarantee GPUs by recorded use ({shares}), and allow borrowing the rest."
             )
-        assumptions = plan_answers.assumptions(self.made, spec)
+        assumptions = [*plan_answers.assumptions(self.made, spec), *plan_answers.of_estimates(today, spec, self.draws)]
         grounds = (
             page.Section("Calibration", (self.calibration.table(),) if self.calibration else ()),
             page.Section("Assumptions", tuple(map(page.Paragraph, (*assumptions, *self.notes)))),
         )
-        self.question = replace(self.question, case=today, grounds=grounds)
+        self.question = replace(self.question, case=today, curves=self._curves(levels), grounds=grounds)
         calibration = self.calibration.as_json() if self.calibration else None
-        result = {"calibration": calibration, "assumptions": assumptions, "notes": self.notes}
-        result |= {"purchase": found.best} if found else {}
-        result |= {"decided_by": self.deciding.as_json() if self.deciding else None} if spec.kinds else {}
-        table = tables.table(rows, [case.name for case in self.made], values)
-        return sentences, table, _as_json(sentences, self.made, values) | result
+        result: dict[str, Any] = {"calibration": calibration, "assumptions": assumptions, "notes": self.notes}
+        sheets = [tables.table(rows, [case.name for case in self.made], values)]
+        if goal and levels:
+            result |= {"purchase": levels[0].found.best, "demands": [level.as_json(by_name) for level in levels]}
+            result |= {"decided_by": self.deciding.as_json() if self.deciding else None}
+            sheets[:0] = [demand_levels.table(levels, goal, by_name)] * (len(levels) > 1)
+        return sentences, sheets, _as_json(sentences, self.made, values) | result
+
+    def _levels(self) -> list[cases.Case]:
+        """Return the first case, and those with another demand."""
+        today = self.made[0]
+        return [today, *(case for case in self.made[1 : 1 + len(self.spec.cases)] if case.load != today.load)]
+
+    def _replays_for_table(self) -> int:
+        """Return about how many replays the table needs after the searches."""
+        own = sum(len(columns.seeds(case, self.draws, is_purchase=False)) for case in self.made)
+        return own + self.draws * len(self._levels()) * bool(self.traces)
 
     def prepare(self, processes: workers.Processes, with_report: bool) -> workers.Processes:
         """Choose between the engine and compiled code by the replays to come, and return the processes for them."""
@@ -518,13 +491,14 @@ class _Planner:
             work.append((free, 2 * len(calibrations.RULES)))
         for kind in self.traces:
             bought = mixes.Shop(today, self.traces).case({kind: purchases.unit(kind)})
-            work.append((replace(bought, name=f"more {kind}"), search + demands_))
+            work.append((replace(bought, name=f"more {kind}"), (search + demands_) * len(self._levels())))
         with replay.progress("compiling", "loops") as step:
-            compiles, processes = slow_paths.prepare(work, processes, step)
-        self.made = [replace(case, compiles=compiles) for case in self.made]
-        return processes
+            searched = bool(kinds or self.spec.growth_percent)
+            choice = slow_paths.prepare(work, processes, step, exact=self.reading.given["exact"], searches=searched)
+        self.made = list(map(choice.apply, self.made))
+        return choice.processes
 
-    def _calibrate(self, running: Running) -> list[str]:
+    def _calibrate(self, runner: batches.Runner) -> list[str]:
         """Compare with the recorded starts. The cases whose queue is `FITTED` get the one that fits best."""
         if self.made[0].trace.recorded_wait_s is None:
             return []
@@ -546,9 +520,8 @@ class _Planner:
         # Another scheduler has probably made the trace. Muster's own record states both settings.
         recorded = replace(today.queue, preempt=bool(spec.preempt), charge_blocked_gpus=spec.charge == "blocked")
         today = replace(today, queue=recorded)
-        with replay.progress("calibration", "rules") as step:
-            calibrate = calibrations.calibrate if self.fits_queue else calibrations.calibrate_quickly
-            self.calibration = calibrate(replace(today, compiles=self.made[0].compiles), running[1], step)
+        calibrate = calibrations.calibrate if self.fits_queue else calibrations.calibrate_quickly
+        self.calibration = calibrate(replace(today, compiles=self.made[0].compiles), runner)
         if self.calibration is None:
             return []
         said, best = self.calibration.sentences(), self.calibration.best.rule
@@ -568,59 +541,51 @@ class _Planner:
                 said.append(f"This plan uses {used} as asked, which fits the recorded waits less well.")
         return said
 
-    def _add(self, case: cases.Case) -> None:
-        if all(case.name != other.name for other in self.made):
-            self.made.append(case)
-
-    def _machines(self, shop: mixes.Shop, goal: goals.Goal, running: Running) -> str:
-        """Find how many machines of one kind reach the goal."""
-        [kind] = self.traces
-        growing = searches.Growing(replace(shop.today, trace=self.traces[kind]), goal, kind, after=shop.case)
-        with replay.progress("machines", "demands") as step:
-            answer = searches.search(growing, self.draws, *running, step)
-        self._add(shop.case({kind: answer.recorded or 0}))
-        self.question = replace(self.question, grow=kind, answer=answer.recorded, growing=growing)
-        racks = f" (racks of {unit})" if (unit := purchases.unit(kind)) > 1 else ""
-        return f"{goal.words}: {answer.machines(kind + racks)}"
-
-    def _mix(self, shop: mixes.Shop, goal: goals.Goal, running: Running) -> mixes.Cheapest:
-        """Find the cheapest mix; it and the purchases of one model become cases."""
-        with replay.progress("purchases", "replays") as step:
-            found = mixes.Search(shop, goal, self.spec.max_power_kw, running[1], step).run()
-        for bought in (found.best or {}, *({kind: count or 0} for kind, count in found.alone.items())):
-            self._add(shop.case(bought))
-        kind = next(iter(found.best or self.traces))
-        growing = searches.Growing(replace(shop.today, trace=self.traces[kind]), goal, kind, after=shop.case)
-        self.question = replace(self.question, grow=kind, answer=found.alone[kind], growing=growing)
-        return found
-
-    def _held_fixed(
-        self,
-        shop: mixes.Shop,
-        goal: goals.Goal,
-        found: mixes.Cheapest | None,
-        others: list[cases.Case],
-        running: Running,
-    ) -> list[str]:
-        """Name the submissions and limits that decide the purchase, and say what the other cases need."""
-        alone = None if self.question.answer is None else {self.question.grow: self.question.answer}
-        bought = found.best if found else alone
-        shops = [
-            mixes.Shop(case, {kind: self.reading.trace(case.fleet, [kind]) for kind in self.traces}) for case in others
+    def _purchases(self, goal: goals.Goal, runner: batches.Runner) -> tuple[list[demand_levels.Level], list[str]]:
+        """Find the purchase for each level of demand, which becomes a case, and say what decides the first one."""
+        demanded = self._levels()
+        others = [self._shop(case) for case in self.made[1:] if case not in demanded]
+        levels = [
+            demand_levels.find(mixes.Search(self._shop(case), goal, self.spec.max_power_kw, runner), self.draws)
+            for case in demanded
         ]
-        with replay.progress("limits", "replays") as step:
-            search = mixes.Search(shop, goal, self.spec.max_power_kw, running[1], step)
-            limits = [*purchase_limits.of_quotas(search, bought), *purchase_limits.of_power(search, bought)]
-            if bought is not None or not limits:  # A limit that rules out every purchase is the cause, and no job is.
-                self.deciding = deciding_submissions.find(search, bought)
-            named = [self.deciding.sentence(goal)] if self.deciding else []
-            return [*limits, *named, *purchase_limits.of_cases(search, shops)]
+        for case in (case for level in levels for case in level.columns()):
+            if all(case.name != other.name for other in self.made):
+                self.made.append(case)
+        search, bought = levels[0].search, levels[0].found.best
+        said = [*purchase_limits.of_quotas(search, bought), *purchase_limits.of_power(search, bought)]
+        if bought is not None or not said:  # A limit that rules out every purchase is the cause, and no job is.
+            self.deciding = deciding_submissions.find(search, bought)
+        said += [self.deciding.sentence(goal)] if self.deciding else []
+        if len(levels) > 1:
+            said = [f"{levels[0].name}: {words}" for words in said]
+        for level in levels[1:]:
+            limits = (purchase_limits.of_quotas, purchase_limits.of_power)
+            said += [f"{level.name}: {words}" for limit in limits for words in limit(level.search, level.found.best)]
+        return levels, [*said, *purchase_limits.of_cases(search, others, [level.name for level in levels])]
 
-    def _month(self, goal: goals.Goal, running: Running) -> str:
+    def _shop(self, case: cases.Case) -> mixes.Shop:
+        traces = {kind: self.reading.trace(case.fleet, [kind]) for kind in self.traces}
+        return mixes.Shop(case, traces, "" if case is self.made[0] else f"{case.name}, ")
+
+    def _curves(self, levels: Sequence[demand_levels.Level]) -> tuple[plan_pages.Curve, ...]:
+        """Return the plots of a time against the size of the fleet, one for each level of demand."""
+        demanded = self._levels()
+        names = [case.name if len(demanded) > 1 or case.load != 1 else "" for case in demanded]
+        if (self.goal and self.goal.measure.kind == "utilisation") or (self.question.lasting and not levels):
+            return ()
+        if not levels:
+            usual = (plan_pages.usual_curve(case, self.goal, name) for case, name in zip(demanded, names, strict=True))
+            return tuple(filter(None, usual))
+        return tuple(
+            plan_pages.Curve(demand_levels.growing(level.search, level.kind), level.found.alone[level.kind], name)
+            for level, name in zip(levels, names, strict=True)
+        )
+
+    def _month(self, goal: goals.Goal, runner: batches.Runner) -> str:
         """Find the month in which growing demand misses the goal."""
         lasting = searches.Lasting(self.made[0], goal, self.spec.growth_percent / 100)
-        with replay.progress("growth", "demands") as step:
-            answer = searches.search(lasting, self.draws, *running, step)
+        answer = lasting.search(self.draws, runner)
         self.question = replace(self.question, lasting=lasting, month=answer.recorded)
         return f"{goal.words}, at {self.spec.growth_percent:g} % a month: {_when(lasting, answer)}"
 
@@ -639,7 +604,8 @@ def _when(lasting: searches.Lasting, answer: searches.Answer) -> str:
         return when
     drawn = f"for {len(answer.drawn)} resampled demands it"
     if np.isinf(answer.drawn[0]):
-        return f"{when} for the demand as recorded; {drawn} holds for {units.counted(last, 'month')}"
+        estimated = f" ({searches.ESTIMATED})" * answer.is_estimate
+        return f"{when} for the demand as recorded; {drawn} holds for {units.counted(last, 'month')}{estimated}"
     return f"{when} for the demand as recorded; {drawn} is missed in month {answer.span(f'after {last}')}"
 
 
@@ -676,15 +642,15 @@ def _spec(trace: str, given: dict[str, Any]) -> plan_documents.PlanSpec:
         "target": given["targets"],
     }
     base = {key: values[0] for key, values in options.items() if values}
-    columns = [
+    further = [
         (WORDS[key].format(value) if key in WORDS else Path(str(value)).stem, {key: value})
         for key, values in options.items()
         for value in values[1:]
     ]
-    columns += [(words, {"add": purchases.parse(words)}) for words in given["add"]]
-    columns += [(f"without {words.partition('@')[0]}", {"outages": (_outage(words),)}) for words in given["outages"]]
+    further += [(words, {"add": purchases.parse(words)}) for words in given["add"]]
+    further += [(f"without {words.partition('@')[0]}", {"outages": (_outage(words),)}) for words in given["outages"]]
     goal = {"goal": given["goal"], "grow": ",".join(given["grow"]), "growth_percent": given["growth"], **_terms(given)}
-    listed = tuple(plan_documents.Case(name=name[:40], **change) for name, change in columns)
+    listed = tuple(plan_documents.Case(name=name[:40], **change) for name, change in further)
     flags = {name: given[name] for name in ("preempt", "propose_quotas", "fair_share_after_s", "charge")}
     return plan_documents.PlanSpec(trace=trace, cases=listed, **flags, **goal, **base)
 
@@ -722,5 +688,5 @@ def _as_json(
         [{name: value if np.isfinite(value) else None for name, value in draw.items()} for draw in each]
         for each in values
     ]
-    columns = {case.name: {"recorded": each[0], "draws": each[1:]} for case, each in zip(made, finite, strict=True)}
-    return {"answers": list(sentences), "cases": columns}
+    by_name = {case.name: {"recorded": each[0], "draws": each[1:]} for case, each in zip(made, finite, strict=True)}
+    return {"answers": list(sentences), "cases": by_name}

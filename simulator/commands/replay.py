@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -18,12 +19,10 @@ with lazy_imports.deferred():
 
     from scheduler.controller.messages import calendar_states
     from scheduler.core.model import reasons
-    from simulator import compiled, pieces, scenario, whole_files
-    from simulator.commands import audit, slow_paths
+    from simulator import scenario, whole_files, workers
+    from simulator.commands import audit, backends
     from simulator.report import provenance, results, sheet, story, units, usage
     from simulator.report.sheets import run_sheets
-
-AUTO_JOBS = 100_000
 
 
 @click.command(context_settings={"ignore_unknown_options": True})
@@ -95,7 +94,8 @@ def command(given: inputs.Arguments, name: str, seed: int, out: Path | None, bac
 
     TRACE is a file of a known format, a Workload document (YAML), or the built-in workload called demo. Ctrl-C ends
     with the result so far, marked as partial, and exit code 130. Compiled code makes the same decisions much faster, but
-    keeps neither the decision log nor the first reason for each wait; auto takes it above 100,000 jobs.
+    keeps neither the decision log nor the first reason for each wait. auto takes it whenever it is ready, saves time
+    and gives the same output, which needs a replay without waits and without --out; and always above 100,000 jobs.
 
     \b
     muster-sim replay cluster04.csv --fleet 80x8 --policy muster --queue easy --out out/
@@ -105,14 +105,11 @@ def command(given: inputs.Arguments, name: str, seed: int, out: Path | None, bac
     target = results.output_folder(out, results.names(), console.input_files()) if out else None
     record = read.record(chosen, [seed])
     made = read.scenario(chosen[0], seed)
-    if fast := is_compiled(made, backend):
-        with progress("compiling", "loops") as step:
-            slow_paths.compile_once(step)
     with contextlib.ExitStack() as stack:
         folder = stack.enter_context(target.writing()) if target else None
         with contextlib.ExitStack() as inner:
             stopped = inner.enter_context(scenario.interruptible())
-            run = _run_compiled(made, name, backend, stopped) if fast else None
+            run = backends.run_compiled(made, backend, backends.Output(folder is not None, as_json, progress), stopped)
             if run is None:
                 log = inner.enter_context(decisions(folder / "decisions.jsonl")) if folder else None
                 run = scenario.run(made, log, inner.enter_context(progress(name)), stopped)
@@ -132,33 +129,6 @@ def _booking(state: calendar_states.State) -> str:
         return f"Reservation {state.name} is refused: {state.refusal or 'it ends before the trace begins'}"
     nodes = reasons.counted(len(state.nodes), "node")
     return "; ".join((f"Reservation {state.name} has {nodes} from {state.start} until {state.end}", *state.warnings))
-
-
-def is_compiled(made: scenario.Scenario, backend: str) -> bool:
-    """Return whether compiled code replays the scenario; refuse where it is asked for and can't."""
-    if backend == "numpy" or (backend == "auto" and len(made.trace) <= AUTO_JOBS):
-        return False
-    why = "--validate needs the engine" if made.validate else scenario.compiled_refusal(made)
-    if why:
-        _fall_back(why, backend)
-    return not why
-
-
-def _run_compiled(made: scenario.Scenario, name: str, backend: str, stopped: Callable[[], bool]) -> scenario.Run | None:
-    """Replay in compiled code; None if the scenario turns out to need the engine."""
-    try:
-        with progress(name) as step:
-            return scenario.run_compiled(made, step, stopped)
-    except compiled.NeedsEngineError as error:
-        _fall_back(str(error), backend)
-        return None
-
-
-def _fall_back(why: str, backend: str) -> None:
-    """Report why the engine takes over, or refuse if compiled code was requested."""
-    if backend == "compiled":
-        console.refuse(f"--backend compiled: {why}; use --backend numpy")
-    console.note([f"compiled code can't replay this ({why}); without it a million jobs take some minutes"])
 
 
 def write(folder: Path, run: scenario.Run, record: provenance.Provenance) -> None:
@@ -208,35 +178,49 @@ SPOKEN_S = 10.0
 
 
 @contextlib.contextmanager
-def progress(title: str, noun: str = "jobs") -> Iterator[pieces.Progress]:
-    """Give a function that shows how many jobs are done, on stderr: as a bar, or now and then a line if it is no terminal."""
+def progress(title: str, noun: str = "jobs") -> Iterator[workers.Progress]:
+    """Give a function that shows what is done and the time left, on stderr: as a bar, or as lines without a terminal."""
+    began = time.monotonic()
     if not sys.stderr.isatty():
-        yield _speaking(title, noun)
+        yield _speaking(title, noun, began)
         return
     columns = (
         rich.progress.TextColumn("{task.description}"),
         rich.progress.BarColumn(),
-        rich.progress.TextColumn("{task.fields[said]}"),
         rich.progress.TimeElapsedColumn(),
+        rich.progress.TextColumn("{task.fields[said]}"),
     )
     with rich.progress.Progress(*columns, console=console.progress(), transient=True) as shown:
         task = shown.add_task(title, total=None, said="")
 
-        def step(done: int, jobs: int) -> None:
-            text = f"{units.count(done)} of {units.count(jobs)} {noun}"
-            shown.update(task, completed=done, total=jobs, said=text)
+        def step(done: float, count: int) -> None:
+            left = time_left(done, count, time.monotonic() - began)
+            text = f"{units.count(int(done))} of {units.count(count)} {noun}{left}"
+            shown.update(task, completed=done, total=count, said=text)
 
         yield step
 
 
-def _speaking(title: str, noun: str) -> pieces.Progress:
+def _speaking(title: str, noun: str, began: float) -> workers.Progress:
     """Return a function that writes a line when the last one is some seconds old."""
-    began = spoken = time.monotonic()
+    spoken = began
 
-    def step(done: int, jobs: int) -> None:
+    def step(done: float, count: int) -> None:
         nonlocal spoken
         if time.monotonic() - spoken >= SPOKEN_S:
             spoken = time.monotonic()
-            click.echo(f"{title}: {done} of {jobs} {noun} in {units.duration(round(spoken - began))}", err=True)
+            times = f"{units.duration(round(spoken - began))}{time_left(done, count, spoken - began)}"
+            click.echo(f"{title}: {int(done)} of {count} {noun} in {times}", err=True)
 
     return step
+
+
+def time_left(done: float, count: int, elapsed_s: float) -> str:
+    """Return how long the rest takes at the pace so far, as the end of a line; "" until a hundredth is done.
+
+    >>> time_left(1.5, 6, 10.0), time_left(0, 6, 10.0)
+    (', about 30 s left', '')
+    """
+    if not count / 100 <= done < count:
+        return ""
+    return f", about {units.duration(math.ceil(elapsed_s * (count - done) / done))} left"

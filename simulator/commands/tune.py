@@ -18,7 +18,7 @@ with lazy_imports.deferred():
     from scheduler.programs.service import config
     from simulator import defaults, output_folders, scenario, whole_files, workers
     from simulator.commands import replay, slow_paths
-    from simulator.planning import cases, goals, plan_answers, plan_documents, tunings
+    from simulator.planning import batches, cases, goals, plan_answers, plan_documents, tunings
     from simulator.report import sheet, units
 
 FILES = ("values.yaml", "policy.yaml", "settings.yaml")
@@ -79,6 +79,7 @@ FILES = ("values.yaml", "policy.yaml", "settings.yaml")
 @click.option(
     "--out", type=click.Path(path_type=Path, file_okay=False), help="Directory for the tuned chart values and settings."
 )
+@console.exact_option
 @plan.runtime_options("collectives")
 @console.workers_option
 @console.json_option
@@ -111,12 +112,12 @@ def command(
     live = config.Config(queue=given["queue"], patience_s=given["patience"])
     case = tunings.as_live(case, live.patience, given["least_bandwidth"])
     goals.check(goals.Goal(measure, 0.0, words), case.trace)
-    compiles, workers = _prepare(case, workers)
+    choice = _prepare(case, workers, given["exact"])
     with scenario.interruptible() as stopped, replay.progress("tune", "replays") as step:
-        verdict = tunings.tuned(replace(case, compiles=compiles), measure, (workers, stopped), step)
-    assumptions = plan_answers.of_replays(case)
+        verdict = tunings.tuned(choice.apply(case), measure, batches.Runner(choice.processes, stopped, step))
     if verdict is None:
         raise click.Abort
+    assumptions = [*plan_answers.of_replays(case), *verdict.assumptions()]
     if target and verdict.is_worth_it:
         with target.writing() as folder:
             write(folder, verdict.best)
@@ -130,7 +131,7 @@ def command(
         click.echo(f"{out / 'values.yaml'}" if verdict.is_worth_it else "nothing was written", err=True)
 
 
-def _prepare(case: cases.Case, processes: workers.Processes) -> tuple[bool, workers.Processes]:
+def _prepare(case: cases.Case, processes: workers.Processes, exact: bool) -> slow_paths.Choice:
     """Return `slow_paths.prepare` for the settings that are known to be tried."""
     searched = replace(case, trace=tunings.split(case.trace)[0].trace)
     base = tunings.Setting(case.queue, case.policy)
@@ -139,7 +140,7 @@ def _prepare(case: cases.Case, processes: workers.Processes) -> tuple[bool, work
     plain = replace(searched, queue=replace(case.queue, patience_s=0.0, least_bandwidth=0))
     work.append((plain, len(list(tunings.weights(base, case.trace, case.learns)))))
     with replay.progress("compiling", "loops") as step:
-        return slow_paths.prepare(work, processes, step)
+        return slow_paths.prepare(work, processes, step, exact=exact, searches=True)
 
 
 def output_folder(path: Path, input_files: list[Path | str]) -> output_folders.OutputFolder:
@@ -219,6 +220,7 @@ def _as_json(verdict: tunings.Verdict, measure: goals.Measure) -> dict[str, Any]
         "gpu_hours": dict(zip(("today", "best"), verdict.gpu_hours, strict=True)),
         "difference": {"mean": gap.mean, "low": gap.low, "high": gap.high, "n": gap.n},
         "settings_tried": verdict.tries,
+        "settings_estimated": verdict.estimated,
         "settings": settings(verdict.best, Path()),
         "values": values(verdict.best),
         "policy": _policy(verdict.best),

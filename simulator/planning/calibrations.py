@@ -1,6 +1,7 @@
 """Compares recorded waits with replayed ones, to find which queue order, if any, behaves like the real cluster."""
 
-from collections.abc import Callable, Sequence
+import functools
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -9,7 +10,7 @@ import numpy as np
 from scheduler.core.gang import queue_config
 from simulator import workers
 from simulator.collectives import runtimes
-from simulator.planning import cases, machine_terms, unexplained_waits
+from simulator.planning import batches, cases, machine_terms, unexplained_waits
 from simulator.report import sheet, units
 from simulator.trace import jobs, summary
 
@@ -161,20 +162,14 @@ def without_quotas(case: cases.Case) -> cases.Case | None:
     return None if cases.Ready(free).refusal else free
 
 
-def calibrate_quickly(
-    case: cases.Case, stopped: workers.Stopped, progress: Callable[[int, int], None]
-) -> Calibration | None:
+def calibrate_quickly(case: cases.Case, runner: batches.Runner) -> Calibration | None:
     """Like `calibrate`, but use the quotas only if the record cannot be explained without them."""
-    if (free := without_quotas(case)) and (found := calibrate(free, stopped, progress)) and found.trusted:
+    if (free := without_quotas(case)) and (found := calibrate(free, runner)) and found.trusted:
         return replace(found, without_quotas=True)
-    return calibrate(case, stopped, progress)
+    return calibrate(case, runner)
 
 
-def calibrate(
-    case: cases.Case,
-    stopped: workers.Stopped = workers.never,
-    progress: Callable[[int, int], None] = lambda done, count: None,
-) -> Calibration | None:
+def calibrate(case: cases.Case, runner: batches.Runner | None = None) -> Calibration | None:
     """Replay a case as recorded under every rule; None if its trace has no recorded starts, or it was stopped."""
     if case.trace.recorded_wait_s is None:
         return None
@@ -186,19 +181,25 @@ def calibrate(
         return None
     queues = _queues(case.queue, trace)
     replayed: dict[queue_config.Mode, cases.Result] = {}
-    for queue in queues:
-        result = cases.Ready(replace(plain, trace=trace, queue=queue)).run(0, stopped)
-        if result is None or stopped():
+    runner = runner or batches.Runner()
+    if not cases.Ready(plain).refusal:  # Compiled code is done before worker processes have started.
+        runner = replace(runner, processes=1)
+    results = runner.answers(functools.partial(_replay, replace(plain, trace=trace)), queues)
+    for queue, result in zip(queues, results, strict=True):
+        if result is None:
             return None
         if trace.waited_s is not None:  # Both sides count a wait only as far as the record goes.
             result = replace(result, wait_s=np.fmin(result.wait_s, trace.waited_s))
         replayed[queue.mode] = result
-        progress(len(replayed), len(queues))
     fits = [_fit(rule, trace.recorded_wait_s[known], result.wait_s[known]) for rule, result in replayed.items()]
     fits.sort(key=lambda fit: (not fit.agrees, fit.error))
     best = replayed[fits[0].rule]
     cause = _never_started(best) or ("" if fits[0].agrees else unexplained_waits.likely_cause(best))
     return Calibration(int(known.sum()), len(case.trace), _waits(trace.recorded_wait_s[known]), tuple(fits), cause)
+
+
+def _replay(case: cases.Case, queue: queue_config.QueueConfig, stopped: workers.Stopped) -> cases.Result | None:
+    return cases.Ready(replace(case, queue=queue)).run(0, stopped)
 
 
 def _as_recorded(trace: jobs.Trace) -> jobs.Trace:

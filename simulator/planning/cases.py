@@ -7,10 +7,10 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 
 from scheduler.core.gang import queue_config
-from scheduler.core.model import fabrics
+from scheduler.core.model import fabrics, time_limits
 from scheduler.core.placement import scoring_policies, scorings
 from scheduler.core.placement.pricing import targets
-from simulator import compiled, defaults, faults, outcomes, pieces, replay, scenario
+from simulator import compiled, defaults, faults, outcomes, pieces, replay, scenario, workers
 from simulator.collectives import runtimes, speeds
 from simulator.planning import demands, goals, machine_terms
 from simulator.report import figures
@@ -49,6 +49,8 @@ class Case:
         With `knows_mix`, another trace whose pods it is given instead.
     compiles : bool
         Whether compiled code may replay it. The results are the same without.
+    uses_estimates : bool
+        Whether searches and ranges may use `Ready.estimate`, so that they need few replays in the engine.
     replayed : dict of int to Result
         By seed, the replays that needed the engine, so that a search and the table share them. A changed copy has none.
     """
@@ -67,6 +69,7 @@ class Case:
     learns: bool = False
     mix_of: jobs.Trace | None = None
     compiles: bool = True
+    uses_estimates: bool = False
     replayed: dict[int, Result] = field(default_factory=dict, init=False, repr=False)
 
     @property
@@ -77,6 +80,14 @@ class Case:
     def demand(self, seed: int) -> jobs.Trace:
         """Return the jobs of a seed: as recorded for seed 0, else with resampled weeks."""
         return demands.varied(self.trace, seed, self.load)
+
+    def simplified(self) -> Case:
+        """Return the case without the quotas, evictions, time limits and failures that only the engine knows."""
+        queue = replace(self.queue, quotas=(), tenants=(), limits=time_limits.NONE)
+        queue = replace(queue, preempt=False, evicts_resumable=False, defragment=False)
+        if queue.mode != "quick":
+            queue = replace(queue, patience_s=0.0, least_bandwidth=0)
+        return replace(self, queue=queue, broken=faults.Faults(), compiles=True)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -97,6 +108,8 @@ class Result:
         GPU time that was not lost over the GPU time that was paid for, where that is not the utilisation.
     gpu_price, power_kw : float
         The mean cost of a GPU for an hour, 0 without prices; the power of the fleet.
+    is_estimate : bool
+        Whether it is the result of `Case.simplified`, from which the engine's may differ.
     """
 
     trace: jobs.Trace
@@ -111,6 +124,7 @@ class Result:
     useful: float | None = None
     gpu_price: float = 0.0
     power_kw: float = 0.0
+    is_estimate: bool = False
 
     def value(self, measure: goals.Measure) -> float:
         """Return a measure."""
@@ -126,6 +140,10 @@ class Result:
     def for_goal(self, measure: goals.Measure) -> float:
         """Return a measure, or infinity if one of its jobs never starts: a percentile would hide that job."""
         return np.inf if np.isinf(self.wait_s[measure.rows(self.trace)]).any() else self.value(measure)
+
+    def meets(self, goal: goals.Goal) -> bool:
+        """Return whether the goal is met."""
+        return goal.met(self.for_goal(goal.measure))
 
     def utilisation(self) -> float:
         """Return GPU time in use over that in service while jobs arrived; to the last end where all arrive at once."""
@@ -159,6 +177,7 @@ class Ready:
     scored: scorings.Scoring = field(init=False)
     fast: bool = field(init=False)
     refusal: str = field(init=False)
+    _simplified: Ready | None = field(default=None, init=False)
 
     def __post_init__(self) -> None:
         case = self.case
@@ -187,24 +206,60 @@ class Ready:
             crossing_costs=case.terms.crossing_costs,
         )
 
+    @property
+    def may_need_engine(self) -> bool:
+        """Whether preemption or a refusal can keep a replay from compiled code."""
+        return bool(self.refusal) or compiled.may_lend_reserved_nodes(self.case.trace, self.case.queue)
+
+    @property
+    def can_estimate(self) -> bool:
+        """Whether compiled code can replay the case once it is simplified."""
+        return not self.refusal or not self._simple().refusal
+
+    def _simple(self) -> Ready:
+        self._simplified = self._simplified or Ready(self.case.simplified(), FAST_JOBS)
+        return self._simplified
+
     def run(self, seed: int, stopped: Stopped = lambda: False) -> Result | None:
         """Replay the demand of a seed; None if it was stopped."""
-        result = self.case.replayed.get(seed) or self._replay(seed, stopped)
-        if result is not None and not self.fast:
-            self.case.replayed[seed] = result
-        return result
+        return self.without_engine(seed, stopped) or self._in_engine(seed, stopped)
 
-    def _replay(self, seed: int, stopped: Stopped) -> Result | None:
+    def meets(self, goal: goals.Goal, seed: int, stopped: Stopped) -> bool:
+        """Return whether a demand meets a goal. The engine stops as soon as the goal is certainly missed."""
+        result = self.without_engine(seed, stopped) or self._in_engine(seed, stopped, goal)
+        return stopped() if result is None else result.meets(goal)  # An interrupted search ends soonest if all is met.
+
+    def estimate(self, seed: int, stopped: Stopped) -> Result | None:
+        """Return the exact result if compiled code has it, else that of the simplified case; None if it was stopped."""
+        if not self.may_need_engine:
+            return self.run(seed, stopped)
+        if not self.refusal and (exact := self._compiled(seed, stopped)):
+            return exact
+        result = self._simple().run(seed, stopped)
+        return result and replace(result, is_estimate=True)
+
+    def for_range(self, seed: int, stopped: Stopped) -> Result | None:
+        """Replay a demand that is one of a range. A resampled one is estimated, if the case allows that."""
+        return self.estimate(seed, stopped) if seed and self.case.uses_estimates else self.run(seed, stopped)
+
+    def without_engine(self, seed: int, stopped: Stopped) -> Result | None:
+        """Return the exact result if it was kept, or if compiled code can compute it."""
+        return self.case.replayed.get(seed) or (self._compiled(seed, stopped) if self.fast else None)
+
+    def _compiled(self, seed: int, stopped: Stopped) -> Result | None:
         case, trace = self.case, self.case.demand(seed)
-        if self.fast:
-            running = compiled.Compiled(trace, self.scored, case.queue, times=case.runtime, speeds=case.terms.speeds)
-            running.learning(case.learns).crossing(case.terms.crossing_costs)
-            with contextlib.suppress(compiled.NeedsEngineError):
-                if pieces.drive(running, compiled.CHUNK, stopped=stopped):
-                    return None
+        running = compiled.Compiled(trace, self.scored, case.queue, times=case.runtime, speeds=case.terms.speeds)
+        running.learning(case.learns).crossing(case.terms.crossing_costs)
+        with contextlib.suppress(compiled.NeedsEngineError):
+            if not pieces.drive(running, compiled.CHUNK, stopped=stopped):
                 own = running.jobs
                 run_s = np.nan_to_num(own.end - own.start)
                 return self._result(trace, own.start - trace.submit_s, run_s, own.start, own.end)
+        return None
+
+    def _in_engine(self, seed: int, stopped: Stopped, goal: goals.Goal | None = None) -> Result | None:
+        """Replay, and keep the result; None if it was stopped, or has missed a goal before its end."""
+        case, trace = self.case, self.case.demand(seed)
         times = runtimes.on_fleet(case.runtime, self.scored.topology)
         engine = replay.Replay(
             trace,
@@ -217,11 +272,18 @@ class Ready:
             learns=case.learns,
             crossing_costs=case.terms.crossing_costs,
         )
-        made = engine.run(stopped=stopped)
+        is_missed = _certain_miss(engine, goal) if goal else workers.never
+        made = engine.run(
+            progress=lambda done, jobs, _: workers.report(done / (jobs or 1)), stopped=lambda: stopped() or is_missed()
+        )
         if made.partial:
             return None
-        rows = made.jobs
-        if not self.refusal:  # Computed as above, the figures are also rounded alike.
+        case.replayed[seed] = self._of_outcome(made)
+        return case.replayed[seed]
+
+    def _of_outcome(self, made: outcomes.Outcome) -> Result:
+        trace, rows = made.trace, made.jobs
+        if not (self.refusal or made.evictions):  # Computed as for compiled code, the figures are also rounded alike.
             run_s = np.nan_to_num(rows.end_s - rows.start_s)
             return self._result(trace, rows.start_s - trace.submit_s, run_s, rows.start_s, rows.end_s)
         waited = np.where((rows.starts > 0) & (rows.state != outcomes.State.REJECTED), rows.wait_s, np.nan)
@@ -236,6 +298,21 @@ class Ready:
         fleet, terms = self.scored.topology, self.case.terms
         price, power_kw = terms.hourly(fleet.nodes) / max(1, fleet.total_gpus), terms.power(fleet.nodes)
         return Result(trace, wait, done, run_s, start_s, end_s, fleet.total_gpus, gpu_price=price, power_kw=power_kw)
+
+
+def _certain_miss(engine: replay.Replay, goal: goals.Goal) -> Stopped:
+    """Return a test whether a replay has missed a goal whatever follows: times only grow, and so do their statistics."""
+    measure = goal.measure
+    if measure.kind == "utilisation":
+        return workers.never
+    rows = measure.rows(engine.trace)
+    weights = measure.weights(engine.trace)[rows]
+
+    def is_missed() -> bool:
+        seconds = engine.waits_so_far() + (engine.jobs.run_s if measure.kind == "completion" else 0.0)
+        return measure.of(seconds[rows], weights) > goal.limit * (1 + 1e-9)  # The final sums are rounded differently.
+
+    return is_missed
 
 
 def _useful(outcome: outcomes.Outcome) -> float:

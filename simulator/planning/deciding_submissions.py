@@ -68,8 +68,8 @@ def find(search: mixes.Search, bought: mixes.Purchase | None) -> Deciding | None
     smaller = {
         kind: int(SMALLER * n / purchases.unit(kind)) * purchases.unit(kind) for kind, n in (bought or {}).items()
     }
-    result = cases.Ready(shop.case(smaller), cases.OFTEN).run(0, search.stopped)
-    if result is None or search.goal.met(result.for_goal(search.goal.measure)):
+    result = _missing(cases.Ready(shop.case(smaller), cases.OFTEN), search)
+    if result is None:
         return None
     ranked = _suspects(result, search.goal, trace)
     suspects = ranked[:MOST]
@@ -87,6 +87,13 @@ def find(search: mixes.Search, bought: mixes.Purchase | None) -> Deciding | None
     named = tuple(trace.take(np.flatnonzero(submissions.of(trace) == each), "one submission") for each in suspects)
     share = float(sum(_hours(each).sum() for each in named) / (_hours(trace).sum() or 1))
     return Deciding(named, share, best, len(ranked[MOST:]))
+
+
+def _missing(ready: cases.Ready, search: mixes.Search) -> cases.Result | None:
+    """Return a replay that misses the goal, None if there is none. An estimate will do, because it only suggests."""
+    replays = [ready.estimate] if ready.case.uses_estimates and ready.can_estimate else []
+    results = (replay(0, search.runner.stopped) for replay in (*replays, ready.run))
+    return next((result for result in results if result and not result.meets(search.goal)), None)
 
 
 def _suspects(result: cases.Result, goal: goals.Goal, recorded: jobs.Trace) -> list[int]:

@@ -1,12 +1,12 @@
 """The cheapest mix of machine models that meets a goal for the demand as recorded."""
 
+import functools
 import itertools
 import math
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from simulator import workers
-from simulator.planning import cases, goals, purchases, searches
+from simulator.planning import batches, cases, confirmations, goals, purchases, searches
 from simulator.trace import jobs
 
 Purchase = dict[str, int]
@@ -18,10 +18,14 @@ MOST_MIXES = 64
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Shop:
-    """Builds the case, cost and power draw of a purchase. It has the trace in the pod sizes of each model on offer."""
+    """Builds the case, cost and power draw of a purchase. It has the trace in the pod sizes of each model on offer.
+
+    The name of a purchase's case begins with `prefix`.
+    """
 
     today: cases.Case
     traces: Mapping[str, jobs.Trace]
+    prefix: str = ""
     _cases: dict[str, cases.Case] = field(default_factory=dict, init=False)
 
     def case(self, bought: Purchase) -> cases.Case:
@@ -30,7 +34,7 @@ class Shop:
         if not bought:
             return self.today
         trace = self.traces[min(bought, key=purchases.gpus)]
-        name = ",".join(f"{kind}={count}" for kind, count in bought.items())
+        name = self.prefix + ",".join(f"{kind}={count}" for kind, count in bought.items())
         if name not in self._cases:
             for unused in [each for each, case in self._cases.items() if not case.replayed]:
                 del self._cases[unused]
@@ -62,11 +66,14 @@ class Cheapest:
         The least number of each model that meets the goal without others.
     step : int
         Mixes were tried in steps of so many machines or racks; 1 if none was left out.
+    estimated : mapping of str to int or None
+        What compiled code had estimated for `alone`, where it was asked.
     """
 
     best: Purchase | None
     alone: Mapping[str, int | None]
     step: int = 1
+    estimated: Mapping[str, int | None] = field(default_factory=dict)
 
 
 @dataclass(slots=True, eq=False)
@@ -77,18 +84,21 @@ class Search:
     ----------
     max_power_kw : float
         Of the purchase; 0 for no limit.
+    is_thorough : bool
+        See `confirmations.near`.
     """
 
     shop: Shop
     goal: goals.Goal
     max_power_kw: float = 0.0
-    stopped: workers.Stopped = workers.never
-    progress: Callable[[int, int], None] = lambda done, count: None
+    runner: batches.Runner = field(default_factory=batches.Runner)
+    is_thorough: bool = True
     _met: dict[frozenset[tuple[str, int]], bool] = field(default_factory=dict)
+    _estimated: dict[str, int | None] = field(default_factory=dict)
 
     def of(self, shop: Shop) -> Search:
-        """Return a new search for the same goal."""
-        return Search(shop, self.goal, self.max_power_kw, self.stopped, self.progress)
+        """Return a new search for the same goal, whose answer is only a remark beside the purchase."""
+        return Search(shop, self.goal, self.max_power_kw, self.runner, is_thorough=False)
 
     def run(self) -> Cheapest:
         """Search."""
@@ -102,11 +112,20 @@ class Search:
         step = next(
             each for each in itertools.count(1) if math.prod(n // each + 1 for n in most.values()) <= MOST_MIXES
         )
-        for others_bought in _combinations(most, step):
-            count = self._least(others_bought, filler, self._budget(best))
-            if count is not None:
-                best = {kind: (others_bought | {filler: count})[kind] for kind in kinds}
-        return Cheapest(None if best is None else {kind: count for kind, count in best.items() if count}, alone, step)
+        for several in itertools.batched(_combinations(most, step), self._width(), strict=False):
+            if len(several) > 1:  # Most combinations are ruled out by one replay, with as much filler as is cheaper.
+                filled = ((each, self._most(each, filler, self._budget(best))) for each in several)
+                self._replay([each | {filler: n * purchases.unit(filler)} for each, n in filled if n >= 0])
+            for others_bought in several:
+                count = self._least(others_bought, filler, self._budget(best))
+                if count is not None:
+                    best = {kind: (others_bought | {filler: count})[kind] for kind in kinds}
+        bought = None if best is None else {kind: count for kind, count in best.items() if count}
+        return Cheapest(bought, alone, step, self._estimated)
+
+    def _width(self) -> int:
+        """Return how many purchases are tried at once. A small plan is done before worker processes have started."""
+        return self.runner.width if self.shop.today.uses_estimates else 1
 
     def _budget(self, best: Purchase | None) -> float:
         return math.inf if best is None else self.shop.cost(best)
@@ -128,21 +147,61 @@ class Search:
         if most < 0:
             return None
 
-        def enough(units: int) -> bool:
-            return self.meets(bought | {kind: units * unit})
+        def purchase(units: int) -> Purchase:
+            return bought | {kind: units * unit}
 
-        units = goals.least(enough, most, most) if bought else goals.fewest(enough, most)
+        search: confirmations.Search
+        if bought:
+            guess, search = None, functools.partial(goals.least, most=most, start=most)
+        else:
+            guess = self._estimate(kind, most)
+            search = confirmations.near(guess, most, self.is_thorough)
+        units = confirmations.confirmed(
+            search,
+            guess,
+            lambda several: self._replay(list(map(purchase, several))),
+            self._width(),
+            lambda units: self._met.get(_key(purchase(units))),
+        )
         return None if units is None else units * unit
+
+    def _estimate(self, kind: str, most: int) -> int | None:
+        """Return how many units of a model are enough according to compiled code; None if it finds none, or can't say."""
+        unit = purchases.unit(kind)
+        if not self.shop.today.uses_estimates:
+            return None
+        if not all(cases.Ready(self.shop.case({kind: count})).can_estimate for count in (0, unit)):
+            return None
+
+        def seems_enough(units: int) -> bool:
+            bought = {kind: units * unit}
+            result = cases.Ready(self.shop.case(bought), cases.OFTEN).estimate(0, self.runner.stopped)
+            if result and not result.is_estimate:
+                self._met[_key(bought)] = result.meets(self.goal)
+            self.runner.show()
+            return result is None or result.meets(self.goal)
+
+        units = goals.fewest(seems_enough, most)
+        self._estimated[kind] = None if units is None else units * unit
+        return units
+
+    def _replay(self, several: Sequence[Purchase]) -> list[bool]:
+        """Return for each purchase whether it meets the goal. The shop keeps the whole results for the table."""
+        ordered = [{kind: each.get(kind, 0) for kind in self.shop.traces} for each in several]
+        new = [each for each in ordered if _key(each) not in self._met]
+        for bought, verdict in zip(new, self.runner.verdicts(list(map(self.shop.case, new)), self.goal), strict=True):
+            self._met[_key(bought)] = verdict.is_met
+            if verdict.result:
+                self.shop.case(bought).replayed[0] = verdict.result
+        return [self._met[_key(each)] for each in several]
 
     def meets(self, bought: Purchase) -> bool:
         """Return whether a purchase meets the goal."""
-        key = frozenset((kind, count) for kind, count in bought.items() if count)
-        if key not in self._met:
-            ordered = {kind: bought.get(kind, 0) for kind in self.shop.traces}
-            result = None if self.stopped() else cases.Ready(self.shop.case(ordered), cases.OFTEN).run(0, self.stopped)
-            self._met[key] = result is None or self.goal.met(result.for_goal(self.goal.measure))
-            self.progress(len(self._met), len(self._met) + 1)
-        return self._met[key]
+        return self._replay([bought])[0]
+
+
+def _key(bought: Purchase) -> frozenset[tuple[str, int]]:
+    return frozenset((kind, count) for kind, count in bought.items() if count)
 
 
 def _combinations(most: Mapping[str, int], step: int) -> Iterator[Purchase]:

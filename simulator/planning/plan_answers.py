@@ -23,7 +23,7 @@ def of_cases(made: Sequence[cases.Case], rows: Sequence[tables.Row], values: Seq
     said = [" ".join([first, *_lost(today, before)])]
     for case, (after, *_), sentence in zip(made[1:], values[1:], others, strict=True):
         tenants = list(_tenants(today, case, before, after))
-        if tenants and sentence == f"{case.name}: {tables.UNCHANGED}." and _moved(today, before, after):
+        if tenants and sentence == tables.unchanged(case.name, today.name) and _moved(today, before, after):
             sentence = f"{case.name}: the total wait stays the same."
         more = (*tenants, *_lost(case, after), *_cost(before, after), *_taken_as_equal([today], case))
         said.append(" ".join([sentence, *more]))
@@ -102,11 +102,13 @@ def equal_terms(terms: machine_terms.Terms, models: Sequence[str], reference: st
 def of_mix(shop: mixes.Shop, goal: goals.Goal, found: mixes.Cheapest, drawn: Drawn) -> str:
     """Name the cheapest purchase, for how many resampled demands it is enough, and what each model alone would take."""
     if found.best is None:
-        return f"{goal.words}: no purchase of {', '.join(found.alone)} that was tried is enough."
+        return f"no purchase of {', '.join(found.alone)} that was tried is enough."
     if not found.best:
-        return f"{goal.words}: is met today; 0 more machines{_enough(goal, drawn)}."
+        return (
+            f"is met {'today' if shop.today.name == tables.TODAY else 'already'}; 0 more machines{enough(goal, drawn)}."
+        )
     bought = " and ".join(f"{count} {kind}" for kind, count in found.best.items())
-    said = [f"{goal.words}: the cheapest purchase is {bought} ({_price(shop, found.best)}){_enough(goal, drawn)}."]
+    said = [f"the cheapest purchase is {bought} ({_price(shop, found.best)}){enough(goal, drawn)}."]
     alone = [
         f"no number of {kind} that was tried" if count is None else f"{count} {kind} ({_price(shop, {kind: count})})"
         for kind, count in found.alone.items()
@@ -126,9 +128,15 @@ def _price(shop: mixes.Shop, bought: mixes.Purchase) -> str:
     return f"{words}, {tables.amount(power)} kW" if power else words
 
 
-def _enough(goal: goals.Goal, drawn: Drawn) -> str:
-    met = [goal.met(values[tables.goal_row(goal)]) for values in drawn[1:]]
-    return f"; enough for {sum(met)} of {len(met)} resampled demands" if met else ""
+def met(goal: goals.Goal, drawn: Drawn) -> list[bool]:
+    """Return for each resampled demand whether it meets the goal."""
+    return [goal.met(values[tables.goal_row(goal)]) for values in drawn[1:]]
+
+
+def enough(goal: goals.Goal, drawn: Drawn) -> str:
+    """Say for how many resampled demands a purchase is enough, as the end of a sentence."""
+    verdicts = met(goal, drawn)
+    return f"; enough for {sum(verdicts)} of {len(verdicts)} resampled demands" if verdicts else ""
 
 
 def of_goal(goal: goals.Goal, values: Mapping[str, Drawn]) -> str:
@@ -234,11 +242,11 @@ def assumptions(made: Sequence[cases.Case], spec: plan_documents.PlanSpec) -> li
         if case.policy != today.policy and case.queue.mode != today.queue.mode:
             said.append(f"{case.name}: The queue rule is {case.queue.mode}.")
     if spec.growth_percent or any(case.load != 1 for case in made):
-        months = " Month 0 has the demand of the trace as a whole." if spec.growth_percent else ""
+        months = " Month 0 has the demand of the first case as a whole." if spec.growth_percent else ""
         said.append(f"More demand means more jobs like the recorded ones, at the same hours.{months}")
     said += _held_fixed(today, spec)
     if not today.broken.any:
-        said.append("In the case today, no node fails or is under maintenance.")
+        said.append(f"In the case {today.name}, no node fails or is under maintenance.")
     models = list(dict.fromkeys(model for case in made for model in machine_terms.models(case.fleet)))
     if terms.usual_price:
         said.append(_prices(terms, models))
@@ -247,6 +255,19 @@ def assumptions(made: Sequence[cases.Case], spec: plan_documents.PlanSpec) -> li
     if spec.max_power_kw:
         said.append(f"A purchase may draw at most {tables.amount(spec.max_power_kw)} kW.")
     return said
+
+
+def of_estimates(today: cases.Case, spec: plan_documents.PlanSpec, draws: int) -> Iterator[str]:
+    """Say what estimates were used for, and which resampled demands were left out."""
+    if not today.uses_estimates:
+        return
+    if (spec.kinds or spec.growth_percent) and cases.Ready(today).can_estimate:
+        yield (
+            "Compiled code, which knows no quotas, preemption or failures, estimated where to search."
+            " Each answer and figure comes from a replay with all rules, unless it is marked as an estimate."
+        )
+    if draws and cases.Ready(today).refusal:
+        yield "The engine replays resampled demands only to test a purchase. For all ranges, add --exact."
 
 
 def _run_times(case: cases.Case) -> str:

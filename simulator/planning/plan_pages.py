@@ -1,15 +1,16 @@
 """Builds the HTML report of a plan: answers, calibration, assumptions, the table of cases, plots and the fleet map."""
 
 import math
+import re
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
 
 from simulator import scenario, workers
 from simulator.fleet import machines
-from simulator.planning import cases, goals, searches
+from simulator.planning import batches, cases, goals, searches
 from simulator.report import calls, fleetmap, page, plots, sheet, units
 from simulator.trace import jobs, summary
 
@@ -35,11 +36,17 @@ class Sweep:
         Of the whole fleet, for each point.
     values : list of list of float
         By point, then by draw of demand; the first is the demand as recorded.
+    demand : str
+        The name of the level of demand, "" if the plan has only the recorded one.
+    is_estimate : bool
+        Whether the values of the resampled demands may be estimates.
     """
 
     kind: str
     gpus: list[int]
     values: list[list[float]]
+    demand: str = ""
+    is_estimate: bool = False
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -49,6 +56,7 @@ class Months:
     monthly: float
     months: list[int]
     values: list[list[float]]
+    is_estimate: bool = False
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -57,11 +65,11 @@ class Plan:
 
     case: cases.Case
     answers: Sequence[str]
-    table: sheet.Sheet
+    tables: Sequence[sheet.Sheet]
     result: cases.Result
     call: calls.Call
     goal: goals.Goal | None = None
-    sweep: Sweep | None = None
+    sweeps: Sequence[Sweep] = ()
     run: scenario.Run | None = field(default=None)
     months: Months | None = None
     grounds: tuple[page.Section, ...] = ()
@@ -70,9 +78,7 @@ class Plan:
 def write(made: Plan) -> str:
     """Return the page."""
     trace = made.result.trace
-    drawings = [hours(made)]
-    if made.sweep is not None:
-        drawings.insert(0, waits(made.sweep, made.goal, str(made.call)))
+    drawings = [*(waits(sweep, made.goal, str(made.call)) for sweep in made.sweeps), hours(made)]
     if made.months is not None:
         drawings.insert(0, by_month(made.months, made.goal, str(made.call)))
     blocks: list[page.Block] = [*drawings]
@@ -81,7 +87,7 @@ def write(made: Plan) -> str:
     else:
         blocks.append(page.Paragraph(f"A map of more than {MAP_JOBS} jobs is drawn by muster-sim replay."))
     fleet = f"{units.count(sum(1 for _ in made.case.fleet.nodes()))} nodes, {units.count(made.result.fleet_gpus)} GPUs"
-    sections = [*made.grounds, page.Section("Plan", (made.table,)), page.Section("Figures", tuple(blocks))]
+    sections = [*made.grounds, page.Section("Plan", tuple(made.tables)), page.Section("Figures", tuple(blocks))]
     subtitle = f"{units.count(len(trace))} jobs on {fleet}"
     return page.write(f"Plan for {trace.name}", subtitle, [], sections, made.answers)
 
@@ -89,17 +95,19 @@ def write(made: Plan) -> str:
 def waits(sweep: Sweep, goal: goals.Goal | None, command: str) -> page.Drawing:
     """Draw a time against the size of the fleet, with four fifths of the resampled demands around it."""
     axis = f"GPUs of the fleet (more {sweep.kind})", sweep.gpus
-    return replace(_curve("the size of the fleet", axis, sweep.values, goal), command=command)
+    by = "the size of the fleet" + f", {sweep.demand}" * bool(sweep.demand)
+    return replace(_curve(by, axis, sweep, goal), command=command)
 
 
 def by_month(grown: Months, goal: goals.Goal | None, command: str) -> page.Drawing:
     """Draw the measure of a goal against the months of growing demand."""
     axis = f"months after the trace, at {100 * grown.monthly:g} % more jobs a month", grown.months
-    return replace(_curve("month", axis, grown.values, goal), command=command)
+    return replace(_curve("month", axis, grown, goal), command=command)
 
 
-def _curve(by: str, axis: tuple[str, list[int]], values: list[list[float]], goal: goals.Goal | None) -> page.Drawing:
+def _curve(by: str, axis: tuple[str, list[int]], measured: Sweep | Months, goal: goals.Goal | None) -> page.Drawing:
     """Draw a measure for the demand as recorded, with four fifths of the resampled demands around it."""
+    values = measured.values
     finite = [value for own in values for value in own if math.isfinite(value)]
     limit = goal.limit if goal is not None else None
     unit = units.time_unit(max([*finite, limit or 0.0]))
@@ -117,9 +125,10 @@ def _curve(by: str, axis: tuple[str, list[int]], values: list[list[float]], goal
     )
     measure = str(goal.measure) if goal is not None else "wait p90"
     labels = axis[0], f"{measure} ({name})"
-    svg = plots.band(f"waits-by-{by.replace(' ', '-')}", drawn, labels, None if limit is None else scaled(limit))
-    caption = "The line shows the recorded demand"
+    svg = plots.band(re.sub(r"\W+", "-", f"waits by {by}"), drawn, labels, None if limit is None else scaled(limit))
+    caption = "The line shows the weeks as they were recorded"
     caption += f", and the band covers 80 % of {len(values[0]) - 1} resampled demands." if ends else "."
+    caption += f" The band is {searches.ESTIMATED}, without preemption." if ends and measured.is_estimate else ""
     caption += " The dashed line is the goal." if goal is not None else ""
     return page.Drawing(
         f"{measure[0].upper()}{measure[1:]}{',' if goal and goal.measure.by else ''} by {by}", svg, caption
@@ -167,19 +176,26 @@ def _map(run: scenario.Run, command: str) -> page.Drawing:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
+class Curve:
+    """A level of demand whose measure is plotted against added machines, of which `answer` meet the goal."""
+
+    growing: searches.Growing
+    answer: int | None = None
+    demand: str = ""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
 class Question:
     """A plan's base case and goal, with the results of its searches for a purchase and for growth.
 
     Attributes
     ----------
-    grow : str
-        Machine of which more are bought, "" if none was named.
-    answer : int or None
-        How many of them reach the goal.
     draws : int
-        Redrawn demands.
-    growing, lasting : optional
-        The searches for machines and for the month, if they were made.
+        Resampled demands.
+    curves : tuple of Curve
+        One for each level of demand.
+    lasting : optional
+        The search for the month, if it was made.
     month : int or None
         In which growing demand misses the goal.
     grounds : tuple of Section
@@ -188,76 +204,73 @@ class Question:
 
     case: cases.Case
     goal: goals.Goal | None
-    grow: str
-    answer: int | None
     draws: int
-    growing: searches.Growing | None = None
+    curves: tuple[Curve, ...] = ()
     lasting: searches.Lasting | None = None
     month: int | None = None
     grounds: tuple[page.Section, ...] = ()
 
-    @property
-    def kind(self) -> str:
-        """Return the machine by which the fleet is made larger: the one that was named, or that of which it has most."""
-        kinds = Counter(machines.kind_of(node) for node in self.case.fleet.nodes() if node.gpus)
-        return self.grow or max((kind for kind in kinds if kind), key=lambda kind: kinds[kind], default="")
 
-    @property
-    def is_about_time(self) -> bool:
-        """Return whether a time can be shown by the size of the fleet."""
-        return bool(self.kind) and (self.goal is None or self.goal.measure.kind != "utilisation")
+def usual_curve(case: cases.Case, goal: goals.Goal | None, demand: str) -> Curve | None:
+    """Return the curve of a plan that names no machine to buy: it adds those of which the fleet has most."""
+    kinds = Counter(kind for node in case.fleet.nodes() if node.gpus and (kind := machines.kind_of(node)))
+    goal = goal or goals.Goal(goals.Measure("wait", "p90"), 0.0, "")
+    return Curve(searches.Growing(case, goal, kinds.most_common(1)[0][0]), None, demand) if kinds else None
 
 
 def page_of(
-    question: Question,
-    answered: tuple[Sequence[str], sheet.Sheet, calls.Call],
-    running: tuple[workers.Processes, workers.Stopped],
-    progress: Callable[[int, int], None],
+    question: Question, answered: tuple[Sequence[str], Sequence[sheet.Sheet], calls.Call], runner: batches.Runner
 ) -> str | None:
     """Replay what only the page shows, and return it; None if it was stopped."""
-    answers, table, call = answered
+    answers, tables, call = answered
     ready = cases.Ready(question.case, cases.OFTEN)
-    today = ready.run(0, running[1])
-    quick = not ready.refusal or len(question.case.trace) * cases.OFTEN < cases.FAST_JOBS
-    shown = question if quick else replace(question, draws=0)  # the engine would take a minute for each draw and size
-    by_size = question.is_about_time and (question.grow or question.lasting is None)
-    swept = _swept(shown, running, progress) if by_size else None
-    months = None
-    if question.lasting is not None:
-        points = question.lasting.months(question.month)
-        values = _measured(replace(question.lasting, ready=[]).measured, points, shown.draws, running, progress)
-        months = Months(question.lasting.monthly, points, values)
-    small = len(question.case.trace) <= MAP_JOBS
-    run = scenario.run(ready.as_scenario(), stopped=running[1]) if small else None
-    if today is None or running[1]():
+    today = ready.run(0, runner.stopped)
+    is_slow = ready.refusal and len(question.case.trace) * cases.OFTEN >= cases.FAST_JOBS
+    seeds = range(1 if is_slow else question.draws + 1)  # the engine would take a minute for each draw and size
+    is_estimate = question.case.uses_estimates and ready.may_need_engine
+    sizes = [searches.sizes(curve.growing, curve.answer) for curve in question.curves]
+    works: list[_Measure] = [searches.Sized(replace(curve.growing, ready={})) for curve in question.curves]
+    months = question.lasting.months(question.month) if question.lasting else []
+    works += [question.lasting.measured] if question.lasting else []
+    mapped = ready.as_scenario() if len(question.case.trace) <= MAP_JOBS else None
+    run, values = _Drawing(mapped, works).replay([*sizes, months], seeds, runner)
+    if today is None or runner.stopped():
         return None
-    return write(Plan(question.case, answers, table, today, call, question.goal, swept, run, months, question.grounds))
+    sweeps = [
+        Sweep(curve.growing.kind, _gpus(curve.growing, own), of_curve, curve.demand, is_estimate)
+        for curve, own, of_curve in zip(question.curves, sizes, values[:-1], strict=True)
+    ]
+    grown = Months(question.lasting.monthly, months, values[-1], is_estimate) if question.lasting else None
+    return write(Plan(question.case, answers, tables, today, call, question.goal, sweeps, run, grown, question.grounds))
 
 
-def _swept(
-    question: Question,
-    running: tuple[workers.Processes, workers.Stopped],
-    progress: Callable[[int, int], None],
-) -> Sweep:
-    """Measure fleets of several sizes; a figure that was not had in time is missing in the drawing."""
-    goal = question.goal or goals.Goal(goals.Measure("wait", "p90"), 0.0, "")
-    growing = replace(question.growing or searches.Growing(question.case, goal, question.kind), ready={})
-    sizes = searches.sizes(growing, question.answer)
-    values = _measured(searches.Sized(growing), sizes, question.draws, running, progress)
-    return Sweep(question.kind, [sum(len(node.gpus) for node in growing.fleet(size).nodes()) for size in sizes], values)
+def _gpus(growing: searches.Growing, sizes: Sequence[int]) -> list[int]:
+    return [sum(len(node.gpus) for node in growing.fleet(size).nodes()) for size in sizes]
 
 
-def _measured(
-    work: workers.Work[tuple[int, int], float | None],
-    points: Sequence[int],
-    draws: int,
-    running: tuple[workers.Processes, workers.Stopped],
-    progress: Callable[[int, int], None],
-) -> list[list[float]]:
-    """Return a measure by point, then by draw."""
-    items = [(point, seed) for point in points for seed in range(draws + 1)]
-    values: list[float] = []
-    for value in workers.answers(work, items, *running):
-        values.append(math.inf if value is None else value)
-        progress(len(values), len(items))
-    return [values[first : first + draws + 1] for first in range(0, len(items), draws + 1)]
+type _Measure = workers.Work[tuple[int, int], float | None]
+"""Returns the measure at a point of a curve, for a seed."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Drawing:
+    """The replays for the map and for all curves. They form one batch, because the map's is often the longest."""
+
+    mapped: scenario.Scenario | None
+    curves: Sequence[_Measure]
+
+    def __call__(self, item: tuple[int, int, int] | None, stopped: workers.Stopped) -> scenario.Run | float | None:
+        if item is not None:
+            curve, point, seed = item
+            return self.curves[curve]((point, seed), stopped)
+        return scenario.run(self.mapped, stopped=stopped, accounted=False) if self.mapped else None
+
+    def replay(
+        self, points: Sequence[Sequence[int]], seeds: range, runner: batches.Runner
+    ) -> tuple[scenario.Run | None, list[list[list[float]]]]:
+        """Return the run for the map, and the measure by curve, point and seed."""
+        items = [(curve, point, seed) for curve, own in enumerate(points) for point in own for seed in seeds]
+        run, *measured = runner.answers(self, [None, *items])
+        values = iter([value if isinstance(value, float) else math.inf for value in measured])
+        by_curve = [[[next(values) for _ in seeds] for _ in own] for own in points]
+        return run if isinstance(run, scenario.Run) else None, by_curve

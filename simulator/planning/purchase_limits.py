@@ -21,7 +21,7 @@ def of_quotas(search: mixes.Search, bought: mixes.Purchase | None) -> Iterator[s
     if best is None or (bought is not None and shop.cost(best) >= shop.cost(bought)):
         return
     ready = cases.Ready(free.case(best))
-    if (result := ready.run(0, search.stopped)) is not None:
+    if (result := ready.run(0, search.runner.stopped)) is not None:
         tree = tenant_trees.resolve(queue.quotas, queue.tenants, cluster_models.of(ready.scored.topology))
         exceeded = units.listing(list(_exceeded(tree, result))) or "the tenants' guarantees and lending limits"
         yield f"The quotas were held fixed, and limit this answer: {exceeded}. If they grow, the goal needs {words(best)}."
@@ -34,15 +34,16 @@ def of_power(search: mixes.Search, bought: mixes.Purchase | None) -> Iterator[st
         yield f"The limit of {search.max_power_kw:g} kW was held fixed. Without it, the goal needs {needed}."
 
 
-def of_cases(search: mixes.Search, others: Sequence[mixes.Shop]) -> Iterator[str]:
-    """Say what the goal needs in each further case."""
+def of_cases(search: mixes.Search, others: Sequence[mixes.Shop], levels: Sequence[str]) -> Iterator[str]:
+    """Say what the goal needs in each further case. `levels` are the cases that have a purchase of their own."""
     needs = []
     for shop in others:
         best = _best(search, shop)
         fixed = " under its quotas" if best is None and has_quotas(shop.today) else ""
         needs.append(f'"{shop.today.name}" needs {words(best)}{fixed}')
     if needs:
-        yield f"This purchase applies only to the case today. The case {'; '.join(needs)}."
+        subject = "This purchase applies" if len(levels) == 1 else "These purchases apply"
+        yield f"{subject} only to the case{'s' * (len(levels) > 1)} {units.listing(levels, 10)}. The case {'; '.join(needs)}."
 
 
 def has_quotas(case: cases.Case) -> bool:

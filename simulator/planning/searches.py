@@ -1,14 +1,14 @@
 """Searches, for each resampled demand, how many machines meet a goal, or for how many months of growth it holds."""
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
 
 from scheduler.core.model import fabrics
 from simulator import workers
-from simulator.planning import cases, goals, purchases
+from simulator.planning import batches, cases, confirmations, goals, purchases
 
 MOST_FOLD = 4
 """Machines to add are looked for up to so many times the fleet's GPUs."""
@@ -24,6 +24,8 @@ FIRST_REPLAYS, NEAR_REPLAYS = 8, 4
 POINTS = 6
 """Larger fleets that a report plots."""
 
+ESTIMATED = "estimated by compiled code"
+
 MOST_LOAD, MOST_JOBS = 99, 5_000_000
 """Growth is followed up to so many times the recorded jobs, and up to so many jobs."""
 
@@ -38,6 +40,8 @@ def most_units(fleet: fabrics.Fabric, kind: str) -> int:
 class Answer:
     """One result for each demand, beginning with the recorded one. None means that no number is enough.
 
+    With `is_estimate`, compiled code has estimated the numbers of the resampled demands.
+
     Examples
     --------
     >>> Answer((12, 11, 14, 12, 13)).machines("hgx-h100")
@@ -47,6 +51,7 @@ class Answer:
     """
 
     numbers: tuple[int | None, ...]
+    is_estimate: bool = False
 
     @property
     def recorded(self) -> int | None:
@@ -61,7 +66,24 @@ class Answer:
     def span(self, endless: str) -> str:
         """Write the least and the greatest number of the resampled demands."""
         ends = dict.fromkeys(endless if np.isinf(end) else f"{end:g}" for end in (self.drawn[0], self.drawn[-1]))
-        return " to ".join(ends)
+        return " to ".join(ends) + f" ({ESTIMATED})" * self.is_estimate
+
+    def agreeing(self, met: Sequence[bool], unit: int) -> Answer:
+        """Correct the estimates that contradict `met`, which says for which resampled demands the recorded number is enough.
+
+        >>> Answer((8, 7, 9, None), True).agreeing([False, True, False], 1).numbers
+        (8, 9, 8, None)
+        """
+        if not self.is_estimate or (recorded := self.recorded) is None:
+            return self
+
+        def corrected(number: int | None, is_met: bool) -> int | None:
+            if number is None:
+                return recorded if is_met else None
+            return min(recorded, number) if is_met else max(recorded + unit, number)
+
+        numbers = map(corrected, self.numbers[1:], met, strict=True)
+        return replace(self, numbers=(recorded, *numbers))
 
     def machines(self, kind: str) -> str:
         """Say how many more machines are enough, and for how many of the resampled demands they are."""
@@ -75,6 +97,14 @@ class Answer:
         if self.recorded is None:
             also = f"{len(self.drawn)} resampled demands need"
         return f"{needed} for the demand as recorded; {also} {self.span('more than was tried')}"
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """The answer for one resampled demand, and whether any of its replays was an estimate."""
+
+    number: int | None
+    is_estimate: bool
 
 
 @dataclass(slots=True, eq=False)
@@ -91,16 +121,12 @@ class Growing:
     ready: dict[int, cases.Ready] = field(default_factory=dict)
     after: Callable[[dict[str, int]], cases.Case] | None = None
 
-    def __call__(self, seed: int, stopped: workers.Stopped) -> int | None:
-        """Return the machines that the demand of a seed asks for."""
+    def __call__(self, seed: int, stopped: workers.Stopped) -> Found:
+        """Return the machines that a resampled demand needs."""
         unit, most = purchases.unit(self.kind), most_units(self.case.fleet, self.kind)
-
-        def enough(number: int) -> bool:
-            result = self.ready_with(number * unit).run(seed, stopped)
-            return result is None or self.goal.met(result.for_goal(self.goal.measure))
-
-        number = goals.least(enough, most, self.near // unit) if seed else goals.fewest(enough, most)
-        return None if number is None else number * unit
+        verdicts = _Verdicts(self.goal, seed, stopped)
+        units = goals.least(lambda number: verdicts.is_met(self.ready_with(number * unit)), most, self.near // unit)
+        return Found(None if units is None else units * unit, verdicts.has_estimates)
 
     def ready_with(self, machines: int) -> cases.Ready:
         """Return the case with so many more machines."""
@@ -122,16 +148,34 @@ class Lasting:
     goal: goals.Goal
     monthly: float
     near: int = 1
-    ready: list[cases.Ready] = field(default_factory=list)
 
-    def __call__(self, seed: int, stopped: workers.Stopped) -> int | None:
+    def __call__(self, seed: int, stopped: workers.Stopped) -> Found:
         """Return the first month, from 0 on, in which the goal is missed; None if it is met up to `last_month`."""
+        verdicts = _Verdicts(self.goal, seed, stopped)
 
         def missed(month: int) -> bool:
-            value = self.measured((month, seed), stopped)
-            return value is None or not self.goal.met(value)
+            return not verdicts.is_met(cases.Ready(self.case_in(month), cases.OFTEN)) or stopped()
 
-        return goals.least(missed, self.last_month, self.near)
+        return Found(goals.least(missed, self.last_month, self.near), verdicts.has_estimates)
+
+    def search(self, draws: int, runner: batches.Runner) -> Answer:
+        """Return the month for the recorded demand, which is never an estimate, and for the resampled ones."""
+        can_estimate = self.case.uses_estimates and cases.Ready(self.case).can_estimate
+        first = self(0, runner.stopped) if can_estimate else Found(None, True)
+        month = first.number
+        if first.is_estimate:
+            start = (self.last_month if first.number is None else first.number) if can_estimate else 1
+            month = confirmations.confirmed(
+                lambda missed: goals.least(missed, self.last_month, start),
+                first.number,
+                lambda months: [not each.is_met for each in runner.verdicts([*map(self.case_in, months)], self.goal)],
+                runner.width if self.case.uses_estimates else 1,
+            )
+        return resampled(self, month, first.number if can_estimate else month, draws, runner)
+
+    def case_in(self, month: int) -> cases.Case:
+        """Return the case with the demand of a month."""
+        return replace(self.case, load=self.case.load * (1 + self.monthly) ** month)
 
     @property
     def last_month(self) -> int:
@@ -142,10 +186,7 @@ class Lasting:
     def measured(self, item: tuple[int, int], stopped: workers.Stopped) -> float | None:
         """Return the measure in a month, for the demand of a seed."""
         month, seed = item
-        if not self.ready:
-            self.ready.append(cases.Ready(self.case, cases.OFTEN))
-        self.ready[0].case = replace(self.case, load=self.case.load * (1 + self.monthly) ** month)
-        result = self.ready[0].run(seed, stopped)
+        result = cases.Ready(self.case_in(month), cases.OFTEN).for_range(seed, stopped)
         return None if result is None else result.for_goal(self.goal.measure)
 
     def months(self, answer: int | None, points: int = 8) -> list[int]:
@@ -164,7 +205,7 @@ class Sized:
     def __call__(self, item: tuple[int, int], stopped: workers.Stopped) -> float | None:
         """Return the measure for a number of machines and a seed."""
         machines, seed = item
-        result = self.growing.ready_with(machines).run(seed, stopped)
+        result = self.growing.ready_with(machines).for_range(seed, stopped)
         return None if result is None else result.for_goal(self.growing.goal.measure)
 
 
@@ -176,21 +217,39 @@ def sizes(growing: Growing, answer: int | None, points: int = POINTS) -> list[in
     return sorted({round(most * number / (points * unit)) * unit for number in range(points + 1)} | {answer or 0})
 
 
-def search(
-    looking: Growing | Lasting,
-    draws: int,
-    processes: workers.Processes,
-    stopped: workers.Stopped = workers.never,
-    progress: Callable[[int, int], None] = lambda done, count: None,
+@dataclass(slots=True, eq=False)
+class _Verdicts:
+    """Evaluates a goal for one demand, by estimates where a case allows them, and remembers whether it used any."""
+
+    goal: goals.Goal
+    seed: int
+    stopped: workers.Stopped
+    has_estimates: bool = False
+
+    def is_met(self, ready: cases.Ready) -> bool:
+        if not ready.case.uses_estimates:
+            return ready.meets(self.goal, self.seed, self.stopped)
+        result = ready.estimate(self.seed, self.stopped)
+        self.has_estimates |= bool(result and result.is_estimate)
+        return result is None or result.meets(self.goal)
+
+
+def resampled(
+    looking: Growing | Lasting, recorded: int | None, estimated: int | None, draws: int, runner: batches.Runner
 ) -> Answer:
-    """Answer for the demand as recorded, then for others near that answer."""
-    first = looking(0, stopped)
-    near = replace(looking, near=1 if first is None else first)
-    if not workers.is_alone(processes, draws):
-        near.ready.clear()  # cheaper to make again than to send to every process
-    seeds: Sequence[int] = range(1, draws + 1)
-    numbers = [first]
-    for number in workers.answers(near, seeds, processes, stopped):
-        numbers.append(number)
-        progress(len(numbers), draws + 1)
-    return Answer(tuple(numbers))
+    """Add the answers for the resampled demands to that for the recorded one.
+
+    Estimates are shifted by the error of `estimated`, the estimate for the recorded demand. They are left out if that
+    error is unknown or unbounded.
+    """
+    uses_estimates = looking.case.uses_estimates
+    if uses_estimates and ((recorded is None) != (estimated is None) or not cases.Ready(looking.case).can_estimate):
+        return Answer((recorded,))
+    near = replace(looking, near=1 if estimated is None else estimated)
+    found = [each for each in runner.answers(near, range(1, draws + 1), counted=not uses_estimates) if each]
+    error = (recorded or 0) - (estimated or 0)
+    return Answer((recorded, *_shifted(found, error)), any(each.is_estimate for each in found))
+
+
+def _shifted(found: Iterable[Found], error: int) -> list[int | None]:
+    return [None if each.number is None else max(0, each.number + error * each.is_estimate) for each in found]

@@ -16,7 +16,11 @@ NEVER, IN_USE = "jobs that never start", "utilisation while jobs arrive"
 
 LOST, MONTHLY, POWER = "GPU-hours lost", "cost of the fleet a month", "power of the fleet (kW)"
 
-UNCHANGED = "jobs wait and take as long as today"
+TODAY = "today"
+"""The name of the first case, if it has the recorded demand."""
+
+ESTIMATE = "is an estimate"
+"""Set among the figures of a resampled demand if they are those of `cases.Case.simplified`."""
 
 CHANGES = {
     NEVER: "{} jobs never start",
@@ -55,6 +59,21 @@ def goal_row(goal: goals.Goal) -> str:
     return f"goal: {goal.measure}"
 
 
+def goal_format(goal: goals.Goal) -> Callable[[float], str]:
+    """Return the function that writes the measure of a goal."""
+    return units.percent if goal.measure.kind == "utilisation" else _time
+
+
+def baseline(name: str) -> str:
+    """Return how a sentence refers to the first case. Only the recorded demand is today's."""
+    return name if name == TODAY else f"at {name}"
+
+
+def unchanged(name: str, first: str) -> str:
+    """Say that a case does not differ from the first one."""
+    return f"{name}: jobs wait and take as long as {baseline(first)}."
+
+
 def mean_wait(tenant: str) -> str:
     """Return the name of the figure with a tenant's mean wait."""
     return f"wait mean, {tenant}"
@@ -72,8 +91,7 @@ def rows(trace: jobs.Trace, price: float, extras: Extras = Extras()) -> list[Row
     made = [_of(goals.Measure("wait", statistic), f"wait, {statistic}") for statistic in ("mean", "p50", "p90", "p99")]
     if extras.goal:
         measure = extras.goal.measure
-        write = units.percent if measure.kind == "utilisation" else _time
-        made.insert(0, Row(goal_row(extras.goal), lambda result: result.for_goal(measure), write))
+        made.insert(0, Row(goal_row(extras.goal), lambda result: result.for_goal(measure), goal_format(extras.goal)))
     for low, high in cases.sizes(trace):
         made.append(Row(f"wait p90, {_size(low, high)}", _sized(low, high), _time))
     tenants = _largest(trace)
@@ -117,42 +135,49 @@ def table(made: Sequence[Row], names: Sequence[str], values: Sequence[Sequence[V
     values : sequence of sequence of Values
         By case, then by draw; the first of each is the demand as recorded.
     """
-    lines = [(row.name, *(_cell(row, [draw[row.name] for draw in of_case]) for of_case in values)) for row in made]
-    draws = len(values[0]) - 1 if values else 0
+    lines = [(row.name, *(_cell(row, of_case) for of_case in values)) for row in made]
+    draws = max(map(len, values), default=1) - 1
     note = ONE_HISTORY
     if draws:
         note = f"All {draws} resamplings of the trace's weeks or days give the same figures."
     if any("[" in cell for line in lines for cell in line[1:]):
         note = f"Brackets show the range of the middle 80 % of {draws} resamplings of the trace's weeks or days."
+    if any(ESTIMATE in draw for of_case in values for draw in of_case):
+        note += " Ranges with ~ are estimated by compiled code, without preemption. --exact replays them in full."
+    if lacking := [name for name, of_case in zip(names, values, strict=True) if len(of_case) <= draws]:
+        note += f" To save time, the resamplings were not replayed for {units.listing(lacking, 10)}; --exact does that."
     return sheet.sheet("Plan", "|".join(["<figure", *names]), lines, note)
 
 
 def answers(made: Sequence[Row], names: Sequence[str], values: Sequence[Sequence[Values]]) -> list[str]:
     """Say how today's jobs fare, and what each further case changes."""
     write = {row.name: row for row in made}
-    today = {name: _cell(write[name], [draw[name] for draw in values[0]]) for name in (*CHANGES, IN_USE)}
+    today = {name: _cell(write[name], values[0]) for name in (*CHANGES, IN_USE)}
     never = f"{today[NEVER]} jobs never start; " if values[0][0][NEVER] else ""
     waits = "never start" if today["wait, p90"] == "never" else f"wait {today['wait, p90']} at most"
-    said = [f"Today {never}nine of ten jobs {waits}, and {today[IN_USE]} of the GPUs are in use while jobs arrive."]
+    base = baseline(names[0])
+    opening = base.capitalize() + "," * (base != TODAY)
+    said = [f"{opening} {never}nine of ten jobs {waits}, and {today[IN_USE]} of the GPUs are in use while jobs arrive."]
     for name, of_case in zip(names[1:], values[1:], strict=True):
         changed = next((figure for figure in CHANGES if of_case[0][figure] != values[0][0][figure]), "")
         if not changed:
-            said.append(f"{name}: {UNCHANGED}.")
+            said.append(unchanged(name, names[0]))
             continue
-        cell = _cell(write[changed], [draw[changed] for draw in of_case])
-        said.append(f"{name}: {CHANGES[changed].format(cell)}, today {today[changed]}.")
+        cell = _cell(write[changed], of_case)
+        said.append(f"{name}: {CHANGES[changed].format(cell)}, {base}{' it is' * (base != TODAY)} {today[changed]}.")
     return said
 
 
 ONE_HISTORY = "These figures are for one period. Another month may differ."
 
 
-def _cell(row: Row, drawn: list[float]) -> str:
+def _cell(row: Row, of_case: Sequence[Values]) -> str:
+    drawn, mark = [draw[row.name] for draw in of_case], "~" * any(ESTIMATE in draw for draw in of_case)
     recorded = row.write(drawn[0])
     if len(drawn) < 3:
         return recorded
     low, high = (row.write(float(end)) for end in np.percentile(drawn[1:], (10, 90), method="nearest"))
-    return recorded if low == high == recorded else f"{recorded} [{low} .. {high}]"
+    return recorded if low == high == recorded else f"{recorded} {mark}[{low} .. {high}]"
 
 
 def _of(measure: goals.Measure, name: str) -> Row:

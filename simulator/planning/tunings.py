@@ -1,6 +1,7 @@
 """Tunes queue rule, starvation timeout and policy weights on a trace's first weeks, and validates on the rest."""
 
-from collections.abc import Callable, Iterator, Sequence
+import functools
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -9,7 +10,7 @@ from scheduler.core.gang import queue_config
 from scheduler.core.gang.parts import deadlines
 from scheduler.core.placement import expected_pods, scoring_policies
 from simulator import compare, workers
-from simulator.planning import cases, demands, goals
+from simulator.planning import batches, cases, demands, goals
 from simulator.report import figures, units
 from simulator.trace import jobs
 from simulator.trace.pods import recorded
@@ -109,9 +110,19 @@ def _part(trace: jobs.Trace, edges: Sequence[int], words: str) -> Weeks:
     return Weeks(trace.take(rows, words), tuple(edge - edges[0] for edge in edges))
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(frozen=True, slots=True)
+class Measured:
+    """The measure over all jobs and week by week, and the GPU-hours, scaled from the jobs that started to all."""
+
+    value: float
+    by_week: Sequence[float]
+    gpu_hours: float
+    is_estimate: bool = False
+
+
+@dataclass(eq=False)
 class Trying:
-    """Replays some weeks with a setting; returns the measure over all jobs, then week by week.
+    """Replays some weeks with a setting.
 
     Jobs that never start count as if they had waited for the whole time.
     """
@@ -120,15 +131,27 @@ class Trying:
     weeks: Weeks
     measure: goals.Measure
 
-    def __call__(self, setting: Setting, stopped: workers.Stopped) -> list[float] | None:
-        """Replay."""
-        answer = self.with_gpu_hours(setting, stopped)
-        return answer[0] if answer else None
+    def case_with(self, setting: Setting) -> cases.Case:
+        """Return the case of these weeks with a setting."""
+        return replace(self.case, trace=self.weeks.trace, queue=setting.queue, policy=setting.policy)
 
-    def with_gpu_hours(self, setting: Setting, stopped: workers.Stopped) -> tuple[list[float], float] | None:
-        """Replay, and also return the GPU-hours, scaled from the jobs that started to all."""
-        case = replace(self.case, trace=self.weeks.trace, queue=setting.queue, policy=setting.policy)
-        result = cases.Ready(case).run(0, stopped)
+    def can_estimate(self, setting: Setting) -> bool:
+        """Return whether an estimate is allowed, and shows the effect of a setting's queue."""
+        return self.case.uses_estimates and _compilable(setting).queue == setting.queue and self._is_plain
+
+    @functools.cached_property
+    def _is_plain(self) -> bool:
+        return cases.Ready(replace(self.case, trace=self.weeks.trace)).can_estimate
+
+    def replay(self, setting: Setting, stopped: workers.Stopped) -> Measured | None:
+        """Replay with all rules."""
+        return self._measured(cases.Ready(self.case_with(setting)).run(0, stopped))
+
+    def estimate(self, setting: Setting, stopped: workers.Stopped) -> Measured | None:
+        """Replay in compiled code."""
+        return self._measured(cases.Ready(self.case_with(setting)).estimate(0, stopped))
+
+    def _measured(self, result: cases.Result | None) -> Measured | None:
         if result is None:
             return None
         seconds = result.seconds(self.measure)
@@ -141,59 +164,89 @@ class Trying:
         work = result.trace.gpus() * result.trace.duration_s
         hours = float(result.gpu_hours().sum() * work.sum() / (work[np.isfinite(result.wait_s)].sum() or 1))
         measured = [np.flatnonzero(rows[part]) + part.start for part in parts if rows[part].any()]
-        return [self.measure.of(seconds[own], counts[own]) for own in measured], hours
+        value, *by_week = (self.measure.of(seconds[own], counts[own]) for own in measured) if measured else (0.0,)
+        return Measured(value, by_week, hours, result.is_estimate)
 
 
-Progress = Callable[[int, int], None]
+INTERRUPTED = Measured(np.inf, (), np.inf)
+
+CONFIRMED = 2
+"""The settings with the best estimates that are always replayed in full: the favourite and the runner-up."""
 
 
 @dataclass(slots=True, eq=False)
 class Search:
     """Looks for the best setting: the queue, the least bandwidth, expected pods, then weights one by one and together.
 
-    Parameters
-    ----------
-    progress : callable
-        Takes how many replays are done, and how many there are in all as far as is known.
+    Estimates only rank the candidates. A setting wins by its replay with all rules.
     """
 
     trying: Trying
-    processes: workers.Processes = 1
-    stopped: workers.Stopped = workers.never
-    progress: Progress = lambda done, count: None
-    values: dict[str, float] = field(default_factory=dict)
-    gpu_hours: dict[str, float] = field(default_factory=dict)
+    runner: batches.Runner = field(default_factory=batches.Runner)
+    replayed: dict[str, Measured] = field(default_factory=dict)
+    estimated: dict[str, Measured] = field(default_factory=dict)
 
     def run(self, base: Setting) -> Setting:
         """Return the best setting; `base` if nothing is better."""
-        best = self._best([base, *queues(base)])
-        best = self._best([best, *bandwidths(best)])
-        best = self._best([best, expecting(best, self.trying.weeks.trace)])
+        best = self._best(base, list(queues(base)))
+        best = self._best(best, list(bandwidths(best)))
+        best = self._best(best, [expecting(best, self.trying.weeks.trace)])
         plain = _compilable(best)
         singles = list(weights(plain, self.trying.case.trace, self.trying.case.learns))
-        before = self._measured([plain, *singles])[0]
-        better = sorted((single for single in singles if self.values[single.key] < before), key=self._value)
+        before, *values = self._estimates([plain, *singles])
+        ranked = sorted(zip(values, singles, strict=True), key=lambda each: each[0])
+        better = [single for value, single in ranked if value < before]
         finalists = (*better[:1], *_together(plain, better))
-        return self._best([best, *(replace(each, queue=best.queue) for each in finalists)])
+        return self._best(best, [replace(each, queue=best.queue) for each in finalists])
+
+    def _best(self, leader: Setting, rivals: Sequence[Setting]) -> Setting:
+        """Return the setting with the smallest measure, the first of equal ones, within `MOST_GPU_HOURS`.
+
+        The rivals are replayed in the order of their estimates, until one is worse than a rival before it.
+        """
+        rivals = [each for each in rivals if each.key != leader.key]
+        rated = [each for each in rivals if self.trying.can_estimate(each)]
+        estimates = dict(zip(rated, self._estimates(rated), strict=True))
+        ranked, count = sorted(rated, key=estimates.__getitem__), CONFIRMED
+        self._replay([leader, *(each for each in rivals if each not in rated), *ranked[:count]])
+        self._replay([each for each in rated if self._exact(each)])
+        while count < len(ranked):
+            *earlier, last = map(self._value, ranked[:count])
+            if last > min(earlier) and estimates[ranked[count]] > estimates[ranked[0]]:
+                break
+            count += 1
+            self._replay(ranked[:count])
+        return min((each for each in (leader, *rivals) if each.key in self.replayed), key=self._value)
 
     def _value(self, setting: Setting) -> float:
-        return self.values[setting.key]
+        """Return the measure of a replayed setting; infinite if it needs too many more GPU-hours than the first."""
+        today, own = next(iter(self.replayed.values())), self.replayed[setting.key]
+        return own.value if own.gpu_hours <= MOST_GPU_HOURS * today.gpu_hours else np.inf
 
-    def _best(self, several: Sequence[Setting]) -> Setting:
-        """Return the setting with the smallest measure, the first of equal ones, within `MOST_GPU_HOURS`."""
-        self._measured(several)
-        today = next(iter(self.gpu_hours.values()))
-        return min((each for each in several if self.gpu_hours[each.key] <= MOST_GPU_HOURS * today), key=self._value)
+    def _replay(self, several: Sequence[Setting]) -> None:
+        """Replay settings with all rules. The first of the first call is today's."""
+        new = {setting.key: setting for setting in several if not self._exact(setting)}
+        answers = dict(zip(new, self.runner.answers(self.trying.replay, list(new.values())), strict=True))
+        self.replayed |= {each.key: self._exact(each) or answers[each.key] or INTERRUPTED for each in several}
 
-    def _measured(self, several: Sequence[Setting]) -> list[float]:
-        new = list({setting.key: setting for setting in several if setting.key not in self.values}.values())
-        total = len(self.values) + len(new)
-        answers = workers.answers(self.trying.with_gpu_hours, new, self.processes, self.stopped)
-        for setting, answer in zip(new, answers, strict=True):
-            measured, self.gpu_hours[setting.key] = answer or ([np.inf], np.inf)
-            self.values[setting.key] = measured[0]
-            self.progress(len(self.values), total)
-        return [self._value(setting) for setting in several]
+    def _exact(self, setting: Setting) -> Measured | None:
+        known = self.replayed.get(setting.key) or self.estimated.get(setting.key)
+        return None if known is None or known.is_estimate else known
+
+    def _estimates(self, several: Sequence[Setting]) -> list[float]:
+        """Return the measure of some settings: estimated if all of them can be, else from replays with all rules."""
+        if not all(map(self.trying.can_estimate, several)):
+            self._replay(several)
+            return [self.replayed[setting.key].value for setting in several]
+        new = {setting.key: setting for setting in several if setting.key not in self.estimated}
+        answers = self.runner.answers(self.trying.estimate, list(new.values()), counted=False)
+        self.estimated |= {key: answer or INTERRUPTED for key, answer in zip(new, answers, strict=True)}
+        return [self.estimated[setting.key].value for setting in several]
+
+    def counts(self) -> tuple[int, int]:
+        """Return how many settings were tried, and how many of them were only estimated."""
+        only = [own for key, own in self.estimated.items() if key not in self.replayed]
+        return len(self.replayed) + len(only), sum(own.is_estimate for own in only)
 
 
 def _compilable(setting: Setting) -> Setting:
@@ -277,6 +330,8 @@ class Verdict:
         Settings that were replayed.
     gpu_hours : tuple of (float, float)
         For the work of the later weeks, before and after.
+    estimated : int
+        Of the `tries`, those that were ruled out by an estimate.
     """
 
     base: Setting
@@ -286,6 +341,7 @@ class Verdict:
     gap: compare.Interval
     tries: int
     gpu_hours: tuple[float, float] = (0.0, 0.0)
+    estimated: int = 0
 
     @property
     def is_wasteful(self) -> bool:
@@ -297,6 +353,14 @@ class Verdict:
         """Return whether the gain is certain, large enough to be noticed, and not paid for with GPU-hours."""
         gain = self.held_out[0] - self.held_out[1]
         return self.gap.decided and self.gap.high < 0 and gain >= LEAST_GAIN * self.held_out[0] and not self.is_wasteful
+
+    def assumptions(self) -> list[str]:
+        """Say what the estimates decided."""
+        words = (
+            f"Compiled code, which knows no quotas or preemption, ruled out {self.estimated} of the {self.tries} settings."
+            " All figures come from replays with all rules. To replay every setting, add --exact."
+        )
+        return [words] if self.estimated else []
 
     def sentence(self, measure: goals.Measure) -> str:
         """Return the answer."""
@@ -327,25 +391,24 @@ def as_live(case: cases.Case, patience_s: float, least_bandwidth: int) -> cases.
     return replace(case, queue=queue, knows_mix=False)
 
 
-def tuned(
-    case: cases.Case, measure: goals.Measure, running: tuple[workers.Processes, workers.Stopped], progress: Progress
-) -> Verdict | None:
+def tuned(case: cases.Case, measure: goals.Measure, runner: batches.Runner) -> Verdict | None:
     """Search on the first half of a trace and validate on the other; None if it was stopped.
 
     Raises
     ------
     TooShortError
     """
-    processes, stopped = running
     first, later = split(case.trace)
     base = Setting(case.queue, case.policy)
-    search = Search(Trying(case, first, measure), processes, stopped, progress)
+    runner.later = 2
+    search = Search(Trying(case, first, measure), runner)
     best = search.run(base)
-    judged = Trying(case, later, measure)
-    today, changed = workers.answers(judged.with_gpu_hours, [base, best], processes, stopped)
-    if today is None or changed is None or stopped():
+    runner.later = 0
+    judged = runner.answers(Trying(case, later, measure).replay, [base] if best is base else [base, best])
+    today, changed = judged[0], judged[-1]
+    if today is None or changed is None or runner.stopped():
         return None
-    before, after = today[0], changed[0]
-    gap = compare.paired(after[1:], before[1:])
-    searched = (search.values[base.key], search.values[best.key])
-    return Verdict(base, best, searched, (before[0], after[0]), gap, len(search.values), (today[1], changed[1]))
+    gap = compare.paired(changed.by_week, today.by_week)
+    searched = (search.replayed[base.key].value, search.replayed[best.key].value)
+    hours, (tries, estimated) = (today.gpu_hours, changed.gpu_hours), search.counts()
+    return Verdict(base, best, searched, (today.value, changed.value), gap, tries, hours, estimated)

@@ -79,6 +79,7 @@ def measures(outcome: outcomes.Outcome) -> dict[str, float]:
     """Return the figures by which replays are compared; lower is better but for those in `HIGHER`.
 
     `UTILISATION` has no better side, because jobs that run slowly raise it. An unfinished job counts its time so far.
+    Sums that compiled code and the engine form in another order are rounded.
     """
     jobs, there = outcome.jobs, submitted(outcome)
     wait = jobs.wait_s[there] if there.any() else np.zeros(1)
@@ -100,8 +101,8 @@ def measures(outcome: outcomes.Outcome) -> dict[str, float]:
         "wait of jobs of 8 GPUs and more, mean (s)": float(jobs.wait_s[large].mean()) if large.any() else 0.0,
         "bounded slowdown, mean": float(slowdown.mean()) if len(slowdown) else 0.0,
         "makespan (s)": outcome.end_s - float(outcome.trace.submit_s[0]) if len(outcome.trace) else 0.0,
-        UTILISATION: 100 * utilisation(outcome),
-        "goodput (%)": 100 * np.nan_to_num(metrics.goodput(outcome)).item(),
+        UTILISATION: round(100 * utilisation(outcome), 6),
+        "goodput (%)": round(100 * np.nan_to_num(metrics.goodput(outcome)).item(), 6),
         "effective training time (%)": 100 * np.nan_to_num(metrics.effective_ratio(outcome)).item(),
         "fragmentation (% of GPUs)": 100 * fragmentation(outcome),
         "bandwidth (% of the best)": 100 * share_of_best(outcome, ring),

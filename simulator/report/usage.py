@@ -26,7 +26,7 @@ TITLES = {
 def rows(outcome: outcomes.Outcome, by: Sequence[str]) -> list[dict[str, Any]]:
     """Return the account's rows for programs."""
     summed = statements.of(outcome.account or _of_jobs(outcome), by)
-    unknown = {} if outcome.account else {"reserved": None}
+    unknown = {} if _knows_reserved(outcome) else {"reserved": None}
     return [
         {**dict(zip(statements.DIMENSIONS, names, strict=True)), "hours": {**hours, **unknown}}
         for names, hours in summed.rows.items()
@@ -49,9 +49,13 @@ def by_tenant(outcome: outcomes.Outcome) -> sheet.Sheet:
         for row in (*tenants[:SHOWN], *rows(outcome, []))
     ]
     note = "From the first arrival to the end. A trace does not show idle GPUs, so they count as used."
-    note += "" if outcome.account else " Compiled code counts reserved GPUs as free."
+    note += "" if _knows_reserved(outcome) else " Compiled code counts reserved GPUs as free."
     note += f" The {SHOWN} largest of {len(tenants)} tenants." if len(tenants) > SHOWN else ""
     return sheet.sheet(f"GPU-hours, policy {outcome.policy}", "|".join(("<tenant", *TITLES.values())), cells, note)
+
+
+def _knows_reserved(outcome: outcomes.Outcome) -> bool:
+    return outcome.account is not None or not outcome.has_waits
 
 
 def _cell(hours: float | None) -> str:

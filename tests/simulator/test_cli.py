@@ -292,7 +292,7 @@ def test_compiled_code_decides_as_the_engine(files: Path, options: tuple[str, ..
 
 
 def test_a_large_replay_that_compiled_code_cannot_do_says_so(files: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("simulator.commands.replay.AUTO_JOBS", 0)
+    monkeypatch.setattr("simulator.commands.backends.AUTO_JOBS", 0)
     code, _, err = replay(files, "--time-limit=1h")
     assert (code, "compiled code can't replay this (it knows no time limits" in err) == (0, True), err
 

@@ -136,6 +136,9 @@ def test_the_cheapest_mix_is_found(options: tuple[object, ...], bought: dict[str
 class Counting(mixes.Search):
     """Meets the goal by a weighted sum, without replays."""
 
+    def _replay(self, several: list[dict[str, int]]) -> list[bool]:
+        return list(map(self.meets, several))
+
     def meets(self, bought: dict[str, int]) -> bool:
         return sum(count * WORTH[kind] for kind, count in bought.items()) >= self.goal.limit
 
@@ -321,6 +324,8 @@ def test_a_purchase_says_what_the_other_cases_need() -> None:
     got = plan(HEADER + "a,0,14400,8,x\nb,0,14400,8,x\n", 2, *others, *GROW, "completion max < 6h")
     assert got["answers"][:2] == [
         "completion max < 6h: 0 more hgx-h100",
-        'This purchase applies only to the case today. The case "load 2" needs 2 more hgx-h100;'
-        ' "without rack-0" needs 1 more hgx-h100.',
+        "completion max < 6h, at load 2: 2 more hgx-h100",
     ]
+    assert got["answers"][2] == (
+        'These purchases apply only to the cases today, load 2. The case "without rack-0" needs 1 more hgx-h100.'
+    )

@@ -130,9 +130,12 @@ def test_a_gain_has_to_be_certain(gaps: list[float], answer: bool) -> None:
 
 
 def test_the_search_passes_over_a_setting_that_needs_more_gpu_hours() -> None:
-    def replayed(setting: tunings.Setting, _: object) -> tuple[list[float], float]:
-        return {"fifo": ([1.0], 103.0), "easy": ([2.0], 101.0)}.get(setting.queue.mode, ([3.0], 100.0))
+    def replayed(setting: tunings.Setting, _: object) -> tunings.Measured:
+        value, hours = {"fifo": (1.0, 103.0), "easy": (2.0, 101.0)}.get(setting.queue.mode, (3.0, 100.0))
+        return tunings.Measured(value, (), hours)
 
     case = SimpleNamespace(trace=runs.trace(np.zeros(1), np.ones(1)), learns=True)
-    search = tunings.Search(SimpleNamespace(case=case, weeks=case, with_gpu_hours=replayed))
+    search = tunings.Search(
+        SimpleNamespace(case=case, weeks=case, replay=replayed, estimate=None, can_estimate=lambda _: False)
+    )
     assert search.run(tunings.Setting(defaults.INSTALLED, policies.load("muster"))).queue.mode == "easy"

@@ -5,7 +5,7 @@ import csv
 import pytest
 
 from simulator import kernel
-from simulator.commands import replay, slow_paths
+from simulator.commands import backends, slow_paths
 from tests.simulator import command_line
 
 FLEET = """
@@ -51,7 +51,7 @@ def test_a_gang_does_not_wait_for_the_reservation_of_another_pool(tmp_path, prio
 @pytest.mark.timeout(1800)
 @pytest.mark.skipif(not kernel.AVAILABLE, reason="numba is not installed")
 def test_compiled_code_leaves_the_replay_to_the_engine(tmp_path, monkeypatch):
-    monkeypatch.setattr(replay, "AUTO_JOBS", 0)
+    monkeypatch.setattr(backends, "AUTO_JOBS", 0)
     monkeypatch.setattr(slow_paths, "compile_once", lambda _: None)  # One queue order is enough here.
     code, _, message = replayed(tmp_path, 1, "--backend", "compiled")
     assert code == 2 and "several node pools" in message and not (tmp_path / "out").exists()
