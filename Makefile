@@ -143,6 +143,7 @@ bench-health: ## interruptions on recorded faults, with and without node health
 bench-time: ## answers about capacity, and waits beside those of other schedulers
 bench-core: ## speed and memory of the core
 bench-simulator: ## a first plan, the demo and a large plan from an empty cache, beside 0.3.0
+bench-planning: ## a capacity plan with quotas, and replays beside the last release
 bench-busy: ## a shared cluster with 50 tenants and 2,000 waiting gangs
 bench-live: ## Muster beside stock kube-scheduler, on real control planes
 bench-rivals: ## Muster beside the real Kueue, native gangs and Volcano

@@ -11,7 +11,20 @@ from typing import Any
 import click
 from rich import console
 
-from benchmarks import assess, core, figure, first_answers, forecasts, gangs, host, inputs, node_health, openb, room
+from benchmarks import (
+    assess,
+    core,
+    figure,
+    first_answers,
+    forecasts,
+    gangs,
+    host,
+    inputs,
+    node_health,
+    openb,
+    planning,
+    room,
+)
 from benchmarks.busy import backlogs, event_times, preemption, statuses
 from benchmarks.cluster import churn, full_clusters, live, node_changes, starts, stock
 from benchmarks.devices import cases, streams
@@ -243,6 +256,26 @@ def run_simulator(former: Path | None, only: tuple[str, ...], check: bool) -> No
     """Measure a first plan, the demo and a large plan from an empty cache, beside release 0.3.0."""
     measurements = first_answers.measurements(former, only or first_answers.PARTS)
     finish("-".join(("simulator", *only)), list(progress(figure.take("simulator", measurements))), check)
+
+
+@bench.command("planning")
+@click.option("--former", type=click.Path(exists=True, path_type=Path), help="A checkout; by default the last release.")
+@click.option("--only", type=click.Choice(planning.ROWS), multiple=True, help="Only this row; may be repeated.")
+@click.option("--traces", type=click.Path(path_type=Path), help="Folder with the public traces.")
+@click.option("--trace", default=planning.TRACE, show_default=True, help="A file in that folder, or any other trace.")
+@click.option("--days", type=click.FloatRange(0.1), default=planning.DAYS, show_default=True, help="Days of the trace.")
+@click.option("--same-rules", is_flag=True, help="Require equal decisions of both versions in long queues too.")
+@click.option("--both-plans", is_flag=True, help="Let the earlier version make the plan too, which may take hours.")
+@click.option("--check", is_flag=True, help="Exit with 1 when a figure misses its bound.")
+def run_planning(only: tuple[str, ...], check: bool, **given: Any) -> None:
+    """Measure a capacity plan with quotas, and replays beside an earlier release."""
+    measurements = planning.measurements(planning.Settings(**given), only or planning.ROWS)
+    try:
+        figures = list(progress(figure.take("planning", measurements)))
+    except figure.Missing as error:
+        click.echo(f"skipped: {error}", err=True)
+        return
+    finish("-".join(("planning", *only)), figures, check, trace=Path(given["trace"]).name, days=given["days"])
 
 
 @bench.command("busy")
