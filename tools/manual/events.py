@@ -16,7 +16,8 @@ further code, such as `InsufficientGPUs`; see [Reasons](reasons.md) for those.
 """
 OF_SCHEDULER = """
 Unless an entry names another object, the Event is about a gang. It is recorded on the workload, which is the object that
-owns the pods, such as a Job, and on the first few pods. If the pods serve an InferencePool, the pool gets the Event too.
+owns the pods, such as a Job, and on the first few pods. The workload's controller, such as the TrainJob of a JobSet,
+gets the Event too, and so does an InferencePool that the pods serve.
 """
 OF_DRIVER = """
 The driver records its Events on its Node, in the namespace `default`. While a problem lasts, the driver keeps serving the
