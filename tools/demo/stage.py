@@ -128,8 +128,8 @@ async def running(folder: Path, cluster: Sequence[Node]) -> AsyncIterator[Stage]
                     drivers.append(await programs.enter_async_context(program))
                 else:
                     await _publish_without_driver(home, node)
-            for driver in drivers:
-                await driver.wait_for("serving")
+            for started in drivers:
+                await started.wait_for("serving")
             for node in cluster:
                 await until(functools.partial(_has_published, scene, node.name), START_S)
             scheduler = await programs.enter_async_context(

@@ -157,8 +157,8 @@ async def _compare(
     """Start pods under Muster, and give the same requests to first fit, with the same slices and devices in use."""
     before = await _state(scene, node)
     allocator = first_fit.Allocator(await scene.slices(node.name))
-    for name in itertools.chain(*before.others.values()):
-        allocator.allocate(first_fit.Request(lambda device, name=name: device["name"] == name))
+    used = set(itertools.chain(*before.others.values()))
+    allocator.allocate(first_fit.Request(lambda device: device["name"] in used, len(used)))
     modelled = {}
     for pod, requests in pods.items():
         allocated = allocator.allocate(*(request.for_first_fit() for request in requests))

@@ -3,8 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 from scheduler.common.apiserver import paths, timestamps
-from tests.gateway.endpoints import objects
-from tests.support import live
+from tests.support import custom_resources, live
 from tools.demo import device_requests, jobset, stage
 from tools.demo.device_requests import DeviceRequest
 
@@ -26,9 +25,13 @@ async def start_pod(
 
 async def create_pool(scene: stage.Stage, name: str) -> dict[str, str]:
     """Create an InferencePool, and return the labels that make a pod one of its replicas."""
-    pool = objects.pool(name, namespace=NAMESPACE)
-    await scene.home.api.create(paths.of(pool["apiVersion"], "inferencepools", NAMESPACE), pool)
-    return dict(pool["spec"]["selector"]["matchLabels"])
+    labels = {"app": name}
+    pool = {
+        "metadata": {"name": name},
+        "spec": {"selector": {"matchLabels": labels}, "targetPorts": [{"number": 8000}]},
+    }
+    await scene.home.api.create(paths.of(custom_resources.INFERENCE, "inferencepools", NAMESPACE), pool)
+    return labels
 
 
 async def create_jobset(
