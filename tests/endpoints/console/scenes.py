@@ -56,9 +56,12 @@ async def running(home: live.Cluster, name: str, *more: Any, space: str = "defau
 
 
 async def enable_mig(home: live.Cluster, kind: str, node: str, gpus: int) -> None:
-    """Publish a node again, with MIG enabled on its first GPUs."""
+    """Publish a node again, with MIG on demand for its first GPUs."""
     made = catalog.build(kind, node)
-    made = replace(made, gpus=tuple(replace(gpu, mig_enabled=gpu.index < gpus) for gpu in made.gpus))
+    made = replace(
+        made,
+        gpus=tuple(replace(gpu, mig_enabled=gpu.index < gpus, mig_on_demand=gpu.index < gpus) for gpu in made.gpus),
+    )
     path = paths.of(paths.RESOURCE, "resourceslices")
     for item in (await home.api.list(path))[0]:
         if item["spec"]["nodeName"] == node:

@@ -1,4 +1,7 @@
-"""The drawing of a node agrees with its ResourceSlices and with the claims, on wide and narrow screens."""
+"""The drawing of a node agrees with its ResourceSlices and with the claims, on wide and narrow screens.
+
+With MUSTER_REWRITE=1, the first test also redraws the picture in the manual.
+"""
 
 import itertools
 import os

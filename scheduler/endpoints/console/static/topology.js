@@ -100,8 +100,11 @@ export function draw(tree, colourOf, notes = new Map()) {
     parts.push(...inside, placed(element("div", { class: "gap" }), "socket", row));
     row += 1;
   }
-  const { made, lanes } = rails(tree.nvlinks, rowOf, selected);
   const devices = tree.sockets.flatMap((socket) => socket.branches.flatMap((branch) => branch.devices));
+  // With MIG on demand, a GPU is published with the NVLinks that it has while it is whole.
+  const partitioned = new Set(devices.filter(({ holders }) => holders.some((each) => each.partition)).map(({ name }) => name));
+  const usable = tree.nvlinks.map((group) => group.filter((name) => !partitioned.has(name))).filter((group) => group.length > 1);
+  const { made, lanes } = rails(usable, rowOf, selected);
   const hasNics = devices.some((device) => device.kind === "nic");
   const head = (text, columns) => placed(element("span", { class: `head ${text}` }, text), columns, 1);
   const heads = [hasNics && head("NICs", "nic"), head("GPUs", "gpu"), lanes && head("NVLink", "gpu-end / -1")].filter(Boolean);
