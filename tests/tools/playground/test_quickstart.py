@@ -202,7 +202,7 @@ def test_a_second_playground_runs_beside_it_and_shares_a_gpu(terminal: Terminal,
         assert not allocated(terminal, "ml", "half-gpu")
         folder = second.folder
     assert any(not folder.exists() for _ in process.until(20)), "a killed playground leaves no folder"
-    assert terminal.output("kubectl muster topology")
+    terminal.output("kubectl muster topology", "DOMAIN ...")
 
 
 @live
@@ -213,6 +213,20 @@ def test_ctrl_c_leaves_nothing(terminal: Terminal) -> None:
     assert "The playground is removed" in terminal.log.read_text()
     assert any(not any(map(_lives, programs)) for _ in process.until(5)), list(filter(_lives, programs))
     assert not terminal.folder.exists()
+
+
+def test_a_playground_takes_the_first_free_folder_and_empties_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(playground.sites, "ROOT", tmp_path)
+    with playground._own_folder() as first:
+        (first / "etcd").mkdir()
+        (first / "env").touch()
+        with playground._own_folder() as second:
+            assert (first.name, second.name) == ("playground", "playground-2")
+        assert (first / "env").exists()
+    with playground._own_folder() as again:
+        assert again == first and not list(again.iterdir())
 
 
 def test_the_guide_quotes_the_example_of_accelerators() -> None:
