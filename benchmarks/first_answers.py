@@ -40,7 +40,7 @@ def measurements(former: Path | None, parts: Sequence[str]) -> Iterator[tuple[st
         if "example" in parts:
             yield "first example of the capacity guide", lambda: share("example")
         if "demo" in parts:
-            yield "make demo", lambda: share("demo")
+            yield "muster-sim demo", lambda: share("demo")
         if "large" in parts:
             trace = synthetic.generate(samples.benchmark(JOBS, GPUS, LOAD), np.random.default_rng(0))
             trace = replace(trace, priority=np.zeros_like(trace.priority))  # Only today's plan would preempt for them.
@@ -51,10 +51,10 @@ def measurements(former: Path | None, parts: Sequence[str]) -> Iterator[tuple[st
 
 def _share(folder: Path, former: Path, part: str) -> tuple[float, str]:
     seconds = []
-    for name, checkout, demo in (("before", former, "tests.demo"), ("now", ROOT, "tools.demo")):
+    for name, checkout in (("before", former), ("now", ROOT)):
         commands = {
             "example": [(SIM, "plan", *EXAMPLE, *GOAL)],
-            "demo": [(demo,), (SIM, "demo", "--out", str(folder / name))],
+            "demo": [(SIM, "demo", "--out", str(folder / name))],
             "large": [(SIM, "plan", str(folder / "jobs.csv"), "--fleet", f"{GPUS // 8}x8", *GOAL)],
         }
         seconds.append(sum(_processor_s(checkout, each, folder / f"{part}-{name}") for each in commands[part]))
