@@ -1,7 +1,7 @@
 """The time of a capacity plan with quotas, and the speed of replays beside an earlier release.
 
 Each version runs its own `muster-sim` on the same files. They hold the first days of a public trace, and a cluster of
-whole racks that these jobs use to about 87 %. Four Tenants with equal quotas and a higher priority for a quarter of the
+whole racks of which these jobs demand about 95 %. Four Tenants with equal quotas and a higher priority for a quarter of the
 jobs are drawn at random.
 """
 
@@ -32,7 +32,7 @@ from tests.deploy.installation_on_nodes import former_release
 ROOT = Path(__file__).parents[1]
 ROWS = ("plan", "preemption", "quotas", "ten")
 TRACE, DAYS = "elasticflow/cluster07.csv", 30.0
-USED, RACK_NODES, NODE_GPUS, HIGHER_PRIORITY = 0.87, 4, 8, 0.25
+LOAD, RACK_NODES, NODE_GPUS, HIGHER_PRIORITY = 0.95, 4, 8, 0.25
 TENANTS = ("a", "b", "c", "d")
 GOAL = ("--goal", "wait p90 < 1h", "--grow", "hgx-h100", "--workers", "2")
 
@@ -143,7 +143,7 @@ def write_inputs(trace: jobs.Trace, days: float, folder: Path) -> str:
     trace = trace.head(int(np.searchsorted(trace.submit_s, end_s)))
     mean_gpus = float(trace.gpus() @ np.minimum(trace.duration_s, end_s - trace.submit_s)) / (days * demands.DAY_S)
     rack_gpus = RACK_NODES * NODE_GPUS
-    racks = max(round(mean_gpus / USED / rack_gpus), int(np.ceil(trace.gpus().max() / rack_gpus)))
+    racks = max(round(mean_gpus / LOAD / rack_gpus), int(np.ceil(trace.gpus().max() / rack_gpus)))
     random, count = np.random.default_rng(0), len(trace)
     plain = replace(trace, priority=np.zeros_like(trace.priority))
     teams = replace(
@@ -160,7 +160,7 @@ def write_inputs(trace: jobs.Trace, days: float, folder: Path) -> str:
     (folder / "fleet.yaml").write_text(yaml.safe_dump(fleet), encoding="utf-8")
     tenants = yaml.safe_dump_all(_document("Tenant", name, quota) for name in TENANTS)
     (folder / "tenants.yaml").write_text(tenants, encoding="utf-8")
-    return f"{count} jobs on {racks * RACK_NODES} nodes, which they use to {100 * mean_gpus / racks / rack_gpus:.0f} %"
+    return f"{count} jobs on {racks * RACK_NODES} nodes, at a load of {100 * mean_gpus / racks / rack_gpus:.0f} %"
 
 
 def _document(kind: str, name: str, spec: dict[str, Any]) -> dict[str, Any]:

@@ -46,6 +46,8 @@ class Runner:
 
     def verdicts(self, tried: Sequence[cases.Case], goal: goals.Goal) -> list[Verdict]:
         """Return for each case whether its recorded demand meets a goal. Those that need the engine run together."""
+        if self.stopped():
+            return [Verdict(True)] * len(tried)
         results = [cases.Ready(case, cases.OFTEN).without_engine(0, self.stopped) for case in tried]
         found = {number: Verdict(result.meets(goal)) for number, result in enumerate(results) if result}
         rest = {number: replace(case, compiles=False) for number, case in enumerate(tried) if number not in found}
