@@ -9,7 +9,7 @@ from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views.eviction import disruption_budgets
 from scheduler.controller.lifecycle.views.planning import plan_members
 from scheduler.core.gang import events
-from scheduler.core.gang.queries import evictable_backfill
+from scheduler.core.gang.queries import evictable_backfill, resumable_gangs
 from scheduler.core.model import node_constraints
 from scheduler.inputs.cluster import gaps
 from scheduler.inputs.objects import pods, volumes
@@ -23,6 +23,12 @@ def applies_to(ctx: Context, gang: TrackedGang) -> bool:
         return holding.resumable
     known = holding or machine.queue.waiting.get(gang.key)
     return known is not None and evictable_backfill.is_eligible(machine, known.gang)
+
+
+def is_resumable(ctx: Context, gang: TrackedGang) -> bool:
+    """Return whether the decision machine has a gang as resumable. Only this part of `applies_to` depends on Tenants."""
+    known = ctx.holding(gang) or ctx.machine.queue.waiting.get(gang.key)
+    return known is not None and resumable_gangs.is_resumable(ctx.machine, known.gang)
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:

@@ -496,7 +496,7 @@ class ControlLoop:
         for gang in self.tracked.values():
             # A changed idle time limit or quota needs a new warning, and a gang that has become resumable needs a check.
             needs_warning = gang.status.inactivity or borrowing_tasks.applies_to(self.core, gang)
-            if needs_warning or resumable_jobs.applies_to(self.core, gang):
+            if needs_warning or resumable_jobs.is_resumable(self.core, gang):
                 self.core.registry.look_again(gang)
         self.offer_search.forget()
         self.core.capacity_appeared = True
