@@ -170,7 +170,7 @@ def _write_environment(site: sites.Site, observer: str) -> dict[str, str]:
 
 
 def _add_jobset(home: clusters.Cluster) -> None:
-    """Compile JobSet's controller, which is only published as a container image, and start it."""
+    """Compile JobSet's controller, which conda-forge does not have, and start it."""
     say(COMPILING)
     compiled: futures.Future[Path] = futures.Future()
     progress = [""]
