@@ -19,6 +19,7 @@ with lazy_imports.deferred():
     from scheduler.core.snapshot import demands, snapshots
     from simulator import replay
     from simulator.report import sheet, units
+    from simulator.report.sheets import comparison_sheets
 
 TERMS = (
     "Score terms are integers, lower is better. Those of a standalone pod are weighed and add up to its score "
@@ -110,11 +111,13 @@ def before(driven: replay.Replay, job: str) -> snapshots.Snapshot:
 
 def history(decisions: list[dict[str, Any]], submitted: float) -> sheet.Sheet:
     """Return what happened to the job, in order."""
-    rows = [("submitted", units.duration(submitted), "")]
+    rows = [("submitted", comparison_sheets.moment(submitted), "")]
     shown = decisions if len(decisions) <= 2 * ENDS else [*decisions[:ENDS], *decisions[-ENDS:]]
     for line in shown:
         words = line.get("says") or f"on {line.get('domain', '?')}, decision {line.get('decision', '-')}"
-        rows.append((line["effect"].lower(), units.duration(line["t"]), f"{words} (because: {line['because']})"))
+        rows.append(
+            (line["effect"].lower(), comparison_sheets.moment(line["t"]), f"{words} (because: {line['because']})")
+        )
     left = len(decisions) - len(shown)
     note = f"{left} more reasons in between are left out." if left else ""
     return sheet.sheet("What happened", "<event|at|<words", rows, note)
