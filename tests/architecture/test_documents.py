@@ -290,7 +290,9 @@ SECTIONS = {
 
 HEADLINES = {
     "Jobs that fail after evictions": ("week", "fails after evictions"),
-    "Jobs with a complaint": ("week", "any complaint: 16-nodes"),
+    "Jobs that wait beside idle GPUs": ("week", "jobs that wait beside idle GPUs: 16-nodes"),
+    "Mean wait in ordinary weeks": ("week", "mean wait: 16-nodes, machine"),
+    "Lost work in ordinary weeks": ("week", "lost work: 16-nodes, machine"),
     "Fewer unallocated GPUs than FGD": ("openb", "learned mix, held-out workloads @ 100"),
     "Large gangs that never start": ("time", "large gangs that never start, largest gang 80 and 100 %"),
     "Mean wait beside such gangs": ("time", "mean wait, largest gang 80 and 100 %: undeclared"),
