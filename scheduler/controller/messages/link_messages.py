@@ -33,7 +33,10 @@ QUALITIES: dict[comparisons.Quality, str] = {
 REASONS: dict[comparisons.Reason, str] = {
     "taken": "no such place was free at the time of the placement",
     "reserved": "the free ones were reserved at the time of the placement",
-    "outweighed": "a better place was free{node}, but Muster also weighs packing, quotas and the workload's placement rules",
+    "outweighed": (
+        "a better place was free{node}, but Muster also weighs packing, the demand for each GPU model, quotas and the "
+        "workload's placement rules"
+    ),
     "running": "the gang was already running, and its running pods did not move",
     "unrecorded": "Muster has no record of why this one was chosen",
 }

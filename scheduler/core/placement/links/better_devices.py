@@ -25,7 +25,6 @@ class Option(NamedTuple):
     """Devices of one node for a pod. `mb_s` is the bandwidth among its whole GPUs, or 0 if that is unknown."""
 
     node: int
-    model: str
     links: pod_links.PodLinks
     mb_s: int
 
@@ -34,22 +33,20 @@ def option(fleet: topologies.Topology, grant: snapshots.Grant) -> Option:
     links, shape = gang_links.of_grant(fleet, grant), fleet.shapes[fleet.shape[grant.node]]
     is_known = links.path in PATHS and grant.milli == snapshots.FULL and not links.by_kubelet
     mb_s = shape.bandwidth(grant.mask) if is_known else 0
-    return Option(grant.node, shape.machine.gpus[grant.gpus[0]].model.name, links, mb_s)
+    return Option(grant.node, links, mb_s)
 
 
 def gains(own: Option, other: Option) -> tuple[Gain, ...]:
     """Return in what `other` is better, or () if it is not better as a whole.
 
-    More NVLink outweighs everything else. Otherwise `other` must have the same GPU model and be worse in nothing, since
-    sockets and NICs do not make one kind of machine better than another. What is unknown on either side is not compared.
+    More NVLink outweighs everything else. Otherwise `other` must be worse in nothing. It may have any GPU model that the
+    request accepts. What is unknown on either side is not compared.
     """
     a, b = own.links, other.links
     if (a.gpus, a.partitions, len(a.nics)) != (b.gpus, b.partitions, len(b.nics)):
         return ()  # A pod that was found running may have got an alternative request.
     if a.path != b.path:
         return ("nvlink",) if {a.path, b.path} <= set(PATHS) and PATHS.index(b.path) > PATHS.index(a.path) else ()
-    if own.model != other.model:
-        return ()
     signs: dict[Gain, int] = {}
     if a.numa_nodes and b.numa_nodes and a.has_sockets == b.has_sockets:
         signs["sockets"] = a.sockets - b.sockets if a.has_sockets else a.numa_nodes - b.numa_nodes

@@ -52,7 +52,7 @@ class Comparison(
 ):
     """How the links of a placement compare with the best that the cluster offered for the same request.
 
-    `quality` is "unknown" without a known shortfall if Muster knows too little about the devices or their links, and
+    `quality` is "unknown" without a known shortfall if Muster cannot rule out that other devices are better, and
     "single" if no two devices of the gang communicate.
     """
 
@@ -99,7 +99,10 @@ def compare(
     shortfalls = (*search.of_pods(linked), *(search.of_gang() if is_joint else ()))
     if shortfalls:
         return Comparison(quality="worse", shortfalls=shortfalls)
-    return Comparison(quality="unknown" if any(_is_uncertain(fleet, grants[rank]) for rank in linked) else "best")
+    is_open = any(_is_uncertain(fleet, grants[rank]) for rank in linked) or (
+        is_joint and search.is_closer_on_other_models()
+    )
+    return Comparison(quality="unknown" if is_open else "best")
 
 
 def _is_uncertain(fleet: topologies.Topology, grant: snapshots.Grant) -> bool:
@@ -188,11 +191,22 @@ class _Search:
             free, pod, own, is_reserved
         ) else "taken", ""
 
+    def is_closer_on_other_models(self) -> bool:
+        """Return whether a smaller domain could hold the gang on any GPU model. Its links may be better or worse."""
+        placed = gangs.first(self.gang, len(self.placement.grants))
+        return any(
+            self._fits(node_capacity.empty_fleet(self.fleet), placed, level) for level in self._finer_levels()[:1]
+        )
+
+    def _finer_levels(self) -> Sequence[str]:
+        """Return the levels between that of the placement and the node, widest first."""
+        levels = self.fleet.tree.levels
+        is_known = {self.placement.level, *engine.levels(self.gang)} <= set(levels)
+        return levels[levels.index(self.placement.level) + 1 : -1] if is_known else ()
+
     def _spread(self) -> Shortfall | None:
         """Find the finest level above the node whose domains could hold a gang that is spread beyond them."""
-        levels = self.fleet.tree.levels
-        finer = levels[levels.index(self.placement.level) + 1 : -1] if self.placement.level in levels else ()
-        if not finer or not set(engine.levels(self.gang)) <= set(levels):
+        if not (finer := self._finer_levels()):
             return None
         placed = self._on_own_models()
         # A gang that fits into one domain also fits into the domains above it, so most gangs need only the first trial.
@@ -204,7 +218,7 @@ class _Search:
         return Shortfall(kind="spread", reason=self._why_spread(placed, best), level=best) if best else None
 
     def _on_own_models(self) -> gangs.Gang:
-        """Return the placed pods, restricted to the GPU models that they got. A rack of other machines is not better."""
+        """Return the placed pods, restricted to the GPU models that they got. Other machines need not be better."""
         placed, roles = gangs.first(self.gang, len(self.placement.grants)), []
         models = {
             self.fleet.nodes[each.node].gpus[gpu].model.name for each in self.placement.grants for gpu in each.gpus[:1]
