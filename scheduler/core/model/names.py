@@ -615,7 +615,7 @@ Values: a time in RFC 3339
 
 BACKFILLS_FOR = "muster.dev/backfills-for"
 """Shows that this job has started on nodes that are reserved for the listed gangs, which have waited for a long time.
-Muster may evict the job when that allows those gangs to start.
+While one of them is waiting, Muster may evict the job so that a starving gang can start.
 
 Kind: annotation
 Object: Pod, GangPlacement

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from scheduler.core.model.causes import Cause
-from scheduler.inputs.objects import pods
+from scheduler.inputs.objects import kueue, pods
 from scheduler.inputs.workloads import identities, interfaces, observed_gangs, operators, outlines, well_known
 
 Replacement = interfaces.Replacement
@@ -82,7 +82,8 @@ def can_afford_restart(members: Sequence[pods.Pod], objects: outlines.Objects) -
     """Return whether a gang's owners have no deadline, and after an eviction still have the retries for one crash."""
     for pod in {pod.owner: pod for pod in members}.values():
         for each in operators.owning(pod):
-            if each.has_deadline(each.described(each.identity(pod.namespace, each.owner_name(pod)), objects)):
+            owner = each.described(each.identity(pod.namespace, each.owner_name(pod)), objects)
+            if each.has_deadline(owner) or kueue.MAX_RUN_TIME in outlines.labels(owner):
                 return False
     # One rank's crash fails all the others, and a Job's backoffLimit counts each of them.
     recreated = (replace(pod, uid=f"{pod.uid}-recreated") for pod in members)

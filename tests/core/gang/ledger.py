@@ -332,7 +332,8 @@ class Ledger:
                     assert self.reclaims and can_restart(gang), f"S17: {gang.name} cannot restart"
                     is_loan = not self.has_quotas or self.spare(gang.tenant) < 0
                     assert is_loan or gang.tenant == owner.tenant, f"S16: {gang.name} is within its quota"
-                assert self.started_at[gang.name] >= self.submitted_at[owner.name]
+                # It has overtaken a gang that still waits. The owner may have inherited that gang's reservation.
+                assert self.started_at[gang.name] >= min(map(self.submitted_at.get, self.waiting()))
             case effects.Eviction.YIELDED:
                 self._check_yield(gang, self.known[by.gang], now)
             case effects.Eviction.MOVED:

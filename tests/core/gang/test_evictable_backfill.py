@@ -103,6 +103,21 @@ def test_a_forecast_expects_the_starving_gang_before_its_backfiller_ends():
 # With quotas.
 
 
+@pytest.mark.regression
+@pytest.mark.parametrize("new_leader", [False, True])
+@pytest.mark.parametrize("host_waits", [False, True])
+def test_a_gang_that_takes_over_a_reservation_inherits_its_backfillers(host_waits, new_leader):
+    core = reserved(tenants=teams(default=0, web=0, urgent=0), reservation_idle_percent=100.0)
+    submit(core, guest(tenant="web"), 2000)
+    if not host_waits:
+        core.handle(events.GangCancelled("large"), 2000)
+    submit(core, gang("urgent", 2, tenant="urgent", priority=10), 2100)
+    core.handle(events.QueueAged(), 3500)
+    core = under_new_leader(core, 3600) if new_leader else core
+    assert [each.owner.name for each in core.reservations.starving] == ["urgent"]
+    assert evicted(core.handle(events.GangFinished("blocker"), 4000)) == [("guest", BACKFILL)] * host_waits
+
+
 def test_a_borrower_is_evicted_for_another_tenant_until_its_quota_covers_it():
     for nominal, victims in ((0, [("guest", BACKFILL)]), (4, [])):
         core = reserved(tenants=teams(default=0, web=0, other=8))

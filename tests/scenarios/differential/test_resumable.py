@@ -147,6 +147,13 @@ def test_with_preemption_a_job_that_is_protected_or_could_fail_waits_for_other_n
     assert play(backfill, preempt="execute", **{"annotations": {}} | case) == (False, [])
 
 
+@pytest.mark.regression
+@pytest.mark.slow
+def test_a_job_whose_run_time_kueue_limits_does_not_backfill():
+    limited = {"kueue.x-k8s.io/max-exec-time-seconds": "90000"}
+    assert play(backfill, preempt="execute", annotations={}, labels=limited) == (False, [])
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("zones", ["aa", "ab"])
 def test_a_job_moves_only_where_its_volume_is(zones, monkeypatch):

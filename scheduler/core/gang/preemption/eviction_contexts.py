@@ -49,7 +49,7 @@ class EvictionContext:
     was_evicted : bool
         Whether Muster has evicted the preemptor before.
     backfillers : frozenset of str
-        The jobs that have started on the nodes which are reserved for the preemptor, and that it may evict.
+        The jobs that have started on reserved nodes, and that the preemptor may evict; see `evictable_backfill`.
     is_longer : callable
         Returns whether a resumable job yields to the preemptor because it has much longer to run; see `longer_jobs`.
     node_gpus : callable

@@ -26,7 +26,7 @@ class Ground(enum.Enum):
     TIME_LIMIT = enum.auto()
     """It is past its soft or idle time limit."""
     BACKFILL = enum.auto()
-    """It has started on nodes that were reserved for the preemptor; see `evictable_backfill`."""
+    """It has started on the nodes of a starving gang, and the preemptor is starving; see `evictable_backfill`."""
     PLACEHOLDER = enum.auto()
     """It only fills idle GPUs; see `Ledger.has_placeholders`."""
     PRIORITY = enum.auto()

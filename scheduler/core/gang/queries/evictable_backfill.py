@@ -4,7 +4,9 @@ The starving gang is then a *host* of the job, and the job is its *backfiller*. 
 may backfill, but only a resumable one has agreed to lose GPUs within its quota to another tenant.
 """
 
+import functools
 import hashlib
+from collections.abc import Collection
 
 from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import queues
@@ -95,23 +97,33 @@ def _would_lose_its_turn(state: state_views.StateView, host: gangs.Gang, backfil
     return not after.is_within_unused(host)
 
 
+@functools.lru_cache(1 << 14)
 def alias(name: str) -> str:
     """Return what stands for a gang on the pods of another namespace that backfill for it. An alias stays as it is."""
     return f"sha256-{hashlib.sha256(name.encode()).hexdigest()[:16]}" if "/" in name else name
 
 
 def backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
-    """Return the jobs that have started on a waiting gang's reserved nodes, and that it may evict now."""
+    """Return the backfillers that a starving gang may evict now.
+
+    A reservation can pass to a gang that goes first, such as one of a higher priority. That gang inherits the backfillers
+    for as long as their hosts wait behind it. Otherwise nobody could evict them, and they would delay both.
+    """
     entry = state.queue.waiting.get(name) if state.records.hosts else None
     if entry is None:
         return frozenset()
-    known_as = {name, alias(name)}  # A new leader has read the hosts from the pods.
-    guests = (other for other, own in state.records.hosts.items() if not known_as.isdisjoint(own))
-    there = (state.held[other] for other in guests if other in state.held)
+    running = ((state.held[other], own) for other, own in state.records.hosts.items() if other in state.held)
+    there = (each for each, own in running if _is_any_waiting(state, own))
     able = (each.gang for each in there if is_eligible(state, each.gang) and resumable_gangs.may_restart(state, each))
     willing = (gang for gang in able if resumable_gangs.gives_way(state, gang, entry.gang))
     cover = covered_gangs.CoveredGangs(state.held, state.ledger, state.records.hidden)
     return frozenset(gang.name for gang in willing if not _is_protected(state, cover, gang, entry.gang))
+
+
+def _is_any_waiting(state: state_views.StateView, names: Collection[str]) -> bool:
+    """Return whether any of some hosts is still waiting. A new leader has read some of their names as an `alias`."""
+    waiting, aliases = state.queue.waiting, {name for name in names if "/" not in name}
+    return any(name in waiting for name in names) or (bool(aliases) and not aliases.isdisjoint(map(alias, waiting)))
 
 
 def _is_protected(
