@@ -70,7 +70,8 @@ def _with_same_output(made: scenario.Scenario, output: Output, stopped: Callable
         return None
     with contextlib.suppress(compiled.NeedsEngineError):
         run = scenario.run_compiled(made, stopped=stopped)
-        return None if run.outcome.has_waits else run
+        # The engine explains waits and rejections by the names of the jobs.
+        return None if run.outcome.has_waits or run.outcome.refusals else run
     return None
 
 

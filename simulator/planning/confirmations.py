@@ -13,18 +13,18 @@ Search = Callable[[Enough], int | None]
 
 
 def near(guess: int | None, most: int, is_thorough: bool = True) -> Search:
-    """Return `goals.fewest` for an answer that is probably `guess`. If it is, only it and its neighbour are tried.
+    """Return `goals.fewest` for an answer that is probably `guess`. If it is, only its neighbour is tried too.
 
-    Like `goals.fewest`, a thorough search also tries every number below a small answer.
+    Like `goals.fewest`, a thorough search also tries 0, and every number below a small answer.
     """
 
     def search(enough: Enough) -> int | None:
         if guess is None:
             return goals.fewest(enough, most)
         found = goals.least(enough, most, guess)
-        if found is None:  # Slow machines can make jobs miss a goal that is met without them.
-            return 0 if enough(0) else None
-        return next(filter(enough, range(found)), found) if is_thorough and found <= goals.CHECKED else found
+        if (is_thorough or found is None) and enough(0):  # More machines can make jobs miss a goal that is met today.
+            return 0
+        return next(filter(enough, range(found)), found) if is_thorough and found and found <= goals.CHECKED else found
 
     return search
 
@@ -45,7 +45,7 @@ def confirmed(
     ...     batches.append(numbers)
     ...     return [number >= 20 for number in numbers]
     >>> confirmed(near(20, 100), 20, replay, 2), batches
-    (20, [[20, 19]])
+    (20, [[20, 19], [0]])
     """
     verdicts: dict[int, bool] = {}
 

@@ -44,6 +44,16 @@ def test_the_output_is_that_of_the_engine(seed, racks, is_compiled, output, monk
     assert bool(in_engine) != is_compiled
 
 
+@pytest.mark.slow
+def test_a_rejected_job_is_explained_by_the_engine(monkeypatch: pytest.MonkeyPatch) -> None:
+    compilation.ensure(lambda done, count: None)
+    write(1, 1, 2)
+    Path("jobs.csv").write_text("name,submit_s,duration_s,gpus,pods\nsmall,0,60,1,1\nwide,100,60,16,1\n")
+    expected = command_line.call(*REPLAY, "--backend", "numpy")
+    monkeypatch.setattr(compilation, "LOADING_S", 0.0)
+    assert command_line.call(*REPLAY) == expected and "wide" in expected[1]
+
+
 def test_nothing_is_compiled_for_a_replay_of_moderate_length(monkeypatch: pytest.MonkeyPatch) -> None:
     write(1, 10, 20)
     monkeypatch.setattr(compilation, "LOADING_S", 0.0)

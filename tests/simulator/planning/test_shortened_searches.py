@@ -70,8 +70,8 @@ def answer(command: str, *options: object) -> dict[str, Any]:
 
 @given(st.integers(0, 60), st.none() | st.integers(0, 50), st.integers(1, 8), st.sets(st.integers(0, 3)))
 def test_a_wrong_guess_does_not_change_the_answer(least: int, guess: int | None, width: int, lucky: set[int]) -> None:
-    """Small numbers can be enough by luck. They are found wherever the answer is small."""
-    lucky = lucky if least <= goals.CHECKED else set()
+    """Small numbers can be enough by luck. 0 is always found, and the others wherever the answer is small."""
+    lucky = lucky if least <= goals.CHECKED else lucky & {0}
     tried: list[int] = []
 
     def replayed(numbers: Sequence[int]) -> list[bool]:
@@ -80,10 +80,10 @@ def test_a_wrong_guess_does_not_change_the_answer(least: int, guess: int | None,
         return [number >= least or number in lucky for number in numbers]
 
     found = confirmations.confirmed(confirmations.near(guess, 50), guess, replayed, width)
-    assert found == (min({least, *lucky}) if least <= 50 else None)
+    assert found == (min({least, *lucky}) if least <= 50 or lucky else None)
     assert len(tried) == len(set(tried))
     if guess == least > goals.CHECKED and width <= 2:
-        assert tried == [least, least - 1]
+        assert tried == [least, least - 1, 0]
 
 
 @pytest.mark.parametrize("words", ["wait p90 < 1h", "wait mean by GPU-hours <= 2h", "completion p50 of tenant a < 6h"])
