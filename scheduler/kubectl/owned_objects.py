@@ -64,7 +64,7 @@ class Finder:
         called, _, name = text.partition("/")
         if not (called.partition(".")[0] and name.strip(".")):
             raise Refused(f"{text!r}: write the workload as KIND/NAME, such as job/train")
-        problem = f"the cluster has no kind {called}; kubectl api-resources --namespaced lists the kinds"
+        problem = f"the cluster has no namespaced kind {called}; kubectl api-resources --namespaced lists the kinds"
         async for version, resource in self.kinds(called):
             if found := await self._get(version, resource, name):
                 return found
@@ -91,9 +91,7 @@ class Finder:
         if top.plural == "pods":
             return [[top]]
         found = []
-        for pod in (await self.api.list(paths.of("v1", "pods", self.namespace)))[0]:
-            if (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed"):
-                continue
+        for pod in await self._unfinished_pods():
             line = [Object("v1", "Pod", "pods", pod)]
             while len(line) <= DEEPEST and (above := await self._owner(line[0])):
                 line.insert(0, above)
@@ -101,6 +99,17 @@ class Finder:
                     found.append(line)
                     break
         return found
+
+    async def users(self, used: Object) -> list[str] | None:
+        """Return the unfinished pods that use a ResourceClaim or are in an InferencePool, or None for other kinds."""
+        uses = {"ResourceClaim": _has_claim, "InferencePool": _is_in_pool}.get(used.kind)
+        if uses is None:
+            return None
+        return sorted(pod["metadata"]["name"] for pod in await self._unfinished_pods() if uses(pod, used.item))
+
+    async def _unfinished_pods(self) -> list[JsonDict]:
+        items, _ = await self.api.list(paths.of("v1", "pods", self.namespace))
+        return [pod for pod in items if (pod.get("status") or {}).get("phase") not in ("Succeeded", "Failed")]
 
     async def _owner(self, child: Object) -> Object | None:
         owner = pods.controller(child.item["metadata"])
@@ -133,6 +142,19 @@ class Finder:
                 every = listed.get("resources") or ()
                 self._resources[version] = [each for each in every if each["namespaced"] and "/" not in each["name"]]
         return self._resources[version]
+
+
+def _has_claim(pod: JsonDict, claim: JsonDict) -> bool:
+    status = pod.get("status") or {}
+    made = (*(status.get("resourceClaimStatuses") or ()), status.get("extendedResourceClaimStatus") or {})
+    references = (*(pod["spec"].get("resourceClaims") or ()), *made)
+    return any(each.get("resourceClaimName") == claim["metadata"]["name"] for each in references)
+
+
+def _is_in_pool(pod: JsonDict, pool: JsonDict) -> bool:
+    selector = (pool.get("spec") or {}).get("selector") or {}
+    wanted = selector.get("matchLabels", selector)  # The alpha API has the labels directly in the selector.
+    return bool(wanted) and wanted.items() <= (pod["metadata"].get("labels") or {}).items()
 
 
 def highest_read(lines: Sequence[Sequence[Object]]) -> list[Object]:

@@ -146,7 +146,8 @@ def gang(paper: tables.Paper, answer: Answer) -> None:
 def pod(paper: tables.Paper, answer: Answer) -> None:
     """Print a pod's explanation: its state, its gang, and on which nodes it fits."""
     paper.line(f"pod {answer['namespace']}/{answer['name']}", "bold")
-    gang, member = answer["gang"], answer["member"]
+    gang, member, own = answer["gang"], answer["member"], answer.get("ownLinks", "")
+    devices = answer.get("devices") or (member["devices"] if member else ())
     _facts(
         paper,
         {
@@ -157,8 +158,8 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
             "gang": _gang_of_pod(gang, answer["text"]) if gang else "",
             "rank": f"{member['rank']} (role: {member['role']})" if member else "",
             "chosen node": member["node"] if member else "",
-            "devices": ", ".join(each["device"] for each in member["devices"]) if member else "",
-            "own links": answer.get("ownLinks", "") if gang and gang["placed"] > 1 else "",
+            "devices": ", ".join(each["device"] for each in devices),
+            "own links": "" if (answer.get("links") or {}).get("text", "").partition("; ")[0] == own else own,
             **_links(answer),
         },
     )

@@ -2,6 +2,7 @@
 
 The scheduler is asked first, which takes one request and no permission to read the workload. If it does not know the
 name, the API server's discovery resolves the kind, and owner references lead to objects that the scheduler knows.
+A ResourceClaim leads to the pods that use it, and so does an InferencePool for which the scheduler has no gangs.
 """
 
 import contextlib
@@ -37,13 +38,17 @@ class Lookup:
         kind = BUILT_IN.get(word := written.lower().removesuffix(".").removesuffix(".v1"), word)
         if kind == "pod":
             return self._pod(name)
+        if kind in ("no", "node", "nodes"):
+            raise Refused(
+                f"explain takes a workload or a pod; for a node, run: kubectl muster topology --under {name}", True
+            )
         try:
             gang = self._gang(kind, name)
         except Refused as refused:
             if not refused.missing:
                 raise
             if kind not in ANY:
-                return Found({}, self._through_api_server(written, name, refused))
+                return self._through_api_server(written, name, refused)
             with contextlib.suppress(Refused):
                 return self._with_gang(self._ask_about_pod(name))
             raise
@@ -74,32 +79,39 @@ class Lookup:
         space = self.call.namespace
         return self.call.ask(_path("gangs", space, kind, name), fallback=lambda api: records.gang(api, space, name))
 
-    def _through_api_server(self, written: str, name: str, refused: Refused) -> Answer:
+    def _through_api_server(self, written: str, name: str, refused: Refused) -> Found:
         """Explain a workload that the scheduler has `refused` under the name that the user wrote."""
         try:
             facts = self.call.ask_api_server(lambda api: _resolve(api, self.call.namespace, written, name))
         except (errors.ApiError, *exit_errors.UNANSWERED) as error:
             raise Refused(f"{refused} (the API server could not look up {written}/{name}: {error})", True) from error
         try:
-            return self._gang(facts["kind"], name)
+            return Found({}, self._gang(facts["kind"], name))
         except Refused as again:
             if not again.missing or facts["isKnown"]:
                 raise
+        kind, describe = facts["kind"].partition(".")[0], f"kubectl describe {written} {name} -n {self.call.namespace}"
+        if users := facts["users"]:
+            pod, gang = self._with_gang(self._ask_about_pod(users[0]))
+            return Found(pod | {"usedObject": {"kind": kind, "name": name, "pods": users}}, gang)
+        if not facts["parts"]:
+            lack = "owns no unfinished pods" if users is None else "no unfinished pod uses it"
+            raise Refused(f"{facts['called']} exists, but {lack}; name a workload or a pod, or see {describe}", True)
         answers = []
-        for kind, part in facts["parts"]:
+        for part_kind, part in facts["parts"]:
             with contextlib.suppress(Refused):  # It has no pods with devices.
-                answers.append(self._gang(kind, part))
+                answers.append(self._gang(part_kind, part))
         if not any(each.get("workload") for each in answers):
             raise Refused(
                 f"{facts['called']} exists, but has no pods that Muster schedules; check that they request GPUs, and "
-                f"read the Events in kubectl describe {written} {name} -n {self.call.namespace}",
+                f"read the Events in {describe}",
                 missing=True,
             )
-        return _merged(facts["kind"].partition(".")[0], name, [each for each in answers if each.get("workload")])
+        return Found({}, _merged(kind, name, [each for each in answers if each.get("workload")]))
 
 
 async def _resolve(api: client.Client, namespace: str, written: str, name: str) -> Answer:
-    """Return a workload's kind with its group, and the objects below it that the scheduler reads.
+    """Return a workload's kind with its group, the objects below it that the scheduler reads, and its `Finder.users`.
 
     With `isKnown`, the scheduler's error is the last word: it reads such objects itself, or the object is unavailable.
     """
@@ -113,11 +125,13 @@ async def _resolve(api: client.Client, namespace: str, written: str, name: str) 
         if first is None:
             raise
         return {"kind": _with_group(first[1]["kind"], first[0]), "isKnown": True}
-    below = [] if top.is_read else owned_objects.highest_read(await finder.lines(top))
+    users = await finder.users(top)
+    below = [] if top.is_read or users is not None else owned_objects.highest_read(await finder.lines(top))
     return {
         "kind": _with_group(top.kind, top.api_version),
         "isKnown": top.is_read,
         "called": str(top),
+        "users": users,
         "parts": [(_with_group(each.kind, each.api_version), each.target.name) for each in below],
     }
 

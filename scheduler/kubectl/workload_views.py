@@ -38,6 +38,12 @@ def _argument(part: views.Answer) -> str:
 
 def pod(paper: tables.Paper, answer: views.Answer, gang: views.Answer, is_wide: bool) -> None:
     """Print the report on a pod. That on its `gang`, if any, follows while the gang waits, or with `is_wide`."""
+    if used := answer.get("usedObject"):
+        users = f"{reasons.counted(len(used['pods']), 'pod')}: {reasons.some(used['pods'], ROWS)}"
+        paper.line(f"{used['kind']} {answer['namespace']}/{used['name']} is used by {users}", "bold")
+        if len(used["pods"]) > 1:
+            paper.line("Details of the first follow. For another, run: kubectl muster explain pod/NAME")
+        paper.line()
     if not gang or not (is_wide or gang["gang"]["state"] != "Running"):
         views.pod(paper, answer)
         return

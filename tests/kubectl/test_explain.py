@@ -9,13 +9,14 @@ import msgspec
 import pytest
 
 from scheduler.common.apiserver import paths
+from scheduler.controller.writer import inference_pools
 from scheduler.core.model import names
 from scheduler.endpoints.explain import answer_types
 from scheduler.inputs.workloads import well_known
 from scheduler.inputs.workloads.operators import jobsets, leader_worker_sets
 from scheduler.kubectl import cli
 from tests.endpoints.explain import questions
-from tests.support import live, owner_objects
+from tests.support import live, owner_objects, shared_claim_pods
 from tools.demo import jobset
 
 TRAINER, WRAPPERS = "trainer.kubeflow.org/v1alpha1", "example.com/v1"
@@ -81,6 +82,7 @@ async def user(tmp_path, capsys):
             definition(TRAINER, "TrainJob"),
             definition(WRAPPERS, "Pipeline", "pl"),
             definition(WRAPPERS, "Stage"),
+            definition(inference_pools.API_VERSION, "InferencePool", "infpool"),
         ):
             await home.api.create(paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions"), made)
         user = User(home, capsys)
@@ -107,7 +109,7 @@ async def test_a_leader_worker_set_is_summarized_under_all_its_names(user):
     assert waiting.split() == ["gang/lws-llama-2", "Waiting", "0/2", "16", "InsufficientGPUs"]
     assert any(line.startswith("  remedy:") for line in rest)
     assert "Running" in await user.run(f"explain {running.split()[0]}")
-    assert "the cluster has no kind lws.apps" in await user.run("explain lws.apps/llama", 4)
+    assert "the cluster has no namespaced kind lws.apps" in await user.run("explain lws.apps/llama", 4)
     assert "LeaderWorkerSet default/llama" in await user.run("explain lws/lama", 4)
     assert "is on hold" in await user.run("hold lws llama")
     assert "no longer on hold" in await user.run(f"release leaderworkersets.v1.{api}/llama")
@@ -119,7 +121,7 @@ async def test_a_leader_worker_set_is_summarized_under_all_its_names(user):
 
 async def test_a_train_job_is_explained_and_gets_the_events_of_its_job_set(user):
     top = await user.create(TRAINER, "TrainJob", "tune")
-    assert "TrainJob default/tune exists, but has no pods" in await user.run("explain trainjob/tune", 4)
+    assert "TrainJob default/tune exists, but owns no unfinished pods" in await user.run("explain trainjob/tune", 4)
     job = owner_objects.replicated("node", 2)
     job["template"]["spec"]["template"] = TEMPLATE
     await user.create(jobsets.API, "JobSet", "train", top, suspend=True, replicatedJobs=[job])
@@ -172,6 +174,52 @@ async def test_owner_references_lead_through_kinds_that_muster_does_not_know(use
     assert await user.gangs("stage/rag-rank") == ("Stage", gangs[:1])
 
 
+async def test_a_pool_stands_for_the_replicas_that_it_selects(user):
+    for name, labels in (("chat", {well_known.TEMPLATE_HASH: "abc"}), ("empty", {"app": "none"})):
+        await user.create(inference_pools.API_VERSION, "InferencePool", name, selector={"matchLabels": labels})
+    await user.home.create(live.pod("outside"))
+    await user.settles(1, 0)
+    await user.deploy("chat", 4)
+    await user.settles(4, 1)
+    kind, replicas = await user.gangs("chat")
+    assert (kind, len(replicas)) == ("Deployment", 4)
+    for word in ("inferencepool", "infpool", "inferencepools.inference.networking.k8s.io"):
+        assert await user.gangs(f"{word}/chat") == ("InferencePool", replicas)
+    assert "default/empty exists, but no unfinished pod uses it" in await user.run("explain infpool/empty", 4)
+    await user.home.stop()
+    await user.create(inference_pools.API_VERSION, "InferencePool", "other", selector={"matchLabels": {"a": "b"}})
+    await user.home.api.patch(paths.of("v1", "pods", "default", "outside"), {"metadata": {"labels": {"a": "b"}}})
+    assert "InferencePool default/other is used by 1 pod: outside" in await user.run("explain infpool/other")
+
+
+async def test_a_shared_claim_and_each_of_its_pods_show_its_devices(user):
+    spec = live.template("any", 2)["spec"]["spec"]
+    for name in ("common", "unused"):
+        await user.create(paths.RESOURCE, "ResourceClaim", name, **spec)
+    first, second = live.pod("first"), live.pod("second")
+    for pod in (first, second):
+        pod["spec"]["resourceClaims"] = [{"name": "devices", "resourceClaimName": "common"}]
+    await user.home.create(first)
+    node = (await user.home.bound("first"))["first"]
+    await user.home.create(second)
+
+    async def is_ungated():
+        return not (await user.home.pods())["second"]["spec"].get("schedulingGates")
+
+    await user.home.until(is_ungated)
+    await shared_claim_pods.bind(user.home, node, "second")
+    await user.home.bound("second")
+    claim = await user.home.api.get(paths.of(paths.RESOURCE, "resourceclaims", "default", "common"))
+    held = [row["device"] for row in claim["status"]["allocation"]["devices"]["results"]]
+    for name in ("pod/first", "pod/second", "resourceclaim/common"):
+        report = await user.run(f"explain {name}")
+        assert ", ".join(held) in report and "2 GPUs connected by NVLink" in report and "own links" not in report
+        assert re.findall(r"\[(gpu-\d)", report) == sorted(held)
+    assert report.startswith("ResourceClaim default/common is used by 2 pods: first, second\n")
+    assert "default/unused exists, but no unfinished pod uses it" in await user.run("explain resourceclaim/unused", 4)
+    assert "GPUs" not in await user.run("explain resourceclaimtemplate/one", 4)
+
+
 async def test_namesakes_are_not_mixed_up(user):
     await user.deploy("web", 1)
     ordered = await user.create("apps/v1", "StatefulSet", "web", replicas=1, template=TEMPLATE)
@@ -184,7 +232,10 @@ async def test_namesakes_are_not_mixed_up(user):
     assert "deployment/web, statefulset/web" in await user.run("explain web", 1)
     [(first, _)], [(second, _)] = (await user.gangs("job/a"))[1], (await user.gangs("job/job-a"))[1]
     assert first != second and "job-a" in second
-    assert "no kind job.example.com" in await user.run("explain job.example.com/a", 4)
+    assert "no namespaced kind job.example.com" in await user.run("explain job.example.com/a", 4)
+    for name in ("pod.foo/web-0", "pods.apps/web-0", "deployment.foo/web", "statefulset.foo/web"):
+        assert "no namespaced kind" in await user.run(f"explain {name}", 4)
+    assert "kubectl muster topology --under n1" in await user.run("explain node/n1", 4)
     for words in ("explain job/a b", "explain job/", "explain /a", "explain job/..", "hold job a b", "priority job a"):
         assert "Usage" in await user.run(words, 2)
 
@@ -208,6 +259,7 @@ async def test_all_spellings_of_a_pod_give_one_report(user, name):
             )
         assert len(reports) == 1, reports
     answer = json.loads(text)
+    assert "no namespaced kind" in await user.run(f"explain pod.foo/{name}", 4)
     assert answer["name"] == name and answer["members"] and answer["gates"] == [names.GATE] * (name == "waiting")
     brief = await user.run(f"explain pod {name}")
     assert brief.startswith(f"pod default/{name}\n") and ("remedy:" in brief) is (name == "waiting")

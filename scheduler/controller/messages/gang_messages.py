@@ -235,13 +235,14 @@ def placed(placement: placements.Placement) -> str:
     place = placement.where
     if placement.level != fabrics.NODE_LEVEL:
         place = f"{reasons.counted(nodes, 'node')} in {place}"
-    gpus = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
-    gpus += sum(count for grant in placement.grants for _, count in grant.accelerators)
+    total = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
+    total += sum(grant.nic_mask.bit_count() for grant in placement.grants)
+    total += sum(count for grant in placement.grants for _, count in grant.accelerators)
     mb_s, assumed = placement.bandwidth_mb_s, wording.links(placement.links_assumed)
     speed = f", predicted {mb_s / 1000:.0f} GB/s for collective operations{assumed}" if mb_s else ""
     if placement.crossing:
         speed += f", expected to run {placement.crossing / 10:g} % longer than within one domain"
-    return f"{reasons.counted(pods, 'pod')} on {place}, {reasons.counted(gpus, 'device')}{speed}{_served(placement)}"
+    return f"{reasons.counted(pods, 'pod')} on {place}, {reasons.counted(total, 'device')}{speed}{_served(placement)}"
 
 
 def _served(placement: placements.Placement) -> str:

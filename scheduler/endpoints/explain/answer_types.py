@@ -278,8 +278,9 @@ class Pod(Value, frozen=True):
     """One pod: its gang and its place in the plan, or which nodes are open to it.
 
     `feasible` counts the nodes that the extender would let it go to, of `nodes` in the fleet; both are 0 where the pod has
-    its node already. `links` are those of its gang, and `ownLinks` describes its own devices. `nodeTrees` has its node, with
-    its devices selected.
+    its node already. `devices` are those of its claims, whoever allocated them, and `ownLinks` describes them. `links` are
+    those of its gang if Muster chose the pod's devices, and otherwise its own, with the quality "unknown". `nodeTrees` has
+    its node, with its devices selected.
     """
 
     by: Replica
@@ -296,6 +297,7 @@ class Pod(Value, frozen=True):
     feasible: int
     best: list[str]
     refused: list[NodesByReason]
+    devices: list[Device] = []
     links: Links | None = None
     own_links: str = ""
     node_trees: list[NodeTree] = []

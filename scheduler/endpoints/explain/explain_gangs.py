@@ -29,7 +29,7 @@ from scheduler.endpoints.explain import answer_types, callers, explain_links, hi
 from scheduler.endpoints.explain.queue import grounds, podless_gangs
 from scheduler.inputs.claims import needs
 from scheduler.inputs.cluster import caches, ownership, shared_claims
-from scheduler.inputs.objects import node_selection, nodes, pods
+from scheduler.inputs.objects import claims, node_selection, nodes, pods
 from scheduler.inputs.workloads import observed_gangs, outlines, plans
 
 STANDBY = (
@@ -171,7 +171,7 @@ class Explain:
         return job
 
     def pod(self, namespace: str, name: str) -> answer_types.Pod:
-        """Explain a pod's gang, its planned devices, or the nodes that it could use. Raises `NotFound`."""
+        """Explain a pod's gang, its devices, or the nodes that it could use. Raises `NotFound`."""
         pod = self._cache.pod((namespace, name))
         if pod is None:
             raise problems.NotFound(
@@ -180,8 +180,7 @@ class Explain:
             )
         gang = self._gang_of(pod)
         member = self._member(gang, pod)
-        grant = explain_links.grant_of(gang, pod)
-        rows = [grant.node] if grant and (grant.mask or grant.nic_mask) else []
+        held = explain_links.of_pod(self.loop, self.readable, gang, pod)
         asks, problem = self._asks(pod)
         verdict = self._verdict(pod, member) if asks else NodeVerdicts((), {})
         asked = len(verdict.feasible) + len(verdict.refused)
@@ -203,9 +202,10 @@ class Explain:
             feasible=len(verdict.feasible),
             best=list(verdict.feasible[:EXAMPLES]),
             refused=list(_by_reason(verdict.refused)),
-            links=explain_links.of_gang(self.loop, gang) if gang and grant else None,
-            own_links=explain_links.of_pod(self.loop, grant) if grant else "",
-            node_trees=explain_links.node_trees_of(self.loop, self.readable, rows, gang.key if gang else "", name),
+            devices=devices(explain_links.claims_of(self._cache, pod)),
+            links=held.links,
+            own_links=held.own_links,
+            node_trees=held.node_trees,
         )
 
     # Lookups.
@@ -543,7 +543,7 @@ def members(gang: tracked_gangs.TrackedGang, node_names: Sequence[str]) -> list[
     ]
 
 
-def devices(claims: Iterable[plans.PlannedClaim]) -> list[answer_types.Device]:
+def devices(held: Iterable[plans.PlannedClaim | claims.Claim]) -> list[answer_types.Device]:
     """List the devices allocated to the ResourceClaims, in order, as explain API objects."""
     return [
         answer_types.Device(
@@ -554,8 +554,8 @@ def devices(claims: Iterable[plans.PlannedClaim]) -> list[answer_types.Device]:
             device=row.device,
             share_id=row.share_id,
         )
-        for claim in claims
-        for row in claim.rows
+        for claim in held
+        for row in claim.rows or ()
     ]
 
 

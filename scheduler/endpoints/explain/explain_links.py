@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 import msgspec
 
@@ -12,11 +13,11 @@ from scheduler.controller.lifecycle.views import link_records
 from scheduler.controller.messages import link_messages, workload_names
 from scheduler.core.model import devices, nodes
 from scheduler.core.placement import placements
-from scheduler.core.placement.links import comparisons, gang_links, node_trees
+from scheduler.core.placement.links import comparisons, gang_links, node_trees, pod_links
 from scheduler.core.snapshot import snapshots, topologies
 from scheduler.endpoints.explain import answer_types, loop_views
-from scheduler.inputs.cluster import foreign_usage
-from scheduler.inputs.objects import node_devices, pods
+from scheduler.inputs.cluster import caches, foreign_usage
+from scheduler.inputs.objects import claims, node_devices, pods
 
 GANG_TREES = 2
 """The maximum number of nodes that are drawn for a gang."""
@@ -25,13 +26,23 @@ Held = Iterator[tuple[str, node_trees.DeviceHolder]]
 """The names of GPUs and NICs, each with one of its holders."""
 
 
+class PodDevices(NamedTuple):
+    """The fields of `answer_types.Pod` that have these names."""
+
+    links: answer_types.Links | None
+    own_links: str
+    node_trees: list[node_trees.NodeTree]
+
+
 def links(
     fleet: topologies.Topology, placement: placements.Placement, comparison: comparisons.Comparison | None
 ) -> answer_types.Links | None:
     """Describe the links of a placement, or return None if it has neither GPUs nor NICs."""
     described = gang_links.describe(fleet, placement)
-    if not described.groups:
-        return None
+    return _links(described, comparison) if described.groups else None
+
+
+def _links(described: gang_links.GangLinks, comparison: comparisons.Comparison | None) -> answer_types.Links:
     return answer_types.Links(
         text=link_messages.of_gang(described),
         source=described.source,
@@ -50,15 +61,49 @@ def of_gang(loop: loop_views.LoopView, gang: tracked_gangs.TrackedGang) -> answe
     return links(loop.machine.scoring.topology, gang.placement, comparison)
 
 
-def grant_of(gang: tracked_gangs.TrackedGang | None, pod: pods.Pod) -> snapshots.Grant | None:
+def of_pod(
+    loop: loop_views.LoopView,
+    readable: readable_namespaces.ReadableNamespaces,
+    gang: tracked_gangs.TrackedGang | None,
+    pod: pods.Pod,
+) -> PodDevices:
+    """Describe the devices that a pod has, whoever allocated them, or else those that are planned for it."""
+    fleet, planned = loop.machine.scoring.topology, _planned(gang, pod)
+    own = _allocated(loop, pod) or (gang_links.of_grant(fleet, planned) if planned else None)
+    shown = of_gang(loop, gang) if gang and planned else None
+    if own is None or not (own.gpus or own.nics):
+        return PodDevices(shown, "", [])
+    alone = gang_links.GangLinks(groups=(gang_links.LinkedPods(pods=1, links=own),), between="none", source=own.source)
+    row = planned.node if planned else fleet.row.get(pod.node)
+    trees = node_trees_of(loop, readable, [] if row is None else [row], pod=pod)
+    return PodDevices(shown or _links(alone, None), link_messages.of_pod(own), trees)
+
+
+def claims_of(cache: caches.ClusterCache, pod: pods.Pod) -> list[claims.Claim]:
+    """Return the allocated claims of a bound, unfinished pod, including the one for its extended resources."""
+    if not pod.node or pod.finished:
+        return []
+    named = (cache.claim(pod.namespace, ref.claim) for ref in pod.claims)
+    owned = (each for each in cache.claim_index.on_pool.get(pod.node, {}).values() if each.owner.uid == pod.uid)
+    return list({each.uid: each for each in (*named, *owned) if each and each.rows}.values())
+
+
+def _allocated(loop: loop_views.LoopView, pod: pods.Pod) -> pod_links.PodLinks | None:
+    """Return the links of the devices that a pod holds according to the API server, if it holds any."""
+    machine = loop.cache.live.machine(pod.node)
+    if machine is None or pod.finished:
+        return None
+    grant = foreign_usage.devices(machine, [row for claim in claims_of(loop.cache, pod) for row in claim.rows or ()])
+    if machine.gpu_resource in dict(machine.plugin_devices).keys() & dict(pod.plugin_devices):
+        grant = foreign_usage.with_plugin_devices(grant or snapshots.Grant(0), machine, pod.plugin_devices)
+    return pod_links.describe(machine.topology, grant) if grant else None
+
+
+def _planned(gang: tracked_gangs.TrackedGang | None, pod: pods.Pod) -> snapshots.Grant | None:
     """Return the node and devices of one of a gang's pods, if it has any."""
     if gang is None or gang.placement is None:
         return None
     return dict(zip(gang.ranked, gang.placement.grants, strict=False)).get(pod.uid)
-
-
-def of_pod(loop: loop_views.LoopView, grant: snapshots.Grant) -> str:
-    return link_messages.of_pod(gang_links.of_grant(loop.machine.scoring.topology, grant))
 
 
 def drawn_nodes(fleet: topologies.Topology, placement: placements.Placement | None) -> list[int]:
@@ -75,11 +120,11 @@ def node_trees_of(
     readable: readable_namespaces.ReadableNamespaces,
     rows: Sequence[int],
     gang: str = "",
-    pod: str = "",
+    pod: pods.Pod | None = None,
 ) -> list[node_trees.NodeTree]:
     """Return the trees of some nodes with their holders, without the names of those that the caller may not read.
 
-    The devices of the gang with the key `gang` are selected, or only those of its pod called `pod`.
+    The devices of the gang with the key `gang` are selected, or those of `pod`.
     """
     fleet, names = loop.machine.scoring.topology, {loop.machine.scoring.topology.nodes[row].name for row in rows}
     unavailable = defaultdict[str, set[str]](set)
@@ -92,7 +137,8 @@ def node_trees_of(
         for device, holder in _holders(loop, row):
             if holder.namespace not in readable:
                 holder = node_trees.DeviceHolder(partition=holder.partition, milli=holder.milli, hidden=True)
-            is_selected = bool(gang) and holder.gang == gang and pod in ("", holder.pod)
+            is_of_pod = pod is not None and (holder.namespace, holder.pod) == (pod.namespace, pod.name)
+            is_selected = is_of_pod or (bool(gang) and holder.gang == gang)
             holders[device].append(msgspec.structs.replace(holder, selected=is_selected))
         failed = {gpu.name for gpu in machine.gpus if loop.machine.snapshot.failed_gpus[row] >> gpu.index & 1}
         trees.append(node_trees.build(machine, holders, failed | unavailable[machine.name]))

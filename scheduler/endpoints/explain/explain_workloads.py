@@ -1,4 +1,7 @@
-"""Explains a workload of any kind through the gangs that it owns, directly or through other objects."""
+"""Explains a workload of any kind through the gangs that it owns, directly or through other objects.
+
+An InferencePool owns no pods, and stands for the replicas that it selects.
+"""
 
 from collections.abc import Callable
 from typing import NamedTuple
@@ -8,6 +11,7 @@ import msgspec
 from scheduler.common.apiserver import paths
 from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.controller.messages import workload_names
+from scheduler.controller.writer import inference_pools
 from scheduler.endpoints.explain import answer_types, explain_gangs
 from scheduler.endpoints.explain.queue import podless_gangs
 from scheduler.inputs.cluster import caches
@@ -16,6 +20,9 @@ from scheduler.inputs.workloads import identities, observed_gangs, operators, ow
 
 ANY = ("gang", "gangplacement")
 """The kinds that stand for a gang's own name, or for an owner of any kind."""
+
+BUILT_IN = {"Pod": "v1", "Deployment": "apps/v1", "StatefulSet": "apps/v1"}
+"""The API versions of the kinds that have gangs, but no operator."""
 
 
 class Wanted(NamedTuple):
@@ -42,7 +49,7 @@ class _Owned(NamedTuple):
 def wanted(cache: caches.ClusterCache, namespace: str, kind: str, name: str) -> Wanted:
     """Read ``KIND[[.VERSION].GROUP]``. Known kinds may be in the plural. A Kueue Workload stands for its job."""
     word, _, group = kind.lower().partition(".")
-    known = (*operators.registry().gangs, *services.STORES.values())
+    known = (*operators.registry().gangs, *services.STORES.values(), inference_pools.KIND)
     word = next((each for each in (*ANY, *map(str.lower, known)) if word == f"{each}s"), word)
     queued = cache.store[kueue.WORKLOADS].get((namespace, name)) if word == well_known.WORKLOAD.lower() else None
     if queued and queued.owner.kind:
@@ -76,7 +83,8 @@ def gang_owner(cache: caches.ClusterCache, asked: Wanted) -> tuple[str, str]:
     if asked.kind in (*ANY, well_known.POD_GROUP.lower()):  # Gangs of several kinds are defined by a PodGroup.
         return ANY[0], asked.name
     objects, workloads = cache.gangs.objects, operators.registry().workloads
-    if any(kind.lower() == asked.kind and not asked.matches(_watched(kind, asked.name)) for kind in workloads):
+    known = (*workloads, *BUILT_IN)
+    if any(kind.lower() == asked.kind and not asked.matches(_watched(kind, asked.name)) for kind in known):
         return f"{asked.kind}.{asked.group}", asked.name  # Another API group has a kind of the same name.
     jobs = [
         (item["metadata"].get("creationTimestamp", ""), kind, name)
@@ -99,6 +107,12 @@ def _owned(explainer: explain_gangs.Explain, asked: Wanted) -> list[_Owned]:
     here = {gang.key: gang for gang in explainer.seen() if gang.workload.identity.namespace == namespace}
     if asked.kind in ANY and f"{namespace}/{asked.name}" in here:
         return []  # `Explain.gang` knows a gang by its own name.
+
+    pool = pods.Owner(inference_pools.API_VERSION, inference_pools.KIND, asked.name)
+    if asked.kind not in ANY and asked.matches(pool):
+        selected = {pod.uid for pod in inference_pools.members(cache, namespace, asked.name)}
+        replicas = (gang for gang in here.values() if any(each.pod.uid in selected for each in gang.workload.members))
+        return [_Owned(gang, pool) for gang in replicas]
 
     def lowest(*owners: pods.Owner) -> pods.Owner | None:
         above = (each for owner in owners for each in owner_chains.controllers(cache.gangs.objects, namespace, owner))
@@ -131,9 +145,9 @@ def _direct_owners(cache: caches.ClusterCache, workload: observed_gangs.Observed
 
 
 def _watched(kind: str, name: str) -> pods.Owner:
-    """Return a reference without a UID. It has an API version if an operator watches the kind."""
+    """Return a reference without a UID. It has an API version if the kind is built in, or an operator watches it."""
     watch = operators.registry().kinds.get(kind)
-    return pods.Owner(watch.api_version if watch else "", kind, name)
+    return pods.Owner(watch.api_version if watch else BUILT_IN.get(kind, ""), kind, name)
 
 
 def _of_one_object(asked: Wanted, found: list[_Owned]) -> list[_Owned]:

@@ -129,8 +129,45 @@ async def test_a_distant_nic(tmp_path: Path) -> None:
         await run(home, live.pod("gpus", claim="gpus"))
         await run(home, live.pod("nics", claim="nics"))
         event = await run(home, live.pod("far", claim="both"))
-        assert "1 GPU, with a NIC on another socket;" in event
+        assert "1 GPU, with a NIC on another socket;" in event and ", 2 devices" in event
         assert event.endswith(f"not the best links: the best place has NICs closer to the GPUs; {TAKEN}")
+
+
+async def test_pods_that_muster_did_not_place_are_described_but_not_judged(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1") as home:
+        [(_, node)] = home.server.store.of("nodes")
+        for space, held in (("amber", ("gpu-0", "nic-7")), ("birch", ("gpu-1",))):
+            await home.api.create(paths.of("v1", "namespaces"), {"metadata": {"name": space}})
+            own = {"apiVersion": paths.RESOURCE, "kind": "ResourceClaim", "metadata": {"name": "own"}}
+            pod = live.pod("far", gated=False)
+            pod["spec"] |= {"nodeName": node, "resourceClaims": [{"name": "devices", "resourceClaimName": "own"}]}
+            await home.create(own | live.template("any", len(held))["spec"], space=space)
+            request = live.template("any", 1)["spec"]["spec"]["devices"]["requests"][0]["name"]
+            results = [{"request": request, "driver": "gpu.muster.dev", "pool": node, "device": name} for name in held]
+            status = {"status": {"allocation": {"devices": {"results": results}}}}
+            await home.api.patch(paths.of(paths.RESOURCE, "resourceclaims", space, "own", "status"), status)
+            await home.create(pod, space=space)
+        monkeypatch.setattr(home.api, "create", Rights(home).answer)
+        asker = await start(home, protect="explain")
+        async with (
+            aiohttp.ClientSession(headers={"Authorization": "Bearer amber"}) as session,
+            session.get(asker.server + "/explain/pods/amber/far") as response,
+        ):
+            text = await response.text()
+        shown = printed(views.pod, orjson.loads(text))
+        assert "gpu-0, nic-7" in shown and "1 GPU, with a NIC on another socket; links discovered" in shown
+        assert [word for word in shown.split() if word.startswith("[") and "-" in word] == ["[gpu-0]", "[nic-7]"]
+        assert "quality" not in shown and '"hidden":true' in text and "birch" not in text
+
+
+async def test_a_pod_that_got_its_gpus_from_the_device_plugin_without_muster(tmp_path: Path) -> None:
+    async with live.cluster(tmp_path, "hgx-h100=1@device-plugin") as home:
+        [(_, node)], pod = home.server.store.of("nodes"), live.on_plugin(live.pod("plain", gated=False), 2)
+        await home.create(pod | {"spec": pod["spec"] | {"nodeName": node}})
+        shown = printed(views.pod, await (await start(home)).ask("/explain/pods/default/plain"))
+        assert "2 GPUs connected by NVLink; the kubelet chooses the GPUs" in shown and "[gpu-" not in shown
 
 
 async def test_separate_pods_cannot_use_nvlink(tmp_path: Path) -> None:
