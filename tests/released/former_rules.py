@@ -9,6 +9,7 @@ from scheduler.core.gang.constraints import followed_gangs
 from scheduler.core.gang.parts import deadlines, run_times
 from scheduler.core.gang.passes import ending_pods
 from scheduler.core.gang.preemption import rights, standings
+from scheduler.core.gang.queries import evictable_backfill, resumable_gangs
 from scheduler.core.gang.ways import drafts
 from scheduler.core.model import gangs
 from scheduler.core.placement import bandwidths, device_choice, localities
@@ -53,6 +54,12 @@ def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rings.Rings, "_fastest", without_nics)
     monkeypatch.setattr(localities, "can_lose", lambda *_: False)
     monkeypatch.setattr(bandwidths, "_through_nics", beside_gpus)
+
+
+def use_former_backfill(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only resumable jobs ran on a starving gang's nodes until it evicted them, and none preempted there."""
+    monkeypatch.setattr(evictable_backfill, "is_eligible", resumable_gangs.is_resumable)
+    monkeypatch.setattr(evictable_backfill, "hosts_within_quota", lambda *_: [])
 
 
 def use_former_ties(monkeypatch: pytest.MonkeyPatch) -> None:

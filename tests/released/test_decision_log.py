@@ -139,6 +139,7 @@ CHANGED_SINCE_EIGHTH: dict[str, tuple[int, str, int]] = {}
 def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     """Undo intended changes, since the first difference in a log hides later ones."""
     former_rules.use_former_devices(monkeypatch)
+    former_rules.use_former_backfill(monkeypatch)
     if folder == EIGHTH:
         return
     former_rules.use_former_overrides(monkeypatch)

@@ -169,9 +169,15 @@ def test_the_chart_keeps_its_config_maps() -> None:
 
 def outline(document: dict[str, Any]) -> dict[str, Any]:
     """Return the paths of an OpenAPI document with their parameters, and the types with their fields."""
+
+    def parameters(call: dict[str, Any]) -> dict[str, Any]:
+        """A release may add optional ones."""
+        every = {row["name"]: row.get("required", False) for row in call.get("parameters", ())}
+        return {"every": every, "required": sorted(filter(every.get, every))}
+
     return {
         "paths": {
-            path: {method: sorted(row["name"] for row in call.get("parameters", ())) for method, call in calls.items()}
+            path: {method: parameters(call) for method, call in calls.items()}
             for path, calls in document["paths"].items()
         },
         "types": {
