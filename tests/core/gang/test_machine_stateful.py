@@ -606,7 +606,7 @@ def test_the_reservations_of_two_pools_keep_the_invariants() -> None:
     state, stream = Fleet(), progress_model.Stream(1, 60.0)
     crowd = [{"pods": {kind: 1}, "expected_s": 60.0} for kind in ("picky", "slice", "node-a", "slices-b")]
     state.start([[4, 4]], {"patience_s": 5.0}, None, ("best-fit", "tas-best-fit"), crowd, stream)
-    state.submit([{"pods": {"whole": 1}}], after_s=70)
+    state.submit([{"pods": {"whole": 1}, "movable": False}], after_s=70)
     assert len(state.core.reservations.starving) == 2 and len(state.book.waiting()) == 3
     state.idle_gpus_are_explained()
     state.who_waits_has_to()
@@ -699,7 +699,7 @@ def test_a_borrower_does_not_hand_a_covered_job_s_gpus_to_another_tenant() -> No
         {"pods": {"node": 3}, "tenant": "ml", "priority": 1},
     ]
     state, quotas = Fleet(), (8, math.inf, 8, math.inf, None)
-    state.start([[4] * 3], {}, quotas, ("best-fit", "tas-best-fit"), crowd, progress_model.Stream(1, 60.0))
+    state.start([[4]] * 3, {}, quotas, ("best-fit", "tas-best-fit"), crowd, progress_model.Stream(1, 60.0))
     state.who_waits_has_to()
     assert list(state.book.pods) == ["g0"] and not state.book.evictions
 
