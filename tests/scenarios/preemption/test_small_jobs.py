@@ -53,9 +53,10 @@ def test_the_owner_is_told_that_covered_jobs_are_in_its_way():
     run(play, nodes=2, speech=8, vision=8)
 
 
-def test_the_owner_is_told_that_the_borrowers_run_on_reserved_nodes():
-    def lasting(seconds):
-        return {"annotations": {names.EXPECTED_S: str(seconds)}}
+@pytest.mark.parametrize("preemptible", ["true", "false"])
+def test_the_owner_reclaims_on_reserved_nodes_or_is_told_that_the_borrowers_run_there(preemptible):
+    def lasting(seconds, **more):
+        return {"annotations": {names.EXPECTED_S: str(seconds)} | more}
 
     async def play(teams):
         await teams.job("covered", "vision", 1, **lasting(500_000))
@@ -63,9 +64,12 @@ def test_the_owner_is_told_that_the_borrowers_run_on_reserved_nodes():
         await teams.job("loan", "vision", 1, **lasting(50_000))
         await teams.job("wide", "speech", 2, **lasting(60))
         await teams.lost(3600)
-        await teams.job("late", "speech", 1, **lasting(400_000))
-        assert not await teams.lost()
-        assert "nodes are reserved for Job default/wide" in scenarios.message(teams.cluster, "job-late")
+        await teams.job("late", "speech", 1, **lasting(400_000, **{names.PREEMPTIBLE: preemptible}))
+        if preemptible == "true":
+            assert await teams.lost() == {"loan"} and teams.running("late") == [1]
+        else:
+            assert not await teams.lost()
+            assert "nodes are reserved for Job default/wide" in scenarios.message(teams.cluster, "job-late")
 
     run(play, nodes=3, speech=16, vision=8)
 

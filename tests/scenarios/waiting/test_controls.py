@@ -116,7 +116,7 @@ def test_a_stop_gives_no_gang_what_another_had_reserved():
         await site.train("first", 1, 8)
         await site.train("large", 2, 8)
         await site.wait(130)
-        await site.train("small", 1, 8)
+        await site.train("small", 1, 8, annotations={names.PREEMPTIBLE: "false"})
         await use(site, controls.stop, "", "")
         assert running(site) == ["first"]
 
