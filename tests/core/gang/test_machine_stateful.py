@@ -641,7 +641,7 @@ def test_the_invariants_hold_among_many_resumable_jobs(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in (0, *range(2, 10)))])
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in (0, *range(2, 9), 14))])
 def test_the_invariants_hold_while_long_jobs_yield_to_short_ones(seed: int) -> None:
     dice, state = random.Random(seed), Fleet()
     in_lab, limited = (4, math.inf, 4, math.inf, math.inf), (4, 4, 8, 0, None)

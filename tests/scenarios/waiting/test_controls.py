@@ -96,7 +96,7 @@ def test_a_held_gang_reserves_and_requests_nothing(pods):
         await site.train("first", 1, 8)
         await site.train("large", pods, 8)
         await site.wait(130)
-        await site.train("small", 1, 8)
+        await site.train("small", 1, 8, annotations={names.PREEMPTIBLE: "false"})
         assert ("small" in running(site), reasons(site)) == (pods == 3, {"Unschedulable"})
         await use(site, controls.hold, "job/large")
         assert (running(site), reasons(site)) == (["first", "small"], {"SchedulingGated"})
