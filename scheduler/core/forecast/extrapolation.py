@@ -118,7 +118,7 @@ def _fitting_without(machine: decision_machine.MachineView, ending: Iterable[str
         grants += machine.held[name].placement.grants
     free, fits, able = dict[object, snapshots.Snapshot](), dict[object, bool](), set[queues.Shape]()
     for entry in filter(None, (shape.head() for shape in machine.queue.shapes.values())):
-        if (request := entry.shape.request) not in fits:
+        if (request := entry.shape.key.request) not in fits:
             if (access := machine.capacity.access(entry.gang)) not in free:
                 free[access] = machine.capacity.open_to(entry.gang, grants)
             fits[request] = engine.fits(free[access], entry.gang, machine.scoring, machine.tiers)

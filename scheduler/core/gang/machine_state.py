@@ -35,7 +35,7 @@ from scheduler.core.gang.parts import (
     sweeps,
 )
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.gang.preemption import eviction_contexts
+from scheduler.core.gang.preemption import covered_gangs, eviction_contexts
 from scheduler.core.gang.queries import (
     earlier_charges,
     evictable_backfill,
@@ -168,6 +168,10 @@ class MachineState:
     def knows(self, name: str) -> bool:
         """Return whether the named gang is queued, in back-off, or holding devices."""
         return name in self.held or name in self.queue.waiting or name in self.records.back_offs
+
+    def quota_cover(self) -> covered_gangs.CoveredGangs:
+        """Return which running gangs the nominal quotas cover. The answer is valid until a gang starts, changes or ends."""
+        return covered_gangs.CoveredGangs(self.held, self.ledger, self.records.hidden)
 
     def lineage(self, tenant: str) -> tuple[str, ...]:
         """Return a tenant and its ancestors, nearest first."""

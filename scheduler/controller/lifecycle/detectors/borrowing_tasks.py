@@ -7,7 +7,6 @@ from scheduler.controller.lifecycle.actions import Step
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
-from scheduler.core.gang.preemption import covered_gangs
 
 
 def applies_to(ctx: Context, gang: TrackedGang) -> bool:
@@ -22,7 +21,7 @@ def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if not applies_to(ctx, gang):
         return
     machine, running = ctx.machine, ctx.machine.held[gang.key].gang
-    cover = covered_gangs.CoveredGangs(machine.held, machine.ledger, machine.records.hidden)
+    cover = machine.quota_cover()
     if machine.ledger.least(running) and (machine.ledger.exceeds_own(running) or not cover.pods(running)):
         gang.status.is_loan_reported = True
         yield Report(gang, Topic.BORROWS_WITHOUT_RESTART)

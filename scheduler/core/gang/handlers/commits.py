@@ -66,7 +66,7 @@ def _preempt(state: machine_state.MachineState, proposal: Proposal) -> None:
     why = {name: eviction_search.why_cheaper_were_spared(name, left, rivals, context) for name in left}
     reclaim = rights.Rights(gang, context) if reason is effects.Eviction.RECLAIMED else None
     displaces = reclaim is not None and reclaim.standing.displaces_higher
-    exchanged = reclaim.exchanged(proposal.victims) if reclaim else set()
+    exchanged = proposal.exchanged_victims(state) if reclaim else set()
     if reason is effects.Eviction.FAIR_SHARE or displaces:
         state.records.set_claimed_share(gang.name)
     for name, keeps in left.items():

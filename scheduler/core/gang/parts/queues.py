@@ -9,7 +9,7 @@ import math
 import sys
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Hashable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
@@ -19,26 +19,19 @@ from scheduler.core.model import gangs, node_constraints, reasons, requests
 from scheduler.core.placement import placements
 from scheduler.core.placement.feasibility import refusals
 
-ShapeKey = tuple[
-    tuple[gangs.Role, ...],
-    gangs.TopologyConstraint,
-    int,
-    str,
-    str,
-    gangs.Apart | None,
-    tuple[gangs.Balance, ...],
-    tuple[str, ...],
-    object,
-    tuple[gangs.LabelRule, ...],
-    tuple[gangs.RolesApart, ...],
-    gangs.Companions | None,
-    gangs.QueueAdmission | None,
-    object,
-    object,
-    object,
-    object,
-]
-"""The fields that must be equal for two gangs to share a `Shape`; see `Queue._key`."""
+
+class ShapeKey(NamedTuple):
+    """What must be equal for two gangs to share a request group. The placement engine reads only `request`."""
+
+    request: tuple[Hashable, ...]
+    tenant: str
+    borrowing_terms: Hashable
+    run_time: Hashable
+
+    @property
+    def without_run_time(self) -> tuple[Hashable, ...]:
+        return self.request, self.tenant, self.borrowing_terms
+
 
 Key = tuple[int, float, int]
 """A queue position: negated priority, starvation deadline (0 outside mode ``quick``), and submission number.
@@ -238,12 +231,7 @@ class Shape:
     @property
     def tenant(self) -> str:
         """The tenant of the gangs, or "" unless the queue is grouped `Queue.by_tenant`."""
-        return self.key[4]
-
-    @property
-    def request(self) -> tuple[object, ...]:
-        """The part of `key` that the engine reads: all but the tenant, the terms of borrowing and the run time."""
-        return *self.key[:4], *self.key[5:-2]
+        return self.key.tenant
 
     def head(self) -> Waiting | None:
         """Return the first gang in queue order among this group of gangs with identical requests, or None."""
@@ -566,12 +554,11 @@ class Queue:
 
     def _key(self, gang: gangs.Gang, lasts_s: int) -> ShapeKey:
         """Return the key that groups gangs with identical requests, constraints and settings for preemption."""
-        return (
+        request = (
             gang.roles,
             gang.constraint,
             gang.min_member,
             gang.within,
-            gang.tenant if self.by_tenant else "",
             gang.apart,
             gang.balances,
             gang.alike,
@@ -582,9 +569,10 @@ class Queue:
             gang.admitted_by,
             (gang.preempts, gang.pod_priority, gang.binds_directly),
             gang.replica and gang.replica.enough and gang.replica.service,
-            self.by_tenant and (quotas.least_milli(gang), quota_cover.service_of(gang), *_borrowing_terms(gang)),
-            (lasts_s, *_run_time(gang)) if self.by_run_time else lasts_s,
         )
+        terms = self.by_tenant and (quotas.least_milli(gang), quota_cover.service_of(gang), *_borrowing_terms(gang))
+        run_time = (lasts_s, *_run_time(gang)) if self.by_run_time else lasts_s
+        return ShapeKey(request, gang.tenant if self.by_tenant else "", terms, run_time)
 
     def _join(self, entry: Waiting) -> None:
         """Add a queue entry to its group of gangs with identical requests, and update the counts by group and by tenant."""

@@ -363,7 +363,12 @@ class SchedulingPass:
             if entry.shape.whole_gpus > state.snapshot.free_gpus:
                 continue
             is_resumable = resumable_gangs.is_resumable(state, entry.gang)  # Such a job can have more hosts.
-            same = entry.shape.key[:-1], entry.gang.priority, state.queue.by_run_time and entry.shape, is_resumable
+            same = (
+                entry.shape.key.without_run_time,
+                entry.gang.priority,
+                state.queue.by_run_time and entry.shape,
+                is_resumable,
+            )
             if same in failed or entry.shape.declined or entry.gang.name in state.notices.postponed:
                 continue
             hosts = evictable_backfill.hosts(state, entry)

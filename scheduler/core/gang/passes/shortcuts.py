@@ -105,7 +105,7 @@ class Shortcuts:
         if not (self.are_on and entry and entry.shape.lasts_s):
             return placing.place(state, demand)
         depends_on_tenant = state.ledger.tree.by_model or state.ledger.tree.withheld_models or gang.min_member
-        request = entry.shape.key[:-1] if depends_on_tenant else entry.shape.request
+        request = entry.shape.key.without_run_time if depends_on_tenant else entry.shape.key.request
         alike = state.snapshot.version, exclusions.against(state, gang, entry.key).nodes, gang.priority, request
         if alike not in self.refused:
             if isinstance(answer := placing.place(state, demand), placements.Placement):
@@ -173,7 +173,7 @@ class Shortcuts:
         )
         version = state.decisions, state.held.removal_count, tuple(state.notices.victims())
         as_shorter = self._has_longer_jobs(entry) and (entry.shape.lasts_s, queue_walks.bars(state, entry))
-        question = entry.shape.key[:-1], gang.roles, gang.policy, standing, limits, version, as_shorter
+        question = entry.shape.key.without_run_time, gang.roles, gang.policy, standing, limits, version, as_shorter
         proposal = None if question in self._in_vain else preemptions.of_gangs(search)
         if proposal is None and self.are_on:
             self._in_vain.add(question)

@@ -82,7 +82,7 @@ class LongerJobs:
 
     @cached_property
     def _cover(self) -> covered_gangs.CoveredGangs:
-        return covered_gangs.CoveredGangs(self.state.held, self.state.ledger, self.state.records.hidden)
+        return self.state.quota_cover()
 
 
 def may_displace(state: state_views.StateView, entry: queues.Waiting) -> bool:

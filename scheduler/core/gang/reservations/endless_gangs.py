@@ -164,10 +164,9 @@ class EndlessGangs:
 
     def _on_nodes(self, gang: gangs.Gang, staying: frozenset[str]) -> list[str]:
         """Return the staying gangs whose capacity a gang needs, preferring the nodes that have few of them."""
-        state, running = self.state, list(node_choice.running(self.state))
-        own = {other.name: grants for other, grants in running if other.name in staying}
+        state = self.state
+        own = {other.name: grants for other, grants in node_choice.running(state) if other.name in staying}
         own |= {name: (grant,) for name in sorted(staying & self._unmanaged) if (grant := state.foreign.taken(name))}
-        freed = [grant for other, grants in running if other.name not in staying for grant in grants]
         victims = unplanned_victims.unmanaged(state, gang)
         count = Counter(grant.node for grants in own.values() for grant in grants)
         order = sorted(own, key=lambda name: min((count[grant.node], grant.node) for grant in own[name]))
@@ -176,7 +175,7 @@ class EndlessGangs:
             gang = followed_gangs.with_followers(gang, state.scoring.topology)
         # The gangs are made to end one in each second, so the time of the start counts those that had to.
         ends = [(turn, own[name]) for turn, name in enumerate(order, 1)]
-        free = node_choice.free_later(state, gang, freed, victims)
+        free = node_choice.free_after_gangs_end(state, gang, staying, victims)
         nodes, gone = node_choice.earliest(state.search.on(free), gang, ends, 0)
         ended = order[: int(gone)] if nodes else []
         there = ((name, node) for name in ended for node in nodes.intersection(state.capacity.nodes_of(own[name])))

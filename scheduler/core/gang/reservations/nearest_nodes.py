@@ -210,7 +210,7 @@ class NearestNodes:
         state = self.state
         stages: list[list[holdings.Holding]] = [[] for _ in STAGES]
         borrowing = set(filter(state.ledger.borrows, state.ledger.used))
-        cover = covered_gangs.CoveredGangs(state.held, state.ledger, state.records.hidden)
+        cover = state.quota_cover()
         for holding in state.held:
             borrows = holding.gang.tenant in borrowing
             may_lose = borrows and state.config.preempt and holding.reclaimable

@@ -2,7 +2,7 @@
 
 import bisect
 import math
-from collections.abc import Iterable, Iterator, Sequence, Set
+from collections.abc import Container, Iterable, Iterator, Sequence, Set
 from dataclasses import replace
 
 from scheduler.core.gang import state_views
@@ -46,6 +46,14 @@ def free_later(
     """
     gone = (state.foreign.ending | pods) - state.records.holders_of_all_hidden()
     return state.capacity.open_without(gang, gone, freed)
+
+
+def free_after_gangs_end(
+    state: state_views.StateView, gang: gangs.Gang, staying: Container[str], pods: Set[str] = frozenset()
+) -> snapshots.Snapshot:
+    """Return the capacity open to a gang once the non-gang `pods` and all running gangs but the `staying` have ended."""
+    freed = [grant for other, grants in running(state) if other.name not in staying for grant in grants]
+    return free_later(state, gang, freed, pods)
 
 
 def earliest(

@@ -24,11 +24,10 @@ def of(state: state_views.StateView, name: str) -> Prospect:
     if (entry := state.queue.waiting.get(name)) is None:
         return Prospect.NONE
     gang, staying = entry.gang, endless_gangs.EndlessGangs(state).staying(entry.gang)
-    freed = [grant for other, grants in node_choice.running(state) if other.name not in staying for grant in grants]
-    if _fits(state, gang, node_choice.free_later(state, gang, freed)):
+    if _fits(state, gang, node_choice.free_after_gangs_end(state, gang, staying)):
         return Prospect.CERTAIN
     unmanaged = state.foreign.running_on_gpus()
-    if unmanaged and _fits(state, gang, node_choice.free_later(state, gang, freed, unmanaged)):
+    if unmanaged and _fits(state, gang, node_choice.free_after_gangs_end(state, gang, staying, unmanaged)):
         return Prospect.UNCERTAIN
     return Prospect.NONE
 

@@ -54,7 +54,7 @@ def _quota(trial: Trial, proposal: Proposal) -> Objection | None:
     if candidates.is_fair(proposal.request, proposal.victims, context):
         return None
     own = rights.Rights(proposal.request, context, shrink=True)
-    rows = own.exchanges.nodes_to_avoid(proposal.victims, own.exchanged(proposal.victims), proposal.candidates)
+    rows = own.exchanges.nodes_to_avoid(proposal.victims, proposal.exchanged_victims(state), proposal.candidates)
     return Objection("quota", {state.scoring.topology.nodes[row].name for row in rows})
 
 
@@ -73,8 +73,8 @@ def declines_mix(state: StateView, entry: queues.Waiting, placement: placements.
     if added_nodes.are_in(state, placement):
         return False
     staying = endless_gangs.outlasting(state, entry)
-    freed = [grant for other, grants in node_choice.running(state) if other.name not in staying for grant in grants]
-    later = preferences.Choice(state, demands.of_waiting(entry), node_choice.free_later(state, entry.gang, freed))
+    free = node_choice.free_after_gangs_end(state, entry.gang, staying)
+    later = preferences.Choice(state, demands.of_waiting(entry), free)
     request = placing.restricted_request(state, state.ledger.trimmed_to_quota(entry.gang))
     each_model = one_model.ways(state.scoring, followed_gangs.with_followers(request, state.scoring.topology))
     return any(isinstance(later.fit(each), placements.Placement) for each in each_model)

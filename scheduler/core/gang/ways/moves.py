@@ -53,7 +53,7 @@ class Mover:
             return []
         closed = exclusions.against(state, gang, entry.key).nodes, exclusions.closed_to_moves(state, entry)
         version = state.snapshot.version, len(state.notices.postponed)
-        if (key := (version, shape.key[:-1], gang.priority, closed)) not in self._in_the_way:
+        if (key := (version, shape.key.without_run_time, gang.priority, closed)) not in self._in_the_way:
             self._in_the_way[key] = self._count(entry, *closed)
         found = self._in_the_way[key]
         if not found or gang.name in state.notices.earlier:  # Skipping this search would withdraw a notice.

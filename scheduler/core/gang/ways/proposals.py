@@ -2,10 +2,11 @@
 
 import enum
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from scheduler.core.gang import effects
-from scheduler.core.gang.queries.demands import Demand
+from scheduler.core.gang.preemption import rights
+from scheduler.core.gang.queries.demands import Demand, eviction_context
 from scheduler.core.gang.queries.trials import Trial
 from scheduler.core.gang.state_views import StateView
 from scheduler.core.model import gangs
@@ -57,6 +58,7 @@ class Proposal:
     moves: Sequence[defragmentation.Move] = ()
     insists: bool = False
     later_moves: tuple[str, ...] | None = None
+    _exchanged: set[str] | None = field(default=None, init=False, repr=False)
 
     @property
     def evicted(self) -> list[victim_search.Running]:
@@ -68,6 +70,13 @@ class Proposal:
         """The grants that the gang's new pods and the moved gangs take."""
         own = (grant for rank, grant in enumerate(self.placement.grants) if rank not in self.demand.kept)
         return [*own, *(grant for each in self.moves for grant in each.placement.grants)]
+
+    def exchanged_victims(self, state: StateView) -> set[str]:
+        """Return the names of the victims that a quota covers, and that are evicted only in exchange for borrowers."""
+        if (names := self._exchanged) is None:
+            own = rights.Rights(self.request, eviction_context(state, self.demand), state.config.shrink)
+            object.__setattr__(self, "_exchanged", names := own.exchanged(self.victims))
+        return names
 
     def trial(self, state: StateView) -> Trial:
         """Return the cluster after the evictions, before anything is placed."""

@@ -8,7 +8,7 @@ from scheduler.core.gang import effects
 from scheduler.core.gang.constraints import blocking_gangs, one_model, replacements, spread_placement
 from scheduler.core.gang.constraints.label_values import Answer
 from scheduler.core.gang.parts import holdings
-from scheduler.core.gang.preemption import candidates, eviction_search, gpu_counts, partial_victims, rights, standings
+from scheduler.core.gang.preemption import candidates, eviction_search, gpu_counts, partial_victims, standings
 from scheduler.core.gang.queries import added_nodes, competing_pods, demands, placing, preferences, unlent_swaps
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.queries.trials import Trial
@@ -62,7 +62,7 @@ class VictimSearch:
     def takes_covered_jobs(self, proposal: Proposal) -> bool:
         """Return whether a proposal exchanges covered jobs for borrowers. Moves that suffice go before that."""
         is_reclaim = proposal.reason is effects.Eviction.RECLAIMED and not self.ending_gangs_suffice
-        return is_reclaim and bool(rights.Rights(self.request, self.context, shrink=True).exchanged(proposal.victims))
+        return is_reclaim and bool(proposal.exchanged_victims(self.state))
 
     def _best_among(self, reason: effects.Eviction, weaker: Candidates) -> Proposal | None:
         found = drafts.on_accepted_models(self.state, self.request, partial(self._as_preferred, reason, weaker))
