@@ -26,7 +26,7 @@ JOBS = 5
 async def examined(
     where: scheduler_client.Location, bundle: Path | None, driver: bool = False
 ) -> scheduler_client.Answer:
-    """Run the doctor checks, or an installation preview if Muster is absent, and optionally write a support bundle."""
+    """Run the doctor checks, or an installation preview if Muster is not installed. Optionally write a support bundle."""
 
     async def ask(path: str) -> scheduler_client.Answer:
         plain, _, query = path.partition("?")

@@ -52,6 +52,6 @@ class ServedVersions:
         return self._versions is None or any(version == "v1" or version in self._versions for version in versions)
 
     async def wait(self, absent_s: float) -> None:
-        """Wait until the served versions change, for at most `absent_s`, or `look_s` shortly after a change."""
+        """Wait until the served versions change, for at most `retry_s`, or `look_s` shortly after a change."""
         hurries = asyncio.get_running_loop().time() < self._hurry_until
         await wait_for_event(self._installed, min(self.look_s, absent_s) if hurries else absent_s)

@@ -44,7 +44,7 @@ class Controller:
     api : FencedClient
         A client without retries. This class retries a failed write after writing the other objects.
     served : Mapping
-        The mirror's watched path for each kind, which determines the API version to write.
+        The informer store's watched path for each kind, which determines the API version to write.
     """
 
     def __init__(
@@ -153,7 +153,7 @@ class Controller:
                 await self._patch(effect.workload, version, status)
             else:
                 await self._activate(effect, version)
-        except errors.Conflict, errors.NotFound:  # the mirror's next update triggers a new write
+        except errors.Conflict, errors.NotFound:  # the informer store's next update triggers a new write
             self._failures.pop(key, None)
         except errors.ApiError as error:
             self._later(key, effect, str(error))

@@ -52,7 +52,7 @@ class _Record:
         When the delay of the last Retry ends, or 0 before the first Retry.
     due : float
         When to requeue the Workload.
-    held_back : float or None
+    held_back_since_s : float or None
         The transition time of Muster's check while another controller's check was in Retry. It becomes None when that
         time changes, as it does with the requeuing write.
     """

@@ -126,7 +126,7 @@ def is_in_conflict(ctx: Context, key: str, now: float) -> bool:
 def _note_conflict(ctx: Context, key: str, refused: bool, now: float) -> None:
     """Record whether taking over an already allocated gang failed, and back off from the second failure in a row.
 
-    The first refusal may only mean that the mirror was stale.
+    The first refusal may only mean that the informer store was stale.
     """
     if refused:
         again = ctx.conflicts.until(key, now) is not None

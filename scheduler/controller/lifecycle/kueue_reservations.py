@@ -116,7 +116,7 @@ def _is_superseded(gang: TrackedGang, workload: ObservedGang) -> bool:
 
 
 def _suits(held: placements.Placement, asked: gangs.Gang, available: snapshots.Snapshot) -> bool:
-    """Return whether the existing placement `held` satisfies the newly admitted gang, pod by pod.
+    """Return whether the existing `placement` satisfies the newly admitted gang, pod by pod.
 
     The two gangs can't be compared directly, because pods use node selectors while a Kueue admission uses flavors and
     domains.

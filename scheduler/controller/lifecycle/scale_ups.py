@@ -40,7 +40,7 @@ class ScaleUp:
         Whether the request is withheld, because the tenant's quota would leave the new nodes idle.
     stalled : bool
         Whether the request has made no progress within the timeout.
-    held : Supply or None
+    supply_when_paused : Supply or None
         The gang's nodes when the request was paused, or None if it is not paused.
     due_at : float
         When the pause or the timeout ends.

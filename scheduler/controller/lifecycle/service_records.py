@@ -10,7 +10,7 @@ from scheduler.inputs.objects import pods
 class Vacancy:
     """A replica whose pods have ended or are terminating, and whose place is reserved for a replacement.
 
-    `gone_at` is when its pods were gone. `due_at` is since when nothing has kept the controller from replacing it.
+    `pods_removed_at` is when its pods were gone. `due_at` is since when nothing has kept the controller from replacing it.
     """
 
     service: ServiceName

@@ -215,7 +215,7 @@ def _idle(wait: waits.Wait) -> dict[str, Grants]:
 def _holding(
     machine: decision_machine.MachineView, gang: gangs.Gang, held: Mapping[str, Grants], until: Mapping[str, float]
 ) -> Iterator[Cause]:
-    """Explain why `gang` waits: report each other gang for which `held` reserves GPUs that `gang` could use."""
+    """Explain why `gang` waits: report each other gang for which `reserved_grants` reserves GPUs that `gang` could use."""
     suiting = _suiting(machine, gang) if held else ()
     for key, grants in held.items():
         own = (grant for grant in grants if key != gang.name and grant.mask & int(suiting[grant.node]))

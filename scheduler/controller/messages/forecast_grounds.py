@@ -13,7 +13,7 @@ from scheduler.core.snapshot import node_masks
 def founded(state: state_views.StateView, waiting: Iterable[str], ending: Mapping[str, float]) -> set[str]:
     """Return the waiting gangs whose start time forecast is reliable.
 
-    That requires run time estimates for at least half of the gang pods on their eligible nodes. `ending` has the
+    That requires run time estimates for at least half of the gang pods on their eligible nodes. `terminating_in_s` has the
     running gangs whose end is already determined. Those that never end (infinity) are not counted.
     """
     fleet = state.scoring.topology

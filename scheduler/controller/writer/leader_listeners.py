@@ -20,7 +20,7 @@ from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs, plans
 
 BOUND = "pods"
-"""The mirror store whose changes show that pods were bound."""
+"""The kind in the informer store whose changes show that pods were bound."""
 
 WRITE = "write"
 """The name of the stage that contains all other stages of writing a plan."""

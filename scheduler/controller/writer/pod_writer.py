@@ -1,4 +1,4 @@
-"""Pins pods to their nodes and removes Muster's gate. That takes one request for each pod if the mirror is current."""
+"""Pins pods to their nodes and removes Muster's gate. That takes one request per pod if the cache is current."""
 
 import contextlib
 from collections.abc import Callable, Iterable, Mapping
@@ -17,7 +17,7 @@ WAITING = "WaitingForMuster"
 """The PodScheduled reason that replaces SchedulingGated on a pod that Muster binds, which has no gate."""
 
 Seen = Callable[[mirror.Key], pods.Pod | None]
-"""Finds a pod in the mirror, by namespace and name."""
+"""Finds a pod in the informer store, by namespace and name."""
 
 
 def nothing(_: mirror.Key) -> None:

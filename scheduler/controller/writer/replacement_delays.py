@@ -19,7 +19,7 @@ from scheduler.inputs.objects import job_replacements, pods
 from scheduler.inputs.workloads import operators
 
 MIRROR_S = 10.0
-"""How long the conditions that were written before the delay may take to reach the mirror."""
+"""How long the conditions that were written before the delay may take to reach the informer store."""
 
 LOOK_S = 1.0
 

@@ -1,6 +1,6 @@
 """Read-only queries about gangs and pods, served from the running scheduler's state.
 
-The leader reports its own decisions. A standby derives the gangs from the mirror and reads their claims. Expensive
+The leader reports its own decisions. A standby derives the gangs from the informer store and reads their claims. Expensive
 queries return a callable that works on copies, to be run outside the event loop.
 """
 

@@ -90,7 +90,7 @@ def _numa_constraint(
 ) -> requests.DeviceConstraint:
     """Return the constraint through which the engine takes the CPUs.
 
-    The engine enforces constraints of one scope. If a single tie covers all tied devices, `way` keeps them on one NUMA
+    The engine enforces constraints of one scope. If a single tie covers all tied devices, `option` keeps them on one NUMA
     node already, so the constraint can have the scope of the others. Each of its sets then takes a part of the CPUs.
     """
     covered = [need for need in wanted if cpus[0].covers(need.claim, need.request)]

@@ -382,8 +382,8 @@ def _possible(
 ) -> Iterator[tuple[device_catalog.Shape, node_devices.NodeDevices, list[str]]]:
     """Yield the nodes that have enough devices for each request in `concerned`, with the matching devices.
 
-    Nodes with identical hardware (one shape) differ only in identity attributes, such as UUIDs. For any other
-    attribute, one node represents its shape.
+    Nodes with identical hardware (one `DeviceSet`) differ only in identity attributes, such as UUIDs. For any other
+    attribute, one node represents its device set.
     """
     matches = [(catalog.match(need.wanted).devices, need.count) for need in concerned]
     single = attribute.rpartition("/")[2] not in resource_slices.IDENTITIES

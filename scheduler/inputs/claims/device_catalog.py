@@ -1,7 +1,7 @@
 """A catalog of the distinct devices in the cluster's ResourceSlices, and of which devices match a selector.
 
 The engine works with GPU models and MIG profiles instead of selectors. To translate a selector, the catalog evaluates
-it on every device of every node shape, and caches the result.
+it on every device of every `DeviceSet`, and caches the result.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -146,16 +146,16 @@ class DeviceFilter:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Match:
-    """The published devices that match a request's selectors and capacities, per group of identical nodes (shape).
+    """The published devices that match a request's selectors and capacities, per group of identical nodes.
 
     Attributes
     ----------
     devices : tuple of frozenset of str
-        The device names for each shape, in the order of `Catalog.shapes`.
+        The device names for each device set, in the order of `Catalog.device_sets`.
     read : frozenset of str
         The attributes and capacities that the result depends on.
     own : dict of node to frozenset of str
-        The names per node, if they can differ within a shape. `devices` then holds their union.
+        The names per node, if they can differ within a device set. `devices` then holds their union.
     problem : SelectorError or None
         The error from the first device that lacks a field which a selector reads. Here such a device simply does not
         match. kube-scheduler would fail on it, but evaluates only the nodes that the pod may use.
@@ -183,12 +183,12 @@ class Match:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Catalog:
-    """The cluster's published devices, grouped by identical nodes (shapes), with caches of derived results.
+    """The cluster's published devices, grouped by identical nodes (device sets), with caches of derived results.
 
     Attributes
     ----------
     machines : tuple of tuple of NodeDevices
-        The nodes of each shape.
+        The nodes of each device set.
     plugged : tuple of str
         The GPU models that device plugins offer as extended resources.
     drivers : tuple of str
@@ -342,7 +342,7 @@ def of(
     labels : mapping of node to mapping
         All labels of each node, needed if any of those slices is not node-local.
     before : Catalog, optional
-        The previous catalog. A shape whose first node is the same object is reused without decoding it again.
+        The previous catalog. A device set whose first node is the same object is reused without decoding it again.
     """
     machines, slices = tuple(machines), tuple(slices)
     grouped: dict[Key, list[node_devices.NodeDevices]] = {}

@@ -169,7 +169,7 @@ def _outside(groups: Sequence[frozenset[str]], run: range) -> set[str]:
 
 
 def _fits(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> bool:
-    """Return whether any node, if empty, has a matching GPU for each of a pod's GPUs within the groups that `way` assigns.
+    """Return whether any node, if empty, has a matching GPU for each of a pod's GPUs within the groups of `assignment`.
 
     A group is a node's GPUs with the same value of an attribute, such as the NUMA node.
     """
@@ -187,7 +187,7 @@ def _fits(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> bool:
 
 
 def _narrowed(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> Layout:
-    """Restrict each of a pod's GPUs to the groups with equal attribute values, such as NUMA nodes, that `way` assigns to it."""
+    """Restrict each of a pod's GPUs to its groups in `assignment`: GPUs with equal attribute values, like a NUMA node."""
     loads = list(layout.loads)
     for place, attribute, run in way:
         others = ((node, _outside(groups, run)) for node, groups in _groups(attribute, catalog).items())

@@ -243,7 +243,7 @@ def _whole_or_counted(
 def _by_node(
     match: device_catalog.Match, catalog: device_catalog.Catalog
 ) -> Iterator[tuple[str, device_catalog.Shape, frozenset[str]]]:
-    """Yield the name of each node, with its shape and its matching devices."""
+    """Yield the name of each node, with its device set and its matching devices."""
     for shape, names, machines in zip(catalog.shapes, match.devices, catalog.machines, strict=True):
         for node in (machine.topology.name for machine in machines):
             yield node, shape, match.own.get(node, names)

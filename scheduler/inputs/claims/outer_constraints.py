@@ -20,7 +20,7 @@ def resolved(
     wanted: Sequence[needs.Need],
     catalog: device_catalog.Catalog,
 ) -> list[requests.PodRequest]:
-    """Return a variant of each request in `ways` for every choice of values that the outer constraints leave."""
+    """Return a variant of each request in `options` for every choice of values that the outer constraints leave."""
     rules = constraints.outer(specs, wanted, catalog)
     if not rules:
         return ways

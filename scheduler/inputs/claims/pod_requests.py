@@ -30,7 +30,7 @@ from scheduler.inputs.objects import device_classes, extended_claims, node_selec
 from scheduler.inputs.objects.claims import Claim, Request, Spec, read_spec
 
 Key = tuple[str, str]
-"""A namespace and a name, as the mirror keys objects."""
+"""A namespace and a name, as the informer store keys objects."""
 
 Specs = Mapping[str, Spec]
 
@@ -128,7 +128,7 @@ def _check_named_nodes(
 ) -> None:
     """Raise `RequestError` if a pod is pinned to nodes whose counted cards Muster cannot plan for its claims.
 
-    `ways` merely skip such nodes, so the engine would blame the pod's node selector.
+    `options` merely skip such nodes, so the engine would blame the pod's node selector.
     """
     machines = [own for alike in catalog.machines for own in alike if own.topology.name in named]
     if not any(own.topology.accelerators for own in machines):

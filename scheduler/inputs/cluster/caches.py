@@ -1,4 +1,4 @@
-"""The scheduler's cluster cache: mirrored API objects, the node inventory and the indexes derived from them."""
+"""The scheduler's cluster cache: watched API objects, the node inventory and the indexes derived from them."""
 
 import asyncio
 import contextlib
@@ -198,9 +198,9 @@ UNPUBLISHED = "pods use its devices, but none are published"
 
 @dataclass(slots=True, eq=False, repr=False)
 class ClusterCache:
-    """The mirror of API objects and the indexes derived from it, which the mirror updates through `changed`.
+    """The informer store and the indexes derived from it, which the store updates through `changed`.
 
-    Readers also reach `pending`, `plans` and `admission` here. These own the state that does not come from the mirror.
+    Readers also reach `pending`, `plans` and `admission` here. These own the state that does not come from watches.
 
     Parameters
     ----------
@@ -353,7 +353,7 @@ class ClusterCache:
         self.pending.wake.set()
 
     async def await_gaps(self) -> None:
-        """Wait until the mirror's gaps have changed since the last call."""
+        """Wait until the informer store's gaps have changed since the last call."""
         await self._new_gaps.wait()
         self._new_gaps.clear()
 
@@ -369,7 +369,7 @@ class ClusterCache:
         self.mounted.touch_all()
 
     def count_largest_sums(self) -> None:
-        """Account for in-place pod resizes as Kubernetes 1.37 and later do. Call this before the mirror runs."""
+        """Account for in-place pod resizes as Kubernetes 1.37 and later do. Call this before the informer store runs."""
         read = functools.partial(pods.read, largest_sum=True)
         self.store.set_kinds(replace(kind, read=read) if kind.name == "pods" else kind for kind in self.store.kinds)
 

@@ -8,7 +8,7 @@ from scheduler.inputs.cluster import fleet
 from scheduler.inputs.objects import claims, device_classes
 
 Classes = Mapping[tuple[str, str], device_classes.DeviceClass]
-"""DeviceClasses keyed by `("", name)`, as the mirror stores them."""
+"""DeviceClasses keyed by `("", name)`, as in the informer store."""
 
 
 def listed(configured: Mapping[str, str], node: str, live: fleet.Fleet) -> dict[str, str]:

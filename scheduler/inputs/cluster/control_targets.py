@@ -1,4 +1,4 @@
-"""Finds the objects whose hold or PriorityOverride applies to a gang: its pods, and their owners in the mirror."""
+"""Finds the objects whose hold or PriorityOverride applies to a gang: its pods, and their owners in the informer store."""
 
 import contextlib
 from collections.abc import Iterator
@@ -22,7 +22,7 @@ class Found(NamedTuple):
 
 
 def read(store: str, key: mirror.Key, value: Any) -> Found | None:
-    """Describe a value of the mirror, or return None if no gang is made of such objects."""
+    """Describe an object in the informer store, or return None if no gang is made of such objects."""
     if value is None:
         return None
     if store == "pods":
@@ -74,7 +74,7 @@ def priority(cache: caches.ClusterCache, identity: observed_gangs.Identity) -> i
 
 
 def is_gone(cache: caches.ClusterCache, target: Target) -> bool:
-    """Return whether the mirror lacks an object, and has no gap in which it might be."""
+    """Return whether the informer store lacks an object, and has no gap in which it might be."""
     key, mirrored = (target.namespace, target.name), cache.store
     for store in ("pods", *services.STORES, *operators.registry().stores):
         found = read(store, key, mirrored[store].get(key))

@@ -52,7 +52,7 @@ class ForeignUsage:
     ----------
     pools : dict of claim UID to set of str
         The holder name suffixes under which each claim was reported.
-    ending : dict of str to float
+    terminating : dict of str to float
         Holders that are about to free their resources, with the time when this was first seen.
     stuck : set of str
         Holders whose pods are stuck terminating. They are reported under a new name, so that the decision machine no
@@ -212,7 +212,7 @@ class ForeignUsage:
             yield from self._gone(holder)
 
     def foreign_devices(self, missing: Mapping[str, Mapping[str, int]]) -> Iterator[events.Event]:
-        """Yield events that mark third-party DRA devices as occupied where they are absent, tainted or taken, or free
+        """Yield events that mark third-party DRA devices as occupied where they are missing, tainted or taken, or free
         them again.
 
         `missing` has the amounts by node and resource. Only changes are reported.
@@ -224,7 +224,7 @@ class ForeignUsage:
             yield from self._there(holder, node, use)
 
     def leaving_devices(self, held: Mapping[tuple[str, str], Mapping[str, int]], now: float) -> Iterator[events.Event]:
-        """Yield events for changes in the third-party devices of terminating pods. `held` is keyed by (pod UID, node)."""
+        """Yield events for changes in the third-party devices of terminating pods, which are keyed by (pod UID, node)."""
         names = {f"{LEAVING}/{uid}/{node}": (uid, node) for uid, node in sorted(held)}
         yield from self._all_gone(LEAVING, names)
         for holder, (uid, node) in names.items():

@@ -1,4 +1,4 @@
-"""The mirror: an informer-style cache of API objects, maintained by watches and reduced to the fields that Muster needs."""
+"""The informer store: a cache of API objects, maintained by watches and reduced to the fields that Muster needs."""
 
 import asyncio
 import contextlib
@@ -55,7 +55,7 @@ class Kind:
         Returns whether Muster may copy free-form fields of a decoded object into what it writes. Such an object is left
         out if it is only partly readable. Any other stays cached, so that the devices that it holds stay counted.
     withholds : bool
-        Whether the mirror leaves out quarantined objects. Otherwise their readers do.
+        Whether the informer store leaves out quarantined objects. Otherwise their readers do.
     missing : callable
         Returns a placeholder for a deleted object that may be recreated, or None to drop the object at once.
     label : str
@@ -243,7 +243,7 @@ class Mirror:
         return self._burst.hurry()
 
     def load(self, kind: Kind, path: str, items: Iterable[dict[str, Any]]) -> None:
-        """Fill a mirror that is not running with objects that the caller listed from `path`."""
+        """Fill an informer store that is not running with objects that the caller listed from `path`."""
         if kind.name not in self.served:
             self.served[kind.name] = path
             self.serving(kind.name)
@@ -251,7 +251,7 @@ class Mirror:
             self._put(kind, _key(item), watch.Changed(item))
 
     async def run(self) -> None:
-        """Watch all kinds until cancelled. A mirror that has run before resumes where it stopped."""
+        """Watch all kinds until cancelled. An informer store that has run before resumes where it stopped."""
         kinds, running = {kind.name: kind for kind in self.kinds}, asyncio.get_running_loop()
         for (name, key), timer in self._missing.items():
             self._missing[name, key] = running.call_at(timer.when(), self._drop, kinds[name], key)
@@ -270,7 +270,7 @@ class Mirror:
                 timer.cancel()
 
     def invalidate(self) -> None:
-        """Mark a stopped mirror as unsynced, until its next run has caught up with all earlier writes."""
+        """Mark a stopped informer store as unsynced, until its next run has caught up with all earlier writes."""
         self._synced.clear()
         self._all.clear()
         self._required.clear()

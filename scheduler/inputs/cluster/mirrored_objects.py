@@ -1,4 +1,4 @@
-"""Implements the operators' read-only view of the cluster on top of the mirror and the gang index."""
+"""Implements the operators' read-only view of the cluster on top of the informer store and the gang index."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Protocol
@@ -10,7 +10,7 @@ from scheduler.inputs.objects import pod_defaults, pods
 from scheduler.inputs.workloads import observed_gangs, operators, outlines, watched_kinds, well_known
 
 CORE_STORES = {well_known.WORKLOAD: "workloads.raw", well_known.PRIORITY_CLASS: "priorityclasses"}
-"""The mirror store names of kinds that operators read but that no operator registers."""
+"""The informer store's names for the kinds that operators read but that no operator registers."""
 
 
 class Sources(Protocol):

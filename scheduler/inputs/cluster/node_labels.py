@@ -25,7 +25,7 @@ HARDWARE = PRODUCTS | WITH_PRODUCT | {names.MACHINE_MODEL}
 
 @dataclass(slots=True, eq=False)
 class NodeLabels:
-    """Adds absent labels to the nodes that the mirror reads.
+    """Adds missing labels to the nodes that the informer store reads.
 
     Parameters
     ----------
@@ -39,7 +39,7 @@ class NodeLabels:
     recorded : mapping of `fingerprint` to labels
         What an earlier leader has stored. It applies to nodes that are read for the first time.
     lacking : dict of label to set of str
-        The nodes from which each remembered label is absent.
+        The nodes from which each remembered label is missing.
     """
 
     known: Callable[[str], nodes.Node | None]
@@ -58,7 +58,7 @@ class NodeLabels:
         return replace(node, labels=tuple(sorted((*node.labels, *absent.items()))), absent_labels=frozenset(absent))
 
     def describing(self, node: nodes.Node) -> Labels:
-        """Return the labels to remember. Those that are absent stay, because Kueue's Topologies may not be listed yet."""
+        """Return the labels to remember. Missing labels are kept, because Kueue's Topologies may not be listed yet."""
         return tuple(
             (key, value)
             for key, value in node.labels
@@ -66,11 +66,11 @@ class NodeLabels:
         )
 
     def recall(self, recorded: Mapping[str, Labels]) -> None:
-        """Set what an earlier leader has stored. Call this before the mirror runs."""
+        """Set what an earlier leader has stored. Call this before the informer store runs."""
         self.recorded = recorded
 
     def change(self, name: str, before: nodes.Node | None, after: nodes.Node | None) -> bool:
-        """Update `lacking`, and return whether a label has become absent that no other node lacks."""
+        """Update `lacking`, and return whether a label has gone missing that no other node lacks."""
         lacked, lacks = (node.absent_labels if node else frozenset() for node in (before, after))
         is_first = not lacks <= self.lacking.keys()
         for key in lacked - lacks:
@@ -82,7 +82,7 @@ class NodeLabels:
         return is_first
 
     def nodes_without(self, keys: Iterable[str]) -> list[str]:
-        """Return the sorted names of the nodes from which any of these labels is absent."""
+        """Return the sorted names of the nodes from which any of these labels is missing."""
         return sorted({name for key in keys for name in self.lacking.get(key, ())})
 
 

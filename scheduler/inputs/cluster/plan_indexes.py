@@ -26,7 +26,7 @@ class PlanIndex:
         The gang of each planned pod and claim, by its name in the decision machine.
     receivers : dict of claim UID to pod UID
         The pod to which an active plan assigns each claim's devices.
-    rejected_gone : set of UID
+    rejected_and_deleted : set of UID
         Planned pods that their kubelet rejected and that have since been deleted.
     leaving : dict of pod UID to Identity
         Evicted pods that still exist, with the gang that preempted them.
@@ -37,7 +37,7 @@ class PlanIndex:
     thought_away : frozenset of str
         UIDs of pods whose volumes are ignored while their preemption is simulated.
     assumed : dict of pod UID to node
-        The pods that Muster is binding, until the mirror shows them bound or the binding fails. Also a gang's
+        The pods that Muster is binding, until the informer store shows them bound or the binding fails. Also a gang's
         pods without devices, from their ungating until kube-scheduler answers.
     set_aside : dict of pod UID to node
         Gated pods without devices whose gang has a placement. They count on these nodes until they are `assumed`.

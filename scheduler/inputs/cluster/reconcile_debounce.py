@@ -41,7 +41,7 @@ class PlanProgress:
         Returns whether the pod with a given UID is part of a plan.
     reconcile : callable
         Queues the gang with a given key for reconciliation.
-    store : Mirror, optional
+    store : InformerStore, optional
         The source of claims. Events for new pods are deferred only after it has synced.
     """
 

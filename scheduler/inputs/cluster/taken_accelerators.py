@@ -51,7 +51,7 @@ def untolerated(
 def leaving_claims(cache: caches.ClusterCache, node: str, victims: Container[str]) -> dict[str, list[str]]:
     """Return the devices of each claim on a node that the decision machine may count as free already, by claim UID.
 
-    The claims of pods that are ending come first. Then come those that have neither a running pod nor a plan, which
+    The claims of terminating pods come first. Then come those that have neither a running pod nor a plan, which
     may belong to a plan that is being rolled back. `victims` has the UIDs of evicted pods that the API does not show yet.
     """
     ending: dict[str, list[str]] = {}

@@ -17,7 +17,7 @@ from scheduler.inputs.objects import node_selection, pods
 
 GROUP = "kueue.x-k8s.io"
 VERSIONS = ("v1beta2", "v1beta1")
-"""Kueue API versions in order of preference. The mirror watches the first one that is served."""
+"""Kueue API versions in order of preference. The informer store watches the first one that is served."""
 
 WORKLOADS, CHECKS, FLAVORS, TOPOLOGIES = "workloads", "admissionchecks", "resourceflavors", "topologies"
 QUEUES = "clusterqueues"

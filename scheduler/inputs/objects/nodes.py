@@ -53,7 +53,7 @@ class Node:
         PreferNoSchedule taints.
     features : tuple of str
         The kubelet's ``declaredFeatures``.
-    absent : bool
+    is_deleted : bool
         The Node object was deleted, but may be recreated.
     accelerators : tuple of (str, int)
         Device-plugin capacity, which includes unhealthy devices, sorted.
@@ -75,7 +75,7 @@ class Node:
         When Kubernetes noticed that the node is `silent`, or "".
     boot_id : str
         Changes whenever the machine is restarted.
-    absent_labels : frozenset of str
+    missing_labels : frozenset of str
         The keys in `labels` that the Node has lost, and that Muster remembers.
     """
 

@@ -505,7 +505,7 @@ def is_idle(item: JsonObject) -> bool:
     """Return whether a new pod can be ignored until kube-scheduler acts on it: it has no node name, affinity or PodGroup.
 
     A DaemonSet pod names its node through affinity. A PodGroup's pod may wait for Muster's pods without producing
-    another event, and so may a pod whose scheduler is absent.
+    another event, and so may a pod whose scheduler is not running.
     """
     spec = item.get("spec") or {}
     is_default = spec.get("schedulerName", DEFAULT_SCHEDULER) == DEFAULT_SCHEDULER

@@ -11,7 +11,7 @@ Terms = tuple[tuple[node_constraints.Requirement, ...], ...]
 """Node selector terms: a node must meet all requirements of at least one term. () matches every node."""
 
 KINDS = ("volumeclaims", "volumes", "storageclasses")
-"""The mirror stores whose objects determine which volume a pod gets."""
+"""The kinds in the informer store whose objects determine which volume a pod gets."""
 
 ZONES = ("topology.kubernetes.io/zone", "topology.kubernetes.io/region")
 """Volume labels that restrict a volume to nodes with one of the label's values, which are separated by "__"."""

@@ -1,4 +1,4 @@
-"""Builds a `gangs.Gang` from a gang outline and its roles, including constraints, minimum, priority and tenant."""
+"""Builds a `gangs.Gang` from a gang's spec and its roles, including constraints, minimum, priority and tenant."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -89,7 +89,7 @@ def _described(
     objects: outlines.Objects,
     gang_roles: Sequence[roles.Role] = (),
 ) -> gangs.Gang:
-    """Return `shape` with its tenant, priority, preemption settings, time limits and cross-gang rules filled in.
+    """Return `bare_gang` with its tenant, priority, preemption settings, time limits and cross-gang rules filled in.
 
     `everyone` holds the parsed annotations, with the owner's first.
     """
@@ -151,7 +151,7 @@ def with_standing(
     """Apply the priority, preemption settings and time limits of the owner and all pods to a gang rebuilt from running pods.
 
     A limit on the owner overrides that of the pods even if it is invalid, because it may be meant to extend theirs. A
-    limit of zero counts as absent, as in `of`.
+    limit of zero counts as unset, as in `of`.
     """
     living = [pod for pod in members if not pod.gone]
     with_devices = [pod for pod in living if pod.has_devices]

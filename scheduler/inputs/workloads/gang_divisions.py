@@ -10,7 +10,7 @@ from scheduler.inputs.workloads.groups import group_labels
 
 
 def of(outline: outlines.GangOutline, gang: gangs.Gang, gang_roles: Sequence[roles.Role]) -> divisions.Division:
-    """Return the division of `gang`, which was built from the outline and the roles."""
+    """Return the division of `gang`, which was built from the gang's spec and the roles."""
     if gang.size == 1:
         return divisions.DEFAULT
     segments = tuple((role.name, role.segment.size) for role in gang.roles if role.segment)

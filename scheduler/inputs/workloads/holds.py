@@ -27,7 +27,7 @@ class ClusterView(Protocol):
         """Return the lookup for objects that describe gangs."""
 
     def stored(self, kind: str) -> Mapping[tuple[str, str], Any]:
-        """Return the mirrored objects of a kind, by namespace and name."""
+        """Return the cached objects of a kind, by namespace and name."""
 
     def members(self, key: str) -> list[pods.Pod]:
         """Return all pods of a gang, including those without claims."""

@@ -149,7 +149,7 @@ class ObservedGang:
         Whether this is only part of a gang, because a ResourceQuota blocked the creation of pods or claims.
     error : ValueError or None
         The exception behind `waiting_for` or `problem`, if any. Code branches on its type and fields.
-    held : Cause or None
+    hold_cause : Cause or None
         The reason why a life cycle hold blocks the gang, used instead of `waiting_for`.
     companions : tuple of Member
         The pods of `Gang.companions`, which have no rank.

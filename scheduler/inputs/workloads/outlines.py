@@ -1,4 +1,4 @@
-"""Outlines describe the structure of a gang as its owner object defines it, before the pods' requests are read."""
+"""A gang's spec describes its structure as its owner object defines it, before the pods' requests are read."""
 
 import enum
 from collections.abc import Collection, Container, Iterable, Mapping, Sequence
@@ -206,7 +206,7 @@ class RoleOutline:
     followers : Followers or None
         Pods that the owner creates once this role's pods are bound.
     followed_by : RoleOutline or None
-        The followers' outline, if their requests differ from this role's.
+        The followers' spec, if their requests differ from this role's.
     slice_size : int
         The default size of a Kueue slice, or 0 if there is no default.
     least : int

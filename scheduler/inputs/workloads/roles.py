@@ -1,4 +1,4 @@
-"""Splits the pods of a gang outline into roles (pods with identical requests), and orders the roles by rank."""
+"""Splits the pods of a gang's spec into roles (pods with identical requests), and orders the roles by rank."""
 
 import itertools
 from collections import Counter

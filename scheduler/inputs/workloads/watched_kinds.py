@@ -1,4 +1,4 @@
-"""The kinds of API objects that operators read. The mirror's watches, its wake-ups and the chart's RBAC derive from them."""
+"""The kinds of API objects that operators read. The watches, the wake-ups and the chart's RBAC derive from them."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -62,7 +62,7 @@ class WatchedKind[Value]:
         The name for `outlines.Objects.get`, or "" if `read` does not return JSON. PodGroup kinds have distinguishing
         prefixes.
     alias : str
-        The name in the mirror and in metrics, if it differs from `plural`.
+        The name in the informer store and in metrics, if it differs from `plural`.
     read : callable
         Converts an object to its cached form.
     required, label

@@ -1,4 +1,4 @@
-"""Derive recorded jobs from the pods and Kueue Workloads in the mirror, without I/O.
+"""Derive recorded jobs from the pods and Kueue Workloads in the informer store, without I/O.
 
 Times come from the API objects, so a job that began or ended while the observer was down is recorded correctly if its
 pods still exist. Only ungating and the deletion of a running pod leave no timestamp.
@@ -158,7 +158,7 @@ class JobRecorder:
             job = self._touched[name] = self._state.jobs[name]
             if job.last_start_s:
                 continue
-            # An operator's gang shrinks as its pods succeed, so its first shape stands.
+            # An operator's gang shrinks as its pods succeed, so its first size is kept.
             stage, intact = stages.get(job.gang), not any(run.end_s for run in job.runs)
             shape = self.shapes.of_stage(stage) if stage and intact else None
             if shape:

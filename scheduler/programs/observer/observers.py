@@ -1,4 +1,4 @@
-"""The running observer: the mirror, a loop that updates and commits the record, and two servers.
+"""The running observer: the informer store, a loop that updates and commits the record, and two servers.
 
 The record and the scheduler's decision logs have the names of jobs, tenants and nodes. Checking a token would be a write (a
 TokenReview), so they are served on the loopback address only: the API server authorises and encrypts the port-forward.

@@ -1,4 +1,4 @@
-"""The scheduler's mirror, cut down to what a record needs, and the recorders that read it."""
+"""The scheduler's informer store, cut down to what a record needs, and the recorders that read it."""
 
 from collections.abc import Mapping
 from dataclasses import replace

@@ -1,7 +1,7 @@
-"""The scheduler process: HTTP servers, a mirror of the cluster, and a control loop that leads while it holds the Lease.
+"""The scheduler process: HTTP servers, an informer store, and a control loop that leads while it holds the Lease.
 
 A standby replica also watches the cluster and serves the extender and the webhook, but never plans or writes. On
-becoming the leader, it keeps its mirror after verifying that the mirror has the previous leader's last writes.
+becoming the leader, it keeps its informer store after verifying that the store has the previous leader's last writes.
 """
 
 import asyncio

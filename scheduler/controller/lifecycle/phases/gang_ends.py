@@ -191,7 +191,7 @@ def _parents(gang: TrackedGang) -> tuple[str, ...]:
 
 
 def _has_run_to_its_end(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether the run time of an ending gang is learned.
+    """Return whether the run time of a terminating gang is learned.
 
     It is not if the pods continue in another gang, belong to a service (similar ones may run forever), never started,
     or were suspended. Failed and deleted pods count, as they do in every trace: the queue needs to know for how long

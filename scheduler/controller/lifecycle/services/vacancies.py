@@ -23,7 +23,7 @@ def reserve_gang(ctx: Context, gang: TrackedGang, now: float) -> bool:
 
 
 def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, partly: bool = False) -> bool:
-    """Start, continue or end the reservation for a replica whose pods are ending; return whether it is in force.
+    """Start, continue or end the reservation for a replica whose pods are terminating; return whether it applies.
 
     `partly` means that other pods of the replica still run, so that its service does not lack it yet.
     """

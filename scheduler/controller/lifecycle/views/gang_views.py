@@ -1,4 +1,4 @@
-"""Derives gangs from the mirror: their pods, the pods' requests, and the constraints between them."""
+"""Derives gangs from the informer store: their pods, the pods' requests, and the constraints between them."""
 
 import contextlib
 import functools

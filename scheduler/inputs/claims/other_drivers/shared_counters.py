@@ -39,7 +39,7 @@ def layouts(slices: Iterable[resource_slices.ResourceSlice]) -> dict[tuple[str, 
 
 @lru_cache(maxsize=16384)
 def blocked(layout: Layout, held: frozenset[str]) -> frozenset[str]:
-    """Return the pool's unallocated devices that need more of a shared counter than the `held` devices leave."""
+    """Return the pool's unallocated devices that need more of a shared counter than the `allocated` devices leave."""
     left = dict(layout.counters)
     for name in held:
         for key, amount in layout.takes.get(name, {}).items():

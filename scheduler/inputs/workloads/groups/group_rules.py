@@ -120,7 +120,7 @@ def with_topology(outline: outlines.GangOutline, objects: outlines.Objects) -> o
     BadInput
         A PodGroup has several topology constraints.
     """
-    if operators.of(outline.identity).native:  # the outline already includes the levels
+    if operators.of(outline.identity).native:  # the gang's spec already includes the levels
         return outline
     named = [_named(part) for part in outline.parts]
 

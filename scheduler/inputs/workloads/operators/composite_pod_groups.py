@@ -159,7 +159,7 @@ def _part(
     """Build the role for one PodGroup, sized to its existing pods but at least its minimum.
 
     Succeeded pods count toward the minimum, unless kube-scheduler, which ignores them, still has to bind pods: a pod of
-    this group is waiting, or the gang is `held_up` by too few complete groups.
+    this group is waiting, or the gang has too few complete groups (`lacks_groups`).
     """
     namespace = identity.namespace
     spec = outlines.required(objects, well_known.POD_GROUP, namespace, name).get("spec") or {}

@@ -57,7 +57,7 @@ class MPIJob(kubeflow.TrainingJob):
         return workers if _waits_for_workers(spec) else super().least_workers(spec, where, workers, others)
 
     def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterator[outlines.RoleOutline]:
-        """Yield the roles, omitting an absent launcher without devices.
+        """Yield the roles, omitting a missing launcher without devices.
 
         Its Job may back off for minutes before replacing it.
         """

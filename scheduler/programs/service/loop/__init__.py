@@ -14,8 +14,8 @@ holds, and plans are written before the statuses of other gangs (`scheduler/cont
 
 The owners of state in this package:
 
-- `ReservationRequests`: Kueue's requests, and the Workloads that have ended. Changed by the admission check, the mirror
-  and the loop. Lifetime: until the loop takes it.
+- `ReservationRequests`: Kueue's requests, and the Workloads that have ended. Changed by the admission check, the
+  informer store and the loop. Lifetime: until the loop takes it.
 - `ReservationRequests`: reservations to report, last offers, declined growth. Changed by the loop. Lifetime: until the
   reservation is used or ends; an offer until its Workload ends; growth until it is granted or cancelled.
 - `GangSync`: reports about pods without a rank, ignored topology levels and unmanaged devices. Changed by the loop.

@@ -12,7 +12,7 @@ from scheduler.core.gang import events
 from scheduler.inputs.cluster import gaps, mirror
 
 BUDGETS = "budgets"
-"""The name of the mirror's store of PodDisruptionBudgets."""
+"""The informer store's name for PodDisruptionBudgets."""
 
 
 @dataclass(slots=True, eq=False)

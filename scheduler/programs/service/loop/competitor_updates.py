@@ -18,7 +18,7 @@ from scheduler.inputs.workloads import identities
 from scheduler.programs.service.loop import decisions
 
 MOST_SHAPES, MOST_PODS = 32, 1024
-"""Bounds for one event: the most frequent shapes, and the pods of each. A longer backlog changes without an event."""
+"""Bounds for one event: the largest request groups, and the pods of each. A longer backlog changes without an event."""
 
 
 class _Shape(NamedTuple):
@@ -31,7 +31,7 @@ class _Shape(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class CompetitorUpdates:
-    """Groups the competing pods by shape. Pods are keyed by UID."""
+    """Groups the competing pods by identical requests. Pods are keyed by UID."""
 
     core: decisions.Decisions
     _changed: set[str] = field(default_factory=set)

@@ -244,7 +244,7 @@ class Executor:
         async def free() -> None:
             if not await self.writer.pods.any_ungated(plan):
                 await self.writer.claims.take_back(plan.identity.namespace, plan.pods)
-            elif all_gated():  # a pod could not be read, or the mirror is behind
+            elif all_gated():  # a pod could not be read, or the informer store is behind
                 raise TimeoutError("it is not known whether a pod was ungated")
 
         async def take_back() -> None:

@@ -58,7 +58,7 @@ class GangSync:
         PodGroups without devices whose ignored topology requirement was already reported.
     _not_planned : set of gang key
         Gangs for which it was already reported that Muster manages none of their devices.
-    _absent : dict of gang key to Absent
+    _awaiting_pods : dict of gang key to GangAwaitingPods
         The gangs without pods that a new leader has yet to queue.
     _yielded : set of gang key
         Likewise those that the previous leader has evicted for a gang of the same priority, which goes first.

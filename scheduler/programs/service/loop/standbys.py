@@ -1,7 +1,7 @@
 """The state that a standby replica keeps up to date for a fast failover, and its handover on becoming the leader.
 
 The leader's loop, decision machine and decision log are new, and get the same events as after a cold start. Only
-results that would come out the same are reused: the mirror, the fleet, derived gangs, and the usage of plain pods.
+results that would come out the same are reused: the informer store, the fleet, derived gangs, and the usage of plain pods.
 """
 
 import itertools

@@ -67,7 +67,7 @@ def families(
 
     Parameters
     ----------
-    held : iterable of Holding
+    placed_gangs : iterable of PlacedGang
         The gangs that hold devices. Unconfirmed ones count as reservations.
     failed : ndarray of uint32, shape (N,), optional
         A bit mask of each node's failed GPUs. The default is the snapshot's.

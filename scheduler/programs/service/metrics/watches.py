@@ -1,4 +1,4 @@
-"""Metrics for the mirror's watches: lists, interruptions, and how stale the cache may be."""
+"""Metrics for the informer store's watches: lists, interruptions, and how stale the cache may be."""
 
 import functools
 import time

@@ -1,4 +1,4 @@
-"""Fills the scheduler's mirror from objects that were listed once, from an API server or from files."""
+"""Fills the scheduler's informer store from objects that were listed once, from an API server or from files."""
 
 import functools
 import re
@@ -28,7 +28,7 @@ UNUSED = frozenset(
         numa_zones.KIND,
     )
 )
-"""Stores of the mirror that only matter for evictions, preferences, rollouts and the changes of a running cluster."""
+"""Watched kinds that only matter for evictions, preferences, rollouts and the changes of a running cluster."""
 
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 
@@ -42,7 +42,7 @@ class Resource:
     versions : tuple of str
         The supported values of ``apiVersion``, most preferred first.
     kinds : tuple of Kind
-        The mirror's stores that the resource fills.
+        The informer store's kinds that the resource fills.
     """
 
     group: str
@@ -83,7 +83,7 @@ class Listing:
     Attributes
     ----------
     cache : ClusterCache
-        Its mirror never runs, so it needs no API client.
+        Its informer store never runs, so it needs no API client.
     """
 
     def __init__(self, options: fleet.Options = fleet.Options()) -> None:

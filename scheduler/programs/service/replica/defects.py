@@ -23,7 +23,7 @@ from scheduler.inputs.workloads import operators
 from scheduler.programs.service.replica import missed_pods, suspects
 
 TERM = "term"
-"""The part that consists of the mirror, the recovery, the control loop and the writes of plans."""
+"""The part that consists of the informer store, the recovery, the control loop and the writes of plans."""
 
 PAUSES = backoffs.Backoff(0.5, 60.0)
 
@@ -110,7 +110,7 @@ class Defects:
 
 
 async def report(cache: caches.ClusterCache, record: missed_pods.Record) -> None:
-    """Record an Event on each object that the mirror cannot read, and again before it expires, until cancelled."""
+    """Record an Event on each object that the informer store cannot read, and again before it expires, until cancelled."""
     while True:
         problems, left_out = dict(cache.store.unreadable), dict(cache.store.left_out)
         for (kind, key), item in (left_out | cache.store.partly_read).items():

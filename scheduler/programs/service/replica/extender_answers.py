@@ -63,7 +63,7 @@ class ExtenderAnswers:
     def requested(self, pod: extender_messages.Pod) -> requests.PodRequest | None:
         """Return a pod's request for Muster's devices, or None if it has none or the cached copy is stale.
 
-        For a pod that is not in the mirror, the request is read from its containers' ``nvidia.com/gpu``.
+        For a pod that is not in the informer store, the request is read from its containers' ``nvidia.com/gpu``.
         """
         uid = pod.metadata.uid
         if uid in self._requests:
@@ -73,7 +73,7 @@ class ExtenderAnswers:
         if loop is None or known is None or known.uid != uid:
             return _unmirrored_request(pod)
         if known.gates and pod.spec is not None and not pod.spec.scheduling_gates:
-            return None  # the mirror is stale: a leader has ungated the pod and pinned it to its node
+            return None  # the informer store is stale: a leader has ungated the pod and pinned it to its node
         try:
             request = loop.view.offered(known, loop.compiled)
         except outlines.NotYet:
@@ -112,7 +112,7 @@ def _unmirrored_request(pod: extender_messages.Pod) -> requests.PodRequest | Non
 
 
 def _queued(loop: control_loop.ControlLoop, sent: extender_messages.Pod) -> answers.QueuedPod | None:
-    """Describe a pod in kube-scheduler's queue, which the mirror often has not seen yet.
+    """Describe a pod in kube-scheduler's queue, which the informer store often has not seen yet.
 
     Return None if kube-scheduler has checked nothing: the pod is gated, or an explanation asks, which sends no spec.
     """

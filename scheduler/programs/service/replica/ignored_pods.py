@@ -1,4 +1,4 @@
-"""Records Events for the pods of managed namespaces that name an absent scheduler. Kubernetes records none."""
+"""Records Events for the pods of managed namespaces whose scheduler is not running. Kubernetes records none."""
 
 import asyncio
 import math

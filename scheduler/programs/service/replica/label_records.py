@@ -1,4 +1,4 @@
-"""Stores the labels that give each node's GPU model and topology, for a leader that starts while they are absent."""
+"""Stores the labels that give each node's GPU model and topology, for a leader that starts while they are missing."""
 
 import asyncio
 import base64
@@ -21,19 +21,19 @@ Record = list[tuple[node_labels.Labels, list[str]]]
 """Each set of labels with the fingerprints of its nodes. It is stored as JSON, compressed with zlib, in base64."""
 
 MAX_BYTES = 256 << 10
-"""The entry's share of the ConfigMap. If it would be larger, only the nodes with absent labels are stored."""
+"""The entry's share of the ConfigMap. If it would be larger, only the nodes with missing labels are stored."""
 
 REST_S = 10.0
 """The shortest interval between writes."""
 
 REPORT_S = 600.0
-"""How long a label is absent before its node gets an Event. A restart of the labeller takes less."""
+"""How long a label is missing before its node gets an Event. A restart of the labeller takes less."""
 
 log = structlog.get_logger()
 
 
 async def restore(api: client.Client, namespace: str, cache: caches.ClusterCache) -> None:
-    """Give the stored labels to a cache whose mirror has not listed the nodes yet."""
+    """Give the stored labels to a cache whose informer store has not listed the nodes yet."""
     try:
         text = ((await api.get(run_time_records.path(namespace))).get("data") or {}).get(KEY)
         cache.labels.recall(decode(text) if text else {})
@@ -69,7 +69,7 @@ async def keep(api: fenced_client.FencedClient, namespace: str, cache: caches.Cl
 
 
 async def report(cache: caches.ClusterCache, record: missed_pods.Record) -> None:
-    """Record Events for the nodes whose labels stay absent, until cancelled."""
+    """Record Events for the nodes whose labels stay missing, until cancelled."""
     labels, reported = cache.labels, dict[str, int]()
     for turn in itertools.count(1):
         earlier = set(labels.nodes_without(labels.lacking))

@@ -1,4 +1,4 @@
-"""One term of a replica: it syncs the mirror, recovers the previous leader's unfinished plans, and runs the control loop."""
+"""One term of a replica: it syncs the cache, recovers the previous leader's unfinished plans, and runs the control loop."""
 
 import asyncio
 import contextlib
@@ -99,7 +99,7 @@ class Term:
     mounted : Files, optional
         The configuration files, as earlier terms of this process have read them.
     standby : ControlLoop, optional
-        The loop of the preceding standby term, whose mirror this term reuses.
+        The loop of the preceding standby term, whose informer store this term reuses.
 
     Attributes
     ----------

@@ -53,8 +53,8 @@ class Pins:
 def is_displaced(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod that was ungated without a node affinity is pending, and its claim has lost Muster's allocation.
 
-    A claim without Muster's annotation is allocated by kube-scheduler, or the mirror has not seen the writes yet. But a
-    pod that Muster ungated did have devices, so if its claim is in no plan, the claim was recreated.
+    A claim without Muster's annotation is allocated by kube-scheduler, or the informer store has not seen the writes
+    yet. But a pod that Muster ungated did have devices, so if its claim is in no plan, the claim was recreated.
     """
     claim = cache.claim(pod.namespace, pod.claims[0].claim) if len(pod.claims) == 1 else None
     waits = not (pod.node or pod.gates or pod.gone) and (pod.loose or not pod.pinned)

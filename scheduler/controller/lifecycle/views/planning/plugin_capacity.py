@@ -68,7 +68,8 @@ class Misalignment(NamedTuple):
     is_expected : bool
         Whether a rejection is expected, and not only possible.
     may_change : bool
-        Whether more will be known soon, because pods are starting or ending there, or its NodeResourceTopology is outdated.
+        Whether more will be known soon, because pods are starting or terminating there, or its NodeResourceTopology
+        is outdated.
     conflicting : list of Pod
         The plan's pods on the node, if it would admit each of them alone.
     """

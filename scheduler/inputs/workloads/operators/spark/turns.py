@@ -34,7 +34,7 @@ def fitting(shares: Sequence[Share], limit: int) -> int:
 
 
 def _least(shares: Sequence[Share], held: int = 0) -> int:
-    """Return the smallest capacity with which all applications can finish in turn, if `held` is permanently in use."""
+    """Return the smallest capacity with which all applications can finish in turn, if `in_use` is never freed."""
     most = held
     for each in sorted(shares, key=lambda each: -each.lacks):  # the one that lacks most is served last
         held += each.has
