@@ -108,7 +108,7 @@ class Run:
         First reason of every job that had to wait.
     reasoned : bool
         Whether reasons were kept: compiled code keeps none.
-    holds : tuple of Holding
+    holds : tuple of PlacedGang
         Who held what at that moment; () from compiled code.
     reservations : list of State
         What the advance reservations had booked before the first job.

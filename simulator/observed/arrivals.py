@@ -60,7 +60,7 @@ class Arrival:
         When the replay gets it.
     latency_s : float
         From the decision to the start.
-    held : bool
+    is_delayed : bool
         Whether it waited for a time while it would have fitted.
     """
 

@@ -24,7 +24,7 @@ NOTES = {
 
 @dataclass(slots=True, eq=False)
 class Slices:
-    """Slices per GPU of each node with GPUs, and the `ways` in which pods were counted.
+    """Slices per GPU of each node with GPUs, and the `counting_methods` by which pods were counted.
 
     `usual` is the most common number among the nodes that have slices; 0 if there is none.
     """

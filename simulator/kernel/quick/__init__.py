@@ -3,7 +3,7 @@
 Its functions are twins of ``scheduler.core.gang.parts.run_times`` and of the pass over the queue.
 
 run_times     -- how long jobs are expected to run
-queues        -- pending jobs, grouped by shape and ordered by starvation deadline
+queues        -- pending jobs, in request groups and ordered by starvation deadline
 sweeps        -- the waiting jobs of each template
 drains        -- the debts of reservations
 states        -- the state of a replay, and placement on the current or future cluster

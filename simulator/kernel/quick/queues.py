@@ -1,6 +1,6 @@
-"""Pending jobs, grouped by shape and ordered by starvation deadline, compiled: twin of ``gang.queues``.
+"""Pending jobs, in request groups and ordered by starvation deadline, compiled: twin of ``gang.queues``.
 
-A shape is a class of jobs with a power of two for their expected run times. The jobs of each are a skew heap, which
+A request group is a class of jobs with a power of two for their expected run times. The jobs of each are a skew heap, which
 needs no more memory than two numbers for each job.
 """
 
@@ -16,7 +16,7 @@ Ints = NDArray[np.int64]
 NOBODY = replay.NOBODY
 
 POWERS = 64
-"""Shapes of a class; the last power of two stands for all that are longer."""
+"""Request groups of a class; the last power of two stands for all that are longer."""
 
 FRONT = -np.inf
 """The `Queue.due` of a job whose reservation has begun. It was the first of its urgency in its heap, so it stays there."""
@@ -32,10 +32,11 @@ SKIPPED = 3
 
 
 class Queue(NamedTuple):
-    """By job: `urgency` and `due` are its place in the queue, `left` and `right` its children in the heap of its `shape`.
+    """By job: `urgency` and `due` are its place in the queue, `left` and `right` its children in its group's heap.
 
-    By shape: `head` is its first job; `refused` and `blocked` are as in ``queues.Shape``. `shapes` lists those that have jobs, as
-    many as `listed` says. `stack` is a buffer.
+    `shape` is its request group. By group: `head` is its first job; `refused` and `blocked` are as in
+    ``queues.RequestGroup``. `shapes` lists the groups that have jobs, as many as `listed` says.
+    `stack` is a buffer.
 
     `priority_due` is ``Waiting.priority_deadline`` by job, and `waiting` counts the jobs of each urgency.
 
@@ -106,7 +107,7 @@ def excludes_equals(queue, job, now):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def has_several(queue, shape):  # type: ignore[no-untyped-def]
-    """Return whether a shape that has a job has more."""
+    """Return whether a request group that has a job has more."""
     return queue.left[queue.head[shape]] != NOBODY or queue.right[queue.head[shape]] != NOBODY
 
 
@@ -128,13 +129,13 @@ def add(queue, job, kind, due, lasts_s):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def step_s(queue, job):  # type: ignore[no-untyped-def]
-    """Return the upper bound, in seconds, on the expected run times of jobs with this job's shape."""
+    """Return the upper bound, in seconds, on the expected run times of jobs in this job's request group."""
     return 2.0 ** (queue.shape[job] % POWERS)
 
 
 @jit.inner
 def remove(queue, job):  # type: ignore[no-untyped-def]
-    """Take the first job of a shape out; a shape without jobs is forgotten."""
+    """Take the first job of a request group out; a group without jobs is forgotten."""
     shape = queue.shape[job]
     queue.due[job] = max(queue.due[job], STARTED)
     queue.waiting[queue.urgency[job]] -= 1
@@ -151,7 +152,7 @@ def remove(queue, job):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def unblock(queue, whole, free_gpus):  # type: ignore[no-untyped-def]
-    """Unblock the shapes that need no more `whole` GPUs than are free, so that their jobs are tried again."""
+    """Unblock the request groups that need no more `whole` GPUs than are free, so that their jobs are tried again."""
     for i in range(queue.listed[0]):
         if whole[queue.shapes[i] // POWERS] <= free_gpus:
             queue.blocked[queue.shapes[i]] = False

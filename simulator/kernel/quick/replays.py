@@ -73,7 +73,7 @@ def _enqueue(s, job):  # type: ignore[no-untyped-def]
     queues.add(s.queue, job, kind, due, s.known.unknown_s if lasts_s == run_times.UNKNOWN else lasts_s)
     s.queue.priority_due[job] = s.jobs.submit[job] + s.rules.priority_stretch * (own_s or s.known.unknown_s)
     if s.plans.kept[JOB] != NOBODY and not states.is_behind_reservation(s, job):
-        # Jobs of this shape may have been refused only because they were behind the job with the reservation.
+        # Jobs of this group may have been refused only because they were behind the job with the reservation.
         s.queue.blocked[s.queue.shape[job]] = False
 
 
@@ -104,7 +104,7 @@ def _serve(s):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _try(s, job):  # type: ignore[no-untyped-def]
-    """Start a job, or block its shape."""
+    """Start a job, or block its request group."""
     speed = better_placements.place(s, job)
     if speed != NO_ROOM and s.rules.least_bandwidth:
         until = better_placements.waits_until(s, job, speed)

@@ -43,7 +43,7 @@ class Line:
     parked : dict
         Those that do not fit; they are looked at again when quota comes back.
     hopeless : set
-        Shapes of workloads that do not fit.
+        The priorities and pod sets of workloads that do not fit.
     first : str
         The workload that goes first since others are leaving for it.
     last : dict
@@ -135,7 +135,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """A workload got quota (`held`), lost it for another (`for_whom`), or is continued by a larger one (`is_replaced`)."""
+    """A workload got quota (`admitted`), lost it for another (`for_whom`), or is continued by a larger one (`is_replaced`)."""
 
     held: objects.Admitted
     for_whom: str = ""
