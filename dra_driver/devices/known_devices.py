@@ -53,7 +53,7 @@ class File:
 
     Parameters
     ----------
-    held : function
+    prepared_names : function
         Returns the names that prepared claims have, for a file that is missing or cannot be read.
     """
 

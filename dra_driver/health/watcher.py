@@ -57,7 +57,7 @@ class HealthWatcher:
         The last reading before that one which has counts of NVLinks.
     read_at : dict
         When each GPU was read last, by the monotonic clock: a call that hangs leaves old readings.
-    gone : dict
+    missing_gpus : dict
         GPUs that answered earlier and do not now, by UUID.
     released : frozenset
         The GPUs that are closed at an administrator's request, and those that are reset with them.

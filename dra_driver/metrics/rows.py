@@ -27,7 +27,7 @@ class NodeReadings:
         Seconds since each GPU was read.
     before : mapping
         The last readings before these that have NVLink counters: counters become rates.
-    gone : mapping
+    missing_gpus : mapping
         GPUs that are gone: their health goes on.
     """
 

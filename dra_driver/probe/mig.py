@@ -199,7 +199,7 @@ def create_gpu_instance(handle: Any, gpu_uuid: str, profile_id: int, start: int)
 
 
 def create_compute_instance(handle: Any, instance: mig_instances.Instance) -> mig_instances.Instance:
-    """Make the compute instance with all of a GPU instance: of the shapes with all its slices, some have fewer processors."""
+    """Make the compute instance with all of a GPU instance: of the profiles with all slices, some have fewer processors."""
     gi = pynvml.nvmlDeviceGetGpuInstanceById(handle, instance.gpu_instance)
     shapes = list(_shapes(gi))
     if not shapes:
