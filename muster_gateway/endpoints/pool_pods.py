@@ -109,7 +109,7 @@ def _is_bound(member: pool_views.Member) -> bool:
 
 
 def _updated(before: Pod | None, member: pool_views.Member) -> Pod:
-    """Return a member as a `Pod`. One that is ending loses its address and its claims, so those of `before` stay."""
+    """Return a member as a `Pod`. A terminating pod loses its address and claims, so those of `before` stay."""
     conditions = (member.pod.get("status") or {}).get("conditions") or ()
     times = {each.get("type"): each.get("lastTransitionTime") for each in conditions if each.get("status") == "True"}
     since = _seconds(times.get("PodScheduled") or member.pod["metadata"].get("creationTimestamp"))
