@@ -96,5 +96,10 @@ def best(
     if not refused:
         cause = Cause.of("NoCommonAttribute", names=gang.alike)
         return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_DEVICE, permanent=True, causes=(cause,))
-    words, nearest = min(refused, key=lambda entry: (entry[1].permanent, not entry[1].nearest, entry[1].missing))
+
+    def distance_from_fitting(entry: tuple[str, reasons.Rejection]) -> tuple[bool, bool, int]:
+        _, rejection = entry
+        return rejection.permanent, not rejection.nearest, rejection.missing
+
+    words, nearest = min(refused, key=distance_from_fitting)
     return replace(nearest, causes=(Cause.of("CommonAttribute", names=gang.alike, nearest=words),))

@@ -1,4 +1,4 @@
-"""Predicted bandwidth of a gang's collectives, in MB/s, from node shapes and the tiers of the network.
+"""Predicted bandwidth of a gang's collectives, in MB/s, from hardware layouts and the tiers of the network.
 
 A ring collective over nodes runs at the speed of the slower of two parts: the worst ring inside a node, and the NICs
 that the pods hold there, divided by the oversubscription of the highest tier that the gang crosses. Pods that claim no
@@ -68,7 +68,10 @@ class Tiers:
 
 @lru_cache(maxsize=8)
 def _oversubscription(tree: trees.CompiledTree) -> list[int]:
-    """Return for each level the largest oversubscription among the edges at which its domains fork."""
+    """Return each level's oversubscription in thousandths, as the topology states it.
+
+    It is the largest among the edges at which the level's domains divide into several children.
+    """
     nodes = tree.last_node - tree.first_node
     forks = np.flatnonzero(nodes[1:] < nodes[tree.parent[1:]]) + 1
     factors = np.full(len(tree.levels), 1000, dtype=np.int64)
@@ -93,22 +96,22 @@ It is fitted to the all-reduces of 4 GiB in coreweave/nccl-tests: 743 GB/s on tw
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Rates:
-    """A topology's bandwidth tables by node shape and GPU mask, flattened with one offset per shape.
+    """A topology's bandwidth tables by hardware layout and GPU mask, flattened with one offset per layout.
 
-    A node shape is the device layout that nodes with the same hardware share.
+    A hardware layout is the devices and links that nodes of the same type share.
 
     Attributes
     ----------
     union : ndarray of int64
-        ``[union_start[shape] + gpus * masks[shape] + free]``: the GPUs that `device_choice.union` takes.
+        ``[union_start[layout] + gpus * masks[layout] + free]``: the GPUs that `device_choice.union` takes.
     ring, nic : ndarray of int64
-        ``[start[shape] + mask]``: bandwidth of the best ring inside, and of the NICs beside the mask.
+        ``[start[layout] + mask]``: bandwidth of the best ring inside, and of the NICs beside the mask.
     socket_loss : ndarray of int64
-        ``[start[shape] + mask]``: see `Subsets.socket_loss`.
+        ``[start[layout] + mask]``: see `Subsets.socket_loss`.
     dense : ndarray of bool, shape (S,)
-        False for shapes with too many GPUs for tables; `Rates` has no valid entries for them.
+        False for layouts with too many GPUs for tables; `Rates` has no valid entries for them.
     link : ndarray of int64, shape (S,)
-        Bandwidth of the best pair of GPUs: what a multi-node NVLink fabric carries between nodes of this shape.
+        Bandwidth of the best pair of GPUs: what a multi-node NVLink fabric carries between nodes of this layout.
     fabric : ndarray of int64, shape (N,)
         Number of the multi-node NVLink fabric of every node, -1 without one.
     """
@@ -127,7 +130,7 @@ class Rates:
 
 @lru_cache(maxsize=16)
 def rates(fleet: topologies.Topology, rule: scoring_policies.DeviceRule) -> Rates:
-    """Return the cached bandwidth tables of a topology. The first call for a node shape takes some milliseconds."""
+    """Return the cached bandwidth tables of a topology. The first call for a hardware layout takes milliseconds."""
     dense = np.array([shape.gpus <= subsets.DENSE_GPUS for shape in fleet.shapes], dtype=np.bool_)
     unions: list[Ints] = []
     rings: list[Ints] = []
@@ -173,7 +176,7 @@ def predict(  # noqa: PLR0913
         GPUs of the gang on each node; 0 if it uses only the CPU there.
     starts : ndarray of int64, shape (Q,)
         Where each gang begins; every gang has at least one node.
-    joined : bool
+    as_one_fabric : bool
         Count all multi-node NVLink fabrics as one, for a caller that prices leaving them by itself.
     nics : sequence of int, length P
         The mask of the NICs that the gang holds on each node. It may be empty if there are none.
@@ -328,6 +331,10 @@ def _uplink(shape: shapes.NodeShape) -> tuple[int, bool]:
 
 
 def _outward(tables: subsets.Subsets, network_mb_s: int, linked: bool, mask: int) -> int:
+    """Return the MB/s at which the GPUs of a mask reach other nodes.
+
+    A configured speed per GPU takes precedence over that of the NICs. Without either, `HOST_NETWORK_MB_S` is assumed.
+    """
     if network_mb_s:
         return mask.bit_count() * min(network_mb_s, *tables.wires.slot_mbps)
     return tables.nic_bandwidth(mask) if linked or not mask else HOST_NETWORK_MB_S
@@ -385,4 +392,5 @@ def _unions(fleet: topologies.Topology, gpus: int, rule: scoring_policies.Device
 
 
 def _starts(parts: Sequence[Ints]) -> Ints:
+    """Return the index at which each array begins once the arrays are concatenated."""
     return np.cumsum([0, *(len(part) for part in parts[:-1])], dtype=np.int64)

@@ -30,7 +30,7 @@ def grants(
     Parameters
     ----------
     rule : DeviceRule
-        ``"best-subset"`` uses the shape's tables, and ``"first-fit"`` takes the lowest free indices.
+        ``"best-subset"`` uses the tables of the hardware layout, and ``"first-fit"`` takes the lowest free indices.
     gpu : int
         The GPU that scoring chose for a pod with a share, or -1 to let the rule choose.
 
@@ -102,11 +102,11 @@ def grants_of_role(
     cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
     keys = list(zip(shape, counts, free, strict=True))
     alike = {
-        key: [
+        (row, count, free_gpus): [
             snapshots.Grant(0, mask, snapshots.FULL, cpu, memory, (), order, 0, more, 1, rest)
-            for mask, order in cut(fleet.shapes[key[0]], pod.gpus, key[1], key[2], rule)
+            for mask, order in cut(fleet.shapes[row], pod.gpus, count, free_gpus, rule)
         ]
-        for key in set(keys)
+        for row, count, free_gpus in set(keys)
     }
     return tuple([grant.on(node) for node, key in zip(nodes, keys, strict=True) for grant in alike[key]])
 
@@ -138,8 +138,9 @@ def cut(shape: shapes.NodeShape, gpus: int, count: int, free: int, rule: scoring
     return _cut(shape.tables, gpus, count, free, rule)
 
 
-@lru_cache(maxsize=1 << 16)  # Not keyed by the shape, which is recreated whenever its first node changes.
+@lru_cache(maxsize=1 << 16)  # Not keyed by the layout, which is recreated whenever its first node changes.
 def _cut(tables: subsets.Subsets, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule) -> Cut:
+    """Do the work of `divide_gpus_among_pods`, and cache the result."""
     if free.bit_count() < gpus * count:
         raise snapshots.InvariantError(f"{count} pods of {gpus} GPUs do not fit into the GPU mask {free:#b}")
     if rule == "first-fit":
@@ -150,12 +151,12 @@ def _cut(tables: subsets.Subsets, gpus: int, count: int, free: int, rule: scorin
 
 
 def union(shape: shapes.NodeShape, gpus: int, free: int, rule: scoring_policies.DeviceRule) -> int:
-    """Return the combined mask that pods with `gpus` GPUs in total would get from `free`, without dividing it."""
+    """Return the bitmask of the `gpus` GPUs that a node's pods would get from `free`, all together."""
     return shape.best(gpus, free) if rule == "best-subset" else _lowest(free, gpus, 1)[0]
 
 
 def _lowest(free: int, gpus: int, count: int) -> list[int]:
-    """Return `count` masks of the lowest `gpus` bits each."""
+    """Return a GPU bitmask for each of `count` pods. Each takes the `gpus` lowest indices that are left of `free`."""
     indices = [i for i in range(free.bit_length()) if free >> i & 1]
     return [sum(1 << i for i in indices[p * gpus : (p + 1) * gpus]) for p in range(count)]
 
@@ -240,7 +241,9 @@ def _partitioned(
     """Return grants with MIG partitions and NICs for `count` pods on a node."""
     fleet = snapshot.topology
     shape, usable = _shape(snapshot, node), partitions.usable(snapshot, node, int(pod.eligible[node]))
-    layouts = tuple((usable & among, placements) for among, placements in pod.layouts[int(fleet.shape[node])])
+    layouts = tuple(
+        demands.MigLayout(usable & among, placements) for among, placements in pod.layouts[int(fleet.shape[node])]
+    )
     used: list[int] = snapshot.slices_used[node].tolist()
     held, free_nics = [], _free_nics(snapshot, pod, node) if pod.nics else 0
     for _ in range(count):
@@ -365,7 +368,7 @@ def _sets(
     for _ in range(turns):
         capacity = device_capacity.sets_by_group(work, pod, np.array([node]))[0].tolist()
         able = [(-sets if wanted.distinct else sets, group) for group, sets in enumerate(capacity) if sets]
-        able = [choice for choice in able if choice[1] not in used]
+        able = [(sets, group) for sets, group in able if group not in used]
         if not able:
             raise snapshots.InvariantError(f"node {node} has no {device_capacity.spelled(pod)} left")
         free_nics = _free_nics(work, pod, node) if wanted.nics and pod.nics else 0
@@ -442,12 +445,14 @@ def _take_partitions(
             place = min(filter(None, places), key=cost, default=None)
         if place is None:
             raise snapshots.InvariantError("a MIG partition finds no free slices")
-        used[place[0]] |= place[1]
+        chosen_gpu, slices = place
+        used[chosen_gpu] |= slices
         taken.append(place)
     return tuple(taken)
 
 
 def _mask(instances: Sequence[tuple[int, int]]) -> int:
+    """Return the bitmask of the GPUs that carry some MIG partitions, given as ``(GPU, slice mask)``."""
     mask = 0
     for gpu, _ in instances:
         mask |= 1 << gpu

@@ -123,6 +123,7 @@ def _mixes_when_empty(gang: gangs.Gang, score: scorings.Scoring) -> bool:
 
 
 def _ways(search: searches.Search, gang: gangs.Gang) -> Iterator[alternatives.Alternative]:
+    """Yield the variants of a gang with alternative requests, in the order in which they are tried."""
     return itertools.chain(alternatives.ways(gang), mixed_requests.ways(search, gang))
 
 
@@ -193,7 +194,10 @@ def _place_first(search: searches.Search, gang: gangs.Gang) -> placements.Placem
 
 
 def _place(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
-    """Dispatch to the algorithm for preassigned domains, for a standalone pod, or for a general gang."""
+    """Place a gang whose requests have no alternatives, or return why it does not fit.
+
+    There is one algorithm for preassigned domains, one for a standalone pod, and one for any other gang.
+    """
     if any(role.places for role in gang.roles):
         return bound_gangs.place_beside(search, gang, _place_gang)
     return _place_pod(search, gang) if lone(gang) else _place_gang(search, gang)
@@ -256,6 +260,7 @@ def fits(
 
 
 def _fits(search: searches.Search, gang: gangs.Gang) -> bool:
+    """Return whether the minimum number of pods fits, for a gang whose requests have no alternatives."""
     if any(role.places for role in gang.roles):
         return isinstance(_place(search, gang), placements.Placement)
     counts = refusals.smallest(gang)

@@ -176,4 +176,5 @@ def _limits(
 
 
 def _resource(limit: node_capacity.Limit) -> str:
+    """Return a resource's name for messages, such as "free memory"."""
     return f"free {'memory' if limit.reason is reasons.Reason.MEMORY else reasons.called(limit.unit)}"

@@ -69,12 +69,16 @@ def of_models(models: list[devices.GpuModel], stated: dict[str, float]) -> dict[
 
 
 def _published(name: str, compute_capability: str = "") -> float:
+    """Return a GPU model's speed from `PUBLISHED`, or that of its generation if it is not listed, or else 0."""
     known = gpu_products.best_match(name, PUBLISHED) or GENERATIONS.get(compute_capability.removesuffix(".0"), "")
     return PUBLISHED.get(known, 0.0)
 
 
 def _converted(published: float, scale: dict[float, float]) -> float:
-    """Convert a published speed to the stated unit: between its neighbours in `scale`, or in proportion to the nearest."""
+    """Convert a data sheet speed to the policy's unit. `scale` maps known data sheet speeds to configured ones.
+
+    The result is interpolated between its neighbours in `scale`, or else proportional to the nearest.
+    """
     points = sorted(scale)
     nearest = min(max(published, points[0]), points[-1])
     return float(np.interp(nearest, points, [scale[point] for point in points])) * published / nearest

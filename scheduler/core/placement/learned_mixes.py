@@ -94,6 +94,7 @@ class Learner:
         return cls(past.submissions, Counter(dict(past.weights)), dict(past.published))
 
     def history(self) -> History:
+        """Return the learner's state in the form in which it is stored."""
         return History(self.submissions, tuple(self._weights.items()), tuple(self._published.items()))
 
     def mix(self) -> targets.TargetWorkload:
@@ -108,16 +109,16 @@ class Learner:
         return self.mix() if self.add(weights_of(gang, fleet)) else None
 
     def presume(self, fleet: topologies.Topology) -> None:
-        """Start from `PRIOR_PODS`, which are forgotten like any others.
+        """Start the mix with `PRIOR_PODS` pods that fill the largest nodes, if nodes differ in size.
 
-        The first pods are often small replicas that stay for good. By a mix of only those, they would break up the
-        largest nodes.
+        They are forgotten like any others. The first real pods are often small replicas that stay for good. By a mix of
+        only those, they would break up the largest nodes.
         """
         if len(sizes := np.unique(fleet.gpus[fleet.gpus > 0]).tolist()) > 1:
             self._weights[Kind(sizes[-1], devices.WHOLE_GPU_MILLI, "", (), 0)] = PRIOR_PODS * POD
 
     def add(self, weights: Weights) -> bool:
-        """Count one submission, and return whether the mix is updated."""
+        """Add the pod weights of one submitted gang, publish a new mix if one is due, and return whether it did."""
         for kind, weight in weights:
             self._weights[kind] += weight
         self.submissions += 1
@@ -132,6 +133,7 @@ class Learner:
         return True
 
     def _forget(self) -> None:
+        """Reduce all weights, and drop the kinds of pod that have become too rare."""
         aged = ((kind, weight * (MEMORY - 1) // MEMORY) for kind, weight in self._weights.most_common(MAX_REMEMBERED))
         self._weights = Counter({kind: weight for kind, weight in aged if weight >= MIN_WEIGHT})
 
@@ -141,7 +143,7 @@ def schedule(
 ) -> Iterator[tuple[int, targets.TargetWorkload]]:
     """Yield the updates of a new `Learner`, each with the number of submissions that precede it.
 
-    `submitted` has the index into `shapes` of each submission, in order.
+    `submitted` has the index into `distinct_gangs` of each submission, in order.
     """
     learner, weights = Learner(), [weights_of(gang, fleet) for gang in shapes]
     learner.presume(fleet)
@@ -151,7 +153,7 @@ def schedule(
 
 
 def weights_of(gang: gangs.Gang, fleet: topologies.Topology) -> Weights:
-    """Return what a gang adds to the mix. Pods that can run on none of the GPU nodes add nothing."""
+    """Return the weighted kinds of pod that a gang adds to the mix. Pods that fit no GPU node add nothing."""
     kinds = ((_kind(fleet, role.request), role.count) for role in gang.roles)
     return tuple((kind, POD * min(count, MAX_PODS)) for kind, count in kinds if kind and count)
 

@@ -1,6 +1,6 @@
 """Chooses whole GPUs and NICs together, so that a pod runs as fast as the free devices of a node allow.
 
-One figure compares all choices, on a node and between nodes: the pace of the GPUs' ring, less the
+One figure compares all choices, on a node and between nodes: the speed that the links between the GPUs allow, less the
 `distance_losses` for a second socket and for distant NICs. Without NICs, `Subsets.speed` has it as a table.
 """
 
@@ -74,7 +74,10 @@ def _in_turn(tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int
 
 
 def _fastest(tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int) -> Choice:
-    """Compare all sets of free GPUs. Ties go to GPUs whose own rails are free, and then as in `NodeShape.best`."""
+    """Return the fastest GPUs and NICs for all pods together, by comparing all sets of free GPUs.
+
+    Ties go to GPUs whose own rails are free, and then as in `NodeShape.best`.
+    """
     wires, all_gpus, all_nics = tables.wires, gpus * pods, nics * pods
     masks = tables.within(all_gpus, free)
     loss = distance_losses.of_sockets(wires.sockets, masks, gpus, pods)
@@ -93,7 +96,10 @@ def _fastest(tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int
 
 @lru_cache(maxsize=1 << 12)
 def nic_losses(tables: subsets.Subsets, nics: int, free_nics: int) -> tuple[int, ...]:
-    """Return for each GPU what a share or a partition of it loses to the distance of the best `nics` free NICs."""
+    """Return for each GPU the thousandths of speed that a pod on it loses to the distance of the best `nics` free NICs.
+
+    This is for pods with a share or a partition of a GPU.
+    """
     if not 0 < nics <= free_nics.bit_count():
         return (0,) * tables.gpus
     gpus, usable = 1 << np.arange(tables.gpus), tables.wires.best_nics(nics, free_nics)
@@ -109,21 +115,22 @@ def nic_losses_on(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints
 
 
 def can_lose(fleet: topologies.Topology, pod: demands.Demand) -> bool:
-    """Return whether any choice of devices in the cluster could cost the pod one of the `distance_losses`."""
+    """Return whether any choice of devices in the cluster could slow the pod, by a second socket or a distant NIC."""
     if pod.kind is not requests.RequestKind.WHOLE:
         return False
     return bool(pod.nics) or any(distance_losses.can_span(each.tables.wires.sockets, pod.gpus) for each in fleet.shapes)
 
 
 def on_each_node(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints) -> list[Choice]:
-    """Return the best choice for so many `pods` on each of `nodes`, without regard to the other nodes."""
+    """Return the fastest GPUs and NICs on each of `nodes` for its count in `pods`, regardless of the other nodes."""
     return [_choose_on(node, pod) for node in _states(snapshot, pod, nodes, pods)]
 
 
 def for_role(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints) -> list[Choice]:
-    """Return the choices for the pods of one role on `nodes`, which prefer the same rails.
+    """Return the GPUs and NICs for one role's pods on each of `nodes`, preferring the same rails on all of them.
 
-    A rail is the NICs of one index on all nodes. A few sets of rails are tried, and the one whose worst node loses least wins.
+    A rail is the NICs of one index on all nodes. A few sets of rails are tried, and the one whose worst node loses
+    least wins.
     """
     states = _states(snapshot, pod, nodes, pods)
     repeats = Counter(states)
@@ -135,9 +142,9 @@ def for_role(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pod
 
 
 def lost_by(fleet: topologies.Topology, grants: Iterable[snapshots.Grant], rails: int = 0) -> int:
-    """Return the milli-GPUs that a gang loses to the distances within its nodes. Its slowest pod sets the pace.
+    """Return the milli-GPUs that a gang wastes because devices within its nodes are far apart.
 
-    If the mask `rails` is given, NICs outside it have a loss too.
+    All pods run at the speed of the slowest. If the mask `rails` is given, NICs outside it have a loss too.
     """
     worst, total = 0, 0
     for grant in grants:
@@ -150,7 +157,7 @@ def lost_by(fleet: topologies.Topology, grants: Iterable[snapshots.Grant], rails
 
 
 def _off_rails(nics: int, rails: int) -> int:
-    """Return the mean loss of the NICs of a mask for being outside the mask `rails`, or 0 if either is empty."""
+    """Return the mean speed loss, in thousandths, for `nics` outside `rails`, or 0 if either mask is empty."""
     return distance_losses.NIC_ON_OTHER_RAIL * (nics & ~rails).bit_count() // nics.bit_count() if nics and rails else 0
 
 
@@ -167,7 +174,11 @@ def _choose_on(node: _Node, pod: demands.Demand) -> Choice:
 
 
 def _likely_rails(repeats: Counter[_Node], pod: demands.Demand) -> Sequence[int]:
-    """Return NIC masks for the node with the most pods: from the devices that are free everywhere, then its own choice."""
+    """Return the NIC masks to try as the common rails of a role.
+
+    They are chosen for the nodes with the most pods: first from the devices that are free on all nodes, then from their
+    own.
+    """
     most = max(node.pods for node in repeats)
     fullest = [node for node, _ in repeats.most_common() if node.pods == most][:RAIL_TRIES]
     common = fullest[0]._replace(free_nics=reduce(and_, (node.free_nics for node in repeats)))
@@ -176,7 +187,7 @@ def _likely_rails(repeats: Counter[_Node], pod: demands.Demand) -> Sequence[int]
 
 
 def _on_rails(node: _Node, pod: demands.Demand, rails: int) -> Choice:
-    """Return a node's best choice if each NIC outside the mask `rails` has a loss. It takes no worse grade of NIC."""
+    """Return a node's best devices if each NIC outside the mask `rails` costs speed. It takes no worse grade of NIC."""
     usable = node.tables.wires.best_nics(pod.nics * node.pods, node.free_nics)
 
     def with_loss(choice: Choice) -> Choice:

@@ -1,4 +1,7 @@
-"""How fast a gang runs on a placement, and how fast it could. That decides whether a wait or a move pays."""
+"""The factors that set how fast a gang runs on a placement, and how fast it could run at best.
+
+They decide whether waiting for a better placement, or moving to one, is worthwhile.
+"""
 
 from typing import NamedTuple
 
@@ -34,19 +37,23 @@ class Pace(NamedTuple):
     nic_percent: int = 0
 
     def by_links(self, other: Pace) -> float:
-        """Return how many times as long the gang runs here as at the `other` pace, because of the bandwidth."""
+        """Return how many times as long the gang runs here as on the `other` placement, because of the bandwidth."""
         return _stretch(self.mb_s, other.mb_s)
 
     def by_nics(self, other: Pace) -> float:
+        """Return how many times as long the pod runs here as on the `other` placement, because of distant NICs."""
         return _stretch(self.nic_percent, other.nic_percent)
 
     def by_crossing(self, other: Pace) -> float:
+        """Return how many times as long the gang runs here as on the `other` placement, because it spans domains."""
         return (1000 + self.crossing) / (1000 + other.crossing)
 
     def by_gpus(self, other: Pace) -> float:
+        """Return how many times as long the gang runs here as on the `other` placement, because of slower GPUs."""
         return other.speed / self.speed if self.speed and other.speed else 1.0
 
     def by_all(self, other: Pace) -> float:
+        """Return how many times as long the gang runs here as on the `other` placement, for all causes together."""
         return self.by_links(other) * self.by_crossing(other) * self.by_gpus(other) * self.by_nics(other)
 
 
@@ -56,7 +63,10 @@ def _stretch(own: int, other: int) -> float:
 
 
 def of(placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers) -> Pace:
-    """Return the pace of a placement. A single pod's has no speed; see `best`."""
+    """Return what sets a gang's run time on a placement.
+
+    A single pod gets no GPU speed; see `best_possible_speed_factors`.
+    """
     if len(placement.grants) == 1:
         return Pace(placement.bandwidth_mb_s, nic_percent=bandwidths.nic_percent(score.topology, placement.grants[0]))
     score, fleet, grants = score.for_gang(placement.gang), score.topology, placement.grants
@@ -68,7 +78,7 @@ def of(placement: placements.Placement, score: scorings.Scoring, tiers: bandwidt
 
 
 def best(gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers) -> Pace:
-    """Return the pace that a gang would get in the empty cluster.
+    """Return the speed factors of the placement that a gang would get in the empty cluster.
 
     A single pod counts on no more than the slowest machine that it accepts, so it never waits for a faster kind. Slow
     machines would idle meanwhile, and it would take the fast ones from gangs, which lose more on a slow node.

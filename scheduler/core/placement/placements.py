@@ -69,7 +69,7 @@ class Placement:
     crossing: int = field(default=0, compare=False)
 
     def is_as_well_linked(self, other: Placement) -> bool:
-        """Return whether it has at least the bandwidth of `other`, and crosses no costlier level."""
+        """Return whether it has at least the bandwidth of `other`, and is slowed no more by spanning domains."""
         return self.bandwidth_mb_s >= other.bandwidth_mb_s and self.crossing <= other.crossing
 
     def members(self) -> Iterator[tuple[int, gangs.Role, snapshots.Grant]]:

@@ -60,9 +60,10 @@ def order(
 
 
 def _paired(ancestors: NDArray[np.integer], nodes: NDArray[np.int64], partners: Sequence[int]) -> NDArray[np.int64]:
-    """Return 2 for the replica of the closest pair, 1 for that of a pair far from it, and 0 for the others.
+    """Return which replicas to keep for pairing with `partners`, the nodes of the pool's other stages.
 
-    Both stages choose the same pairs, because no criterion depends on which of them asks.
+    The replica of the closest pair gets 2, that of a second pair far from the first gets 1, and the others get 0. Both
+    stages choose the same pairs, because no criterion depends on which of them asks.
     """
     ranks = np.zeros(len(nodes), dtype=np.int64)
     own, other = (each.ravel() for each in np.meshgrid(np.unique(nodes), np.unique(np.array(partners, dtype=np.int64))))

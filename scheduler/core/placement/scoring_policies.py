@@ -251,15 +251,16 @@ class RunTime(_Frozen):
 
     @property
     def crossings(self) -> tuple[tuple[str, int], ...]:
-        """The stated levels with their costs in thousandths."""
+        """The configured levels, each with the slowdown, in thousandths, of a gang that spans several such domains."""
         return tuple(sorted((level, round(10 * percent)) for level, percent in self.crossing_percent.items()))
 
     @property
     def speeds(self) -> tuple[tuple[str, float], ...]:
+        """The configured GPU models with their speeds, in a form that can be a cache key."""
         return tuple(sorted(self.gpu_speeds.items()))
 
     def over(self, other: RunTime) -> RunTime:
-        """Fill the gaps from `other`. Speeds are not merged, because their units may differ."""
+        """Return a copy that takes omitted settings from `other`. Speeds are not merged: their units may differ."""
         crossing = other.crossing_percent | self.crossing_percent
         return self.model_copy(update={"crossing_percent": crossing, "gpu_speeds": self.gpu_speeds or other.gpu_speeds})
 

@@ -79,7 +79,7 @@ class Scoring:
         Each tenant followed by its ancestors, nearest first. A tenant inherits the nearest policy.
     learned : bool
         Whether `target` was learned. It then outlasts changes of the topology.
-    slower : ndarray of int64, shape (N,)
+    slowdown_by_node : ndarray of int64, shape (N,)
         The result of `speed_prices.slower`. It is all zero unless `speeds_differ`.
     """
 
@@ -191,19 +191,22 @@ class Scoring:
         return np.lexsort((self.topology.tie, self._rack_keys(row, np.arange(len(row.cost))), self._full_costs(row)))
 
     def _full_costs(self, row: cost_rows.Row) -> NDArray[np.int64]:
-        """Return a row's costs with the terms that depend on the rest of the cluster."""
+        """Return a pod's cost on each node: the cached cost, plus the terms that depend on the rest of the cluster."""
         cost = sum(self._openings(row.snapshot, row.wanted), row.cost)
         if terms := self._speed_terms(row.snapshot, row.wanted):
             return np.where(cost < cost_rows.INFEASIBLE, sum(terms.values(), cost), cost)
         return cost
 
     def _prices_gpus(self, wanted: demands.Demand) -> bool:
+        """Return whether the pod requests GPUs and the policy's rule for pods is opportunity-cost."""
         return self.policy.spec.pods.rule == "opportunity-cost" and wanted.gpus > 0
 
     def _rack_keys(self, row: cost_rows.Row, nodes: NDArray[np.int64]) -> NDArray[np.int64]:
+        """Return sort keys for nodes of equal cost, which prefer racks that are in use. Other rules get zeros."""
         return broken_domains.keys(row.snapshot, nodes) if self._prices_gpus(row.wanted) else np.zeros_like(nodes)
 
     def _speed_terms(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> dict[str, NDArray[np.int64]]:
+        """Return by name what each node's kind of machine adds to a pod's cost, at the current GPU utilization."""
         one_gpu = wanted.gpus == 1 and wanted.kind is not requests.RequestKind.MIG
         if not (self.depends_on_use(one_gpu) and self._prices_gpus(wanted)):
             return {}
@@ -211,11 +214,14 @@ class Scoring:
         return {name: each * wanted.total_gpu_milli for name, each in terms.items()}
 
     def depends_on_use(self, one_gpu: bool) -> bool:
-        """Return whether `at_use` adds anything."""
+        """Return whether a pod's costs change with GPU utilization; see `machine_cost_terms_at_utilization`."""
         return self.speeds_differ or (one_gpu and self.tables.prices.machines_differ)
 
     def at_use(self, steps: NDArray[np.int64], one_gpu: bool = False) -> dict[str, NDArray[np.int64]]:
-        """Return by term what the kind of machine adds to the cost of a milli-GPU on each node, at some steps of use."""
+        """Return by name the terms that each node's kind of machine adds to the cost of a milli-GPU.
+
+        `steps` is each node's result of `speed_prices.utilization_steps`.
+        """
         speed, pressure = (self.tables.weights.get(name, 0) for name in ("bandwidth", "pressure"))
         constant = self.tables.prices.pod_pressure
         current = speed_prices.pressure_at(self.protected(steps), constant, self.slower, speed, pressure)
@@ -225,7 +231,10 @@ class Scoring:
         return {"speed": speed * self.slower, "pressure": pressure * (current - constant)}
 
     def protected(self, steps: NDArray[np.int64]) -> NDArray[np.int64]:
-        """Return the steps of use by which fast GPUs are spared. Listed pods are still to come, so their models count as full."""
+        """Return the utilization steps that decide how strongly fast GPUs are kept for the pods that need them.
+
+        If the policy lists `expectedPods`, those pods are still to come, so all GPU models count as full.
+        """
         return np.full_like(steps, 2 * speed_prices.STEPS) if self.policy.spec.expected else steps
 
     def ranking(

@@ -21,7 +21,7 @@ class Search:
         The network's oversubscription, for predicting bandwidth.
     within : int
         The vertex of the domain to search.
-    thorough : bool
+    may_rearrange_roles : bool
         Whether roles may be rearranged to satisfy a rule on a node label. This is set when a gang starts, but not for
         replacement pods.
     communicates : bool

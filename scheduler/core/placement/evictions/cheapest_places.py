@@ -7,6 +7,7 @@ gang with few GPUs may hold the missing memory.
 from collections.abc import Callable, Iterator, Sequence, Set
 from dataclasses import dataclass, field
 from fractions import Fraction
+from typing import NamedTuple
 
 import numpy as np
 
@@ -107,6 +108,14 @@ def _promising(
     return list(rows[np.lexsort((rows, lacks, np.maximum(mean * lacks, cheapest[rows])))[:NODES]].tolist())
 
 
+class _NodeEviction(NamedTuple):
+    """The cheapest victims, by their indices, that let `gained_pods` more pods fit on one node."""
+
+    gained_pods: int
+    cost: int
+    victims: list[int]
+
+
 @dataclass(slots=True, eq=False)
 class _Steps:
     """The state of the greedy victim search in one domain.
@@ -120,7 +129,7 @@ class _Steps:
     headrooms: Sequence[node_headroom.NodeHeadroom]
     prices: Ints
     _gone: set[int] = field(default_factory=set)
-    _options: dict[int, list[tuple[int, int, list[int]]]] = field(default_factory=dict)
+    _options: dict[int, list[_NodeEviction]] = field(default_factory=dict)
 
     def take(self, lacking: int) -> list[int]:
         """Return the indices of victims whose eviction lets `lacking` more pods fit, or [] if that is impossible."""
@@ -133,7 +142,8 @@ class _Steps:
             ]
             if not steps:
                 return []
-            leaving = set(min(steps)[2])
+            *_, cheapest = min(steps)
+            leaving = set(cheapest)
             self._gone |= leaving
             for headroom in (
                 headroom for headroom in self.headrooms if not leaving.isdisjoint(headroom.turns.tolist())
@@ -148,9 +158,11 @@ class _Steps:
         return np.array([turn in self._gone for turn in headroom.turns.tolist()], dtype=np.int64)
 
     def _pods(self, headroom: node_headroom.NodeHeadroom) -> int:
+        """Return an upper bound on the pods that fit on a node without the victims that are chosen so far."""
         return int(headroom.pods(self._left(headroom)[None])[0])
 
-    def _of(self, headroom: node_headroom.NodeHeadroom, pods: int) -> list[tuple[int, int, list[int]]]:
+    def _of(self, headroom: node_headroom.NodeHeadroom, pods: int) -> list[_NodeEviction]:
+        """Return the cheapest further victims on a node for each number of pods gained beyond `pods`."""
         if headroom.row not in self._options:
             left, prices = self._left(headroom), self.prices[headroom.turns]
             sets = np.concatenate(list(_sets(headroom, left, prices))) | left
@@ -160,7 +172,7 @@ class _Steps:
             order = np.lexsort((sets.sum(axis=1), price))
             gains, first = np.unique(gain[order], return_index=True)
             self._options[headroom.row] = [
-                (int(gain[best]), int(price[best]), headroom.turns[sets[best] > left].tolist())
+                _NodeEviction(int(gain[best]), int(price[best]), headroom.turns[sets[best] > left].tolist())
                 for best in order[first[gains > 0]]
             ]
         return self._options[headroom.row]

@@ -105,7 +105,7 @@ def find_moves(
 def _resettle(
     search: searches.Search, gone: Sequence[victim_search.Running], gang: gangs.Gang, restrict: Restriction | None
 ) -> Defragmentation | None:
-    """Plan to place `gang` without the gangs in `gone`, and then to place those again. Return None if any does not fit."""
+    """Plan to place `gang` without the `moved_gangs`, and then to place those. Return None if any does not fit."""
     available = victim_search.without(search.snapshot, gone)
     placement = engine.place(available, gang, search.score, search.tiers, search.within)
     if not isinstance(placement, placements.Placement):

@@ -39,7 +39,7 @@ def least(
 
     Parameters
     ----------
-    weaker : sequence of Running
+    candidates : sequence of Running
         The candidate victims, including those of `plan`. Of more than `MOST`, only the plan's victims and the gangs
         with the lowest cost per milli-GPU are compared.
     trials : int
@@ -61,6 +61,7 @@ def least(
 
 
 def _burden(plan: preemption.Preemption) -> int:
+    """Return the eviction cost of a plan's victims, with violated PodDisruptionBudgets as a tie-break."""
     return sum(victim.burden for victim in plan.victims)
 
 

@@ -20,7 +20,7 @@ class NodeHeadroom:
 
     Attributes
     ----------
-    turns : ndarray of int64, shape (H,)
+    victim_indices : ndarray of int64, shape (H,)
         The gangs on this node, as indices into the list of all candidate victims.
     milli, slices : ndarray of int64, shape (H, G)
         Each gang's milli-GPUs and MIG slices on each GPU.
@@ -103,6 +103,7 @@ def of(
 def _headroom(
     snapshot: snapshots.Snapshot, pod: demands.Demand, row: int, there: dict[int, list[snapshots.Grant]], most: int
 ) -> NodeHeadroom:
+    """Tabulate one node's free resources and those of its candidate victims. `there` has the grants of each victim."""
     names = [name for name, _ in pod.request.resources]
     each = np.array([1, pod.cpu_milli, pod.memory_mib, pod.nics, *(amount for _, amount in pod.request.resources)])
     free = [snapshot.pods_free[row], snapshot.cpu_free[row], snapshot.memory_free[row]]

@@ -1,5 +1,6 @@
 """Counts by GPUs alone the pods that would fit after evictions, which is far cheaper than a question to the engine."""
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
@@ -13,7 +14,7 @@ from scheduler.core.snapshot import snapshots
 class Need:
     """A necessary condition for a gang to fit: `pods` pods of `milli` milli-GPUs each.
 
-    By node, `free` has the free milli-GPUs, and `most` the pods that fit if all candidate victims are gone.
+    By node, `free` has the free milli-GPUs, and `most` the pods that fit if all candidate victims are evicted.
     """
 
     pods: int
@@ -22,13 +23,17 @@ class Need:
     most: Sequence[int]
 
     def pods_on(self, node: int, freed: int) -> int:
+        """Return an upper bound on the pods that fit on a node once evictions have `freed` so many milli-GPUs there."""
         return min(self.most[node], (self.free[node] + freed) // self.milli)
 
 
 def need(
     snapshot: snapshots.Snapshot, emptied: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring
 ) -> Need | None:
-    """Return what a gang needs at least, or None if its roles differ or GPUs are no measure of it."""
+    """Return the pod count and the GPUs per pod that a gang needs at least.
+
+    The result is None if the gang has several roles, or if a count of GPUs does not tell whether it fits.
+    """
     counts, pod = refusals.smallest(gang), gang.roles[0].request
     # The last partition of a GPU frees all of it.
     frees_partitions = (snapshot.slices_used != emptied.slices_used).any()
@@ -40,7 +45,7 @@ def need(
 
 @dataclass(slots=True)
 class Tally:
-    """The pods that are still `lacking` on some `nodes`, while victims are taken away and put back."""
+    """Counts the pods that do not fit yet on some `nodes`, while a search adds and removes victims."""
 
     need: Need
     nodes: range
@@ -59,8 +64,13 @@ class Tally:
                 self.lacking -= self.need.pods_on(grant.node, after) - self.need.pods_on(grant.node, before)
 
     def would_suffice(self, grants: Sequence[snapshots.Grant]) -> bool:
-        """Return whether no pod would be lacking if these grants were free too."""
-        self.free(grants)
-        enough = self.lacking <= 0
-        self.free(grants, -1)
-        return enough
+        """Return whether all pods would fit if these grants were free too."""
+        more = Counter[int]()
+        for grant in grants:
+            if grant.node in self.nodes:
+                more[grant.node] += grant.gpu_milli
+        gained = 0
+        for node, milli in more.items():
+            before = self._freed.get(node, 0)
+            gained += self.need.pods_on(node, before + milli) - self.need.pods_on(node, before)
+        return gained >= self.lacking

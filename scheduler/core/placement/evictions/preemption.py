@@ -13,7 +13,7 @@ from scheduler.core.snapshot import snapshots
 
 @dataclass(frozen=True, slots=True)
 class Preemption:
-    """A gang's placement once its victims are gone.
+    """A gang's placement once its victims have been evicted.
 
     Attributes
     ----------
@@ -146,4 +146,5 @@ def _placed(search: searches.Search, gang: gangs.Gang, victims: Sequence[victim_
 
 
 def _too_few(victims: int, proven: bool) -> Cause:
+    """Return the cause that there are no possible victims, or that evicting all of them would not be enough."""
     return Cause.of("TooFewVictims", count=victims, proven=proven) if victims else Cause("NoVictims")

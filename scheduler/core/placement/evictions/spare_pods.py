@@ -10,7 +10,7 @@ from scheduler.core.placement.evictions import victim_search
 
 
 class Unit(NamedTuple):
-    """One pod, or the pods of one segment."""
+    """The pods that can only be evicted together: one pod, or the pods of one segment."""
 
     role: str
     ranks: range
@@ -103,7 +103,7 @@ class Divisible:
         return self.losing(self.affordable(self.units)[:1])
 
     def least_loss(self, suffices: Callable[[victim_search.Running], bool]) -> victim_search.Running | None:
-        """Return a loss that `suffices` and has no needless unit, or None if none is found that the gang can afford."""
+        """Return the victim that loses only the units that `suffices` needs, or None if the gang cannot afford that."""
 
         def needed(certain: list[Unit], some: list[Unit]) -> list[Unit]:
             """Halving takes few checks if few units are needed. `certain` suffices with `some`, and not without."""

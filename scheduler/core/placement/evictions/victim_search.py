@@ -66,13 +66,13 @@ class Running:
         The allocations that it would lose.
     cost : int
         The cost of evicting it, such as the GPU-seconds since its start. -1 selects the default of `price`.
-    broken : int
+    violated_budgets : int
         The number of PodDisruptionBudgets that its eviction would violate. This breaks ties between equal costs.
     quota : int
         The milli-GPUs that its eviction frees in the preemptor's quota.
-    least_pods : int
+    protected_pod_count : int
         How many of the gang's pods the preemptor has no right to take.
-    keeps : tuple of int
+    kept_ranks : tuple of int
         The ranks of the pods that would keep running, ascending.
     """
 
@@ -132,7 +132,7 @@ def pool(movable: Sequence[Running]) -> Pool:
 
 
 def without(snapshot: snapshots.Snapshot, gone: Sequence[Running]) -> snapshots.Snapshot:
-    """Return a copy of the snapshot in which all resources of the gangs in `gone` are free."""
+    """Return a copy of the snapshot in which all resources of the `victims` are free."""
     available = snapshot.copy()
     bulk.release_all(available, grants_of(gone))
     return available
@@ -191,7 +191,7 @@ class LeastBurden:
                 self._of_first_pod[node] = self._to_free(pods[0] - self._free[node], freed)
 
     def reaches(self, domain: int, ceiling: int) -> bool:
-        """Return True only if no victims below `ceiling` let the gang fit in a domain."""
+        """Return True only if all victims that let the gang fit in a domain are sure to cost `ceiling` or more."""
         tree = self._snapshot.topology.tree
         rows = slice(tree.first_node[domain], tree.last_node[domain])
         if min(self._of_first_pod[rows]) >= ceiling:
@@ -201,14 +201,14 @@ class LeastBurden:
         )
 
     def nodes_below(self, ceiling: int) -> set[int]:
-        """Return the nodes on which victims below `ceiling` might let a pod of the first role fit."""
+        """Return the nodes on which victims that cost less than `ceiling` might let a pod of the first role fit."""
         return {node for node, burden in enumerate(self._of_first_pod) if burden < ceiling}
 
     def _to_free(self, lacking: int, freed: dict[int, int]) -> float:
-        """Return a lower bound for freeing `lacking` milli-GPUs.
+        """Return a lower bound on the cost of victims that free `lacking` milli-GPUs.
 
-        One victim is at least as dear as that with which the cheapest gangs reach the amount. And together they cost no
-        less than parts of the gangs with the lowest cost per GPU.
+        The most expensive victim costs at least as much as the one with which the cheapest gangs reach that amount. And
+        all victims together cost no less than fractions of the gangs with the lowest cost per GPU.
         """
         inside = sorted((self._burdens[turn], milli) for turn, milli in freed.items())
         reached = zip(inside, accumulate(milli for _, milli in inside), strict=True)
@@ -271,7 +271,10 @@ def clear(
 
 
 def _by_counts(inside: Sequence[Running], tally: pod_counts.Tally) -> tuple[Running, ...]:
-    """Do what `_shortest` and `prune` do, by counts. `tally` ends as it began."""
+    """Return a minimal set of victims going by GPU counts alone, without asking the engine.
+
+    The steps are those of `_shortest_sufficient_prefix` and `drop_unneeded_victims`. `tally` ends as it began.
+    """
     chosen = {}
     for victim in inside:
         if tally.lacking <= 0:
@@ -317,9 +320,10 @@ def spare_by_halves[T, R](
     attempt: Callable[[Sequence[T], R], R | None],
     trials: int = NO_LIMIT,
 ) -> tuple[Sequence[T], R]:
-    """Spare whole `groups` of the `chosen` gangs, or else ever smaller parts of them, the last ones first.
+    """Remove unneeded victims from `chosen`, and return the remaining victims with the answer for them.
 
-    `attempt` gets those that would remain and the latest answer, and returns a new answer if they suffice.
+    Whole `groups` are tried first, the last one first. A group that is needed is split in half, and its halves are
+    tried. `attempt` gets the victims that would remain and the latest answer, and returns a new answer if they suffice.
     """
     parts = [*filter(None, groups)]
     while parts and trials:

@@ -7,6 +7,7 @@ and only if the domain's `whole` capacity reaches its count. That is how infeasi
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -22,7 +23,7 @@ NO_LEVEL = -1
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """One role's topology constraints as level indices. An absent constraint is -1, or 0 (the root) for `required`.
+    """One role's topology constraints as level indices. A missing constraint is -1, or 0 (the root) for `required`.
 
     Attributes
     ----------
@@ -89,7 +90,7 @@ class Bounds:
 
 
 def bounds(fabric_tree: trees.CompiledTree, whole: gangs.TopologyConstraint, role: gangs.Role) -> Bounds:
-    """Translate the constraints of a role, and those of its gang where `whole` carries them, into level indices.
+    """Translate the constraints of a role, and its gang's `gang_constraint`, into level indices.
 
     Raises
     ------
@@ -131,13 +132,14 @@ class Capacity:
     ----------
     pods : ndarray of int64, shape (N,)
         Pods per node; 0 on nodes without a domain at a level that a constraint names.
-    before : ndarray of int64, shape (N + 1,)
+    prefix_sums : ndarray of int64, shape (N + 1,)
         Prefix sums of `pods`.
     per_domain : ndarray of int64, shape (V,)
         Pods that a domain can take as part of a larger one: whole segments at the segment's level and above it, any
         number below it.
-    whole : ndarray of int64, shape (V,)
-        Pods that it can take as whole segments, so that the role fits into it exactly when ``whole >= count``.
+    in_whole_segments : ndarray of int64, shape (V,)
+        Pods that it can take as whole segments, so that the role fits into it exactly when
+        ``in_whole_segments >= count``.
     """
 
     bounds: Bounds
@@ -219,19 +221,26 @@ def tightest(fabric_tree: trees.CompiledTree, held: Capacity, need: int, within:
     return able + within
 
 
-def largest(fabric_tree: trees.CompiledTree, held: Capacity, within: int = 0) -> tuple[int, int]:
+class LargestDomain(NamedTuple):
+    """The vertex of the domain that fits the most pods of a role, and how many pods that is."""
+
+    vertex: int
+    pods: int
+
+
+def largest(fabric_tree: trees.CompiledTree, held: Capacity, within: int = 0) -> LargestDomain:
     """Return the vertex and pod capacity of the domain at the required level that fits the most pods.
 
     Ties go to the first domain. The vertex is -1 if the level has no domain.
     """
     if held.bounds.required <= fabric_tree.level.item(within):
-        return within, held.whole.item(within)
+        return LargestDomain(within, held.whole.item(within))
     level = fabric_tree.level[within : fabric_tree.end[within]]
     vertices = np.flatnonzero(level == held.bounds.required) + within
     if not len(vertices):
-        return -1, 0
+        return LargestDomain(-1, 0)
     best = int(vertices[np.argmax(held.whole[vertices])])
-    return best, int(held.whole[best])
+    return LargestDomain(best, int(held.whole[best]))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -244,9 +253,9 @@ class Family:
         Child vertices in preorder.
     rows : tuple of ndarray of int64, length V
         The same as arrays.
-    above_nodes : tuple of bool, length V
+    has_only_node_children : tuple of bool, length V
         Whether all children are nodes.
-    alphabet : ndarray of int64, shape (V,)
+    alphabetical_rank : ndarray of int64, shape (V,)
         Rank of every domain when domains are compared by the names on their path from the root, as strings.
     node : ndarray of int64, shape (V,)
         Node number of the vertices that are nodes, -1 elsewhere.
@@ -287,7 +296,10 @@ def family(fabric_tree: trees.CompiledTree) -> Family:
 
 
 def common(fabric_tree: trees.CompiledTree, first: int, last: int) -> int:
-    """Return the tightest domain that holds the nodes ``first <= last`` and hence all between them."""
+    """Return the smallest domain that contains the nodes `first` and `last`, and hence all between them.
+
+    `first` must not be greater than `last`.
+    """
     vertex = int(fabric_tree.vertex[first])
     while int(fabric_tree.last_node[vertex]) <= last:
         vertex = int(fabric_tree.parent[vertex])

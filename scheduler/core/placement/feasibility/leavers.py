@@ -23,7 +23,7 @@ def least(
 
     Parameters
     ----------
-    held : Capacity
+    role_capacity : Capacity
         The current capacity, considering only the required level.
     leaving : iterable of sequence of Grant
         The grants of each gang, in the order in which they are freed. If all are not enough, their number is returned.

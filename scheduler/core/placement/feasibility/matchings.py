@@ -12,9 +12,9 @@ def match(wishes: Sequence[Sequence[int]], pods: int, places: Sequence[int]) -> 
 
     Parameters
     ----------
-    wishes : sequence of sequence of int
+    acceptable_gpus : sequence of sequence of int
         For each GPU that a pod needs, the acceptable GPUs, best first.
-    places : sequence of int
+    gpu_capacities : sequence of int
         How many more pods each GPU can take.
 
     Examples
@@ -38,15 +38,16 @@ def _assign(new: Slot, wishes: Sequence[Sequence[int]], places: Sequence[int], a
     queue = deque([new])
     while queue:
         slot = queue.popleft()
-        pod = slot[0]
-        for gpu in wishes[slot[1]]:
+        pod, request = slot
+        for gpu in wishes[request]:
             there = assigned[gpu]
             if pod not in there and len(there) < places[gpu]:
-                there[pod] = slot[1]
+                there[pod] = request
                 while slot != new:
                     gpu, follower = yields[slot]
-                    del assigned[gpu][slot[0]]
-                    assigned[gpu][follower[0]] = follower[1]
+                    del assigned[gpu][pod]
+                    pod, request = follower
+                    assigned[gpu][pod] = request
                     slot = follower
                 return True
             for other in [(pod, there[pod])] if pod in there else there.items():

@@ -138,10 +138,12 @@ def _devices_free(snapshot: snapshots.Snapshot, pod: demands.Demand) -> NDArray[
 
 
 def _each(pod: demands.Demand) -> int:
+    """Return a pod's GPU request in its own unit: whole GPUs, milli-GPUs or MIG partitions."""
     return pod.total_gpu_milli if pod.kind is requests.RequestKind.SHARE else pod.gpus
 
 
 def _unit(pod: demands.Demand) -> str:
+    """Return the unit of a pod's GPU request for messages, such as "GPUs" or "GPU milli"."""
     if pod.kind is requests.RequestKind.SHARE:
         return "GPU milli"
     if devices.BESIDE in pod.request.mig:
@@ -150,6 +152,7 @@ def _unit(pod: demands.Demand) -> str:
 
 
 def _reason(pod: demands.Demand) -> reasons.Reason:
+    """Return the reason code for a pod that lacks GPUs or MIG partitions."""
     return reasons.Reason.PARTITION if pod.kind is requests.RequestKind.MIG else reasons.Reason.GPUS
 
 

@@ -53,9 +53,9 @@ def capacity_by_gpu(layouts: demands.Layouts, width: int) -> NDArray[np.int32]:
 def capacity_left(pod: demands.Demand, shape: NDArray[np.integer], used: NDArray[np.integer]) -> NDArray[np.int32]:
     """Return how many MIG instances of the pod's profile still fit on each GPU of some nodes.
 
-    `shape` has the hardware type index of each node, and `used` the mask of used slices of each GPU.
+    `layout_indices` has the hardware layout index of each node, and `used` the mask of used slices of each GPU.
     """
-    if all(len(layouts) < 2 for layouts in pod.layouts):  # In this common case, one table per shape is faster.
+    if all(len(layouts) < 2 for layouts in pod.layouts):  # In this common case, one table per layout is faster.
         return np.asarray(np.stack([capacity_table(placements) for placements in pod.partitions])[shape[:, None], used])
     width = used.shape[1]
     tables = np.stack([capacity_by_gpu(layouts, width) for layouts in pod.layouts])

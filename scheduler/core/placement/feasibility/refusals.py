@@ -67,6 +67,7 @@ def permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons
 
 
 def _passes(nodes: node_constraints.NodeConstraints) -> bool:
+    """Return whether node constraints exclude domains, or have a requirement that applies only for the time being."""
     return bool(nodes.closed) or any(requirement.passing for requirement in nodes.selector)
 
 
@@ -188,7 +189,8 @@ def _alike_block(
     for role, pod, count in zip(gang.roles, wanted, counts, strict=True):
         unnamed = gangs.Role("", 1, role.request)
         if replace(role, name="", count=1) == unnamed and not role.request.caps:
-            together[unnamed] = pod, together.get(unnamed, (pod, 0))[1] + count
+            _, earlier_pods = together.get(unnamed, (pod, 0))
+            together[unnamed] = pod, earlier_pods + count
     for role, (pod, need) in together.items():
         limit = domain_capacity.bounds(snapshot.topology.tree, gang.constraint, role)
         block = role_block(snapshot, pod, limit, need, within) if need else None
@@ -249,7 +251,7 @@ def _topology_reason(
     fabric_tree = snapshot.topology.tree
 
     def holds(without: domain_capacity.Bounds) -> bool:
-        return domain_capacity.largest(fabric_tree, domain_capacity.capacity(fabric_tree, counts, without))[1] >= need
+        return domain_capacity.largest(fabric_tree, domain_capacity.capacity(fabric_tree, counts, without)).pods >= need
 
     no_spread = limit.without_spreads()
     if not holds(no_spread.with_segments(())):

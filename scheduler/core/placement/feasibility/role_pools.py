@@ -27,6 +27,7 @@ def permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons
 
 @fleet_caches.per_fleet(4096)
 def _never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
+    """Return a rejection if the roles together exceed their eligible nodes in the empty cluster, otherwise None."""
     wanted = [least(role.request, partial(demands.compile_demand, fleet)) for role in gang.roles]
     block = short(node_capacity.empty_fleet(fleet), gang, wanted)
     return replace(block, reason=reasons.Reason.TOO_LARGE) if block and not block.level else block
@@ -54,7 +55,8 @@ def short(
     """
     tree, level = snapshot.topology.tree, gang.constraint.required
     domains = np.array([within]) if within else tree.domains_at(tree.level_index(level) or 0)
-    roles = [each for each in zip(gang.roles, wanted, refusals.smallest(gang), strict=True) if each[2]]
+    every_role = zip(gang.roles, wanted, refusals.smallest(gang), strict=True)
+    roles = [(role, pod, count) for role, pod, count in every_role if count]
     suiting = [pod.eligible for _, pod, _ in roles]
     pools = {pool.tobytes(): pool for pool in (np.bitwise_or.reduce(suiting), *suiting)}
     for pool in pools.values() if len(domains) else ():

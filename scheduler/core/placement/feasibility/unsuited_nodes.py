@@ -111,7 +111,7 @@ def _suits(fleet: topologies.Topology, pod: demands.Demand) -> node_masks.Mask:
 
 @fleet_caches.per_fleet(64)
 def _with_devices_for(fleet: topologies.Topology, pod: requests.PodRequest) -> node_masks.Mask:
-    """The mask is shared, so callers must not change it."""
+    """Return a mask of the nodes that are eligible for a request. It is shared, so callers must not change it."""
     return np.asarray(demands.compile_demand(fleet, pod).eligible > 0)
 
 

@@ -30,6 +30,7 @@ class Option(NamedTuple):
 
 
 def option(fleet: topologies.Topology, grant: snapshots.Grant) -> Option:
+    """Return how the devices of a grant are connected, and their bandwidth, for comparison with other devices."""
     links, shape = gang_links.of_grant(fleet, grant), fleet.shapes[fleet.shape[grant.node]]
     is_known = links.path in PATHS and grant.milli == snapshots.FULL and not links.by_kubelet
     mb_s = shape.bandwidth(grant.mask) if is_known else 0
@@ -112,7 +113,7 @@ def _options(
 
 @fleet_caches.per_fleet(1 << 12)
 def _subsets(fleet: topologies.Topology, row: int, gpus: tuple[int, int], nics: tuple[int, int]) -> tuple[Option, ...]:
-    """Return the distinct options on the node shape `row` for (count, free mask) of whole GPUs and of NICs.
+    """Return the distinct options on the hardware layout `row` for (count, free mask) of whole GPUs and of NICs.
 
     The engine's choice may trade a socket for a closer NIC, so it alone does not prove that nothing better is free.
     """

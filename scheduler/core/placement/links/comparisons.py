@@ -119,6 +119,8 @@ def _has_links(grant: snapshots.Grant) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _Search:
+    """Finds the respects in which a placement's links are worse than the best in the cluster, and the reasons."""
+
     gang: gangs.Gang
     placement: placements.Placement
     score: scorings.Scoring
@@ -171,6 +173,7 @@ class _Search:
         return [known[role.name, choice] for (_, role, _), choice in zip(self.gang.ranks(), choices, strict=False)]
 
     def _without(self, grants: Collection[snapshots.Grant]) -> snapshots.Snapshot:
+        """Return a copy of the snapshot from the time of the placement, in which these grants are free."""
         assert self.moment is not None
         free = self.moment.snapshot.copy()
         for grant in grants:
@@ -205,7 +208,10 @@ class _Search:
         return levels[levels.index(self.placement.level) + 1 : -1] if is_known else ()
 
     def _spread(self) -> Shortfall | None:
-        """Find the finest level above the node whose domains could hold a gang that is spread beyond them."""
+        """Return a shortfall if the gang spans several domains of a level although one could hold it, otherwise None.
+
+        The shortfall names the finest such level above the node.
+        """
         if not (finer := self._finer_levels()):
             return None
         placed = self._on_own_models()
@@ -229,6 +235,7 @@ class _Search:
         return replace(placed, roles=tuple(roles))
 
     def _why_spread(self, placed: gangs.Gang, level: str) -> Reason:
+        """Return why the gang was not placed in a single domain of `level`."""
         if self.moment is None or self.moment.had_running_pods:
             return "running" if self.moment else "unrecorded"
         free = self._without(self.placement.grants)
@@ -238,11 +245,12 @@ class _Search:
         return "outweighed" if is_open else "reserved"
 
     def _fits(self, snapshot: snapshots.Snapshot, gang: gangs.Gang, level: str) -> bool:
+        """Return whether all pods of a gang fit in a single domain of `level`."""
         whole = replace(gang, min_member=0, constraint=replace(gang.constraint, required=level))
         return engine.fits(snapshot, whole, self.score, self.tiers)
 
     def _rails(self) -> Shortfall | None:
-        """Find out whether nodes with the same wiring use NICs on different rails, so that traffic has to change rails."""
+        """Return a shortfall if identically wired nodes use NICs on different rails, so traffic must change rails."""
         held: dict[int, int] = {}
         for grant in self.placement.grants:
             if grant.mask and grant.nic_mask:
@@ -258,7 +266,7 @@ class _Search:
         return Shortfall(kind="rails", reason="taken" if common.bit_count() < masks[-1].bit_count() else "outweighed")
 
     def _separate_pods(self) -> Shortfall | None:
-        """Find out whether pods that share a node would be faster as one pod, which could use the NVLinks between them."""
+        """Return a shortfall if pods that share a node would be faster as one pod, which could use its NVLinks."""
         grants, unions = self.placement.grants, dict[int, int]()
         for grant in grants:
             unions[grant.node] = unions.get(grant.node, 0) | grant.mask

@@ -66,5 +66,6 @@ def of_grant(fleet: topologies.Topology, grant: snapshots.Grant) -> pod_links.Po
 def _of_shape(
     fleet: topologies.Topology, shape: int, mask: int, milli: int, partitions: tuple[tuple[int, int], ...], nics: int
 ) -> pod_links.PodLinks:
+    """Return how some devices are connected on nodes of one hardware layout."""
     grant = snapshots.Grant(0, mask, milli, partitions=partitions, nic_mask=nics)
     return pod_links.describe(fleet.shapes[shape].machine, grant)

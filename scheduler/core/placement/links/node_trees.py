@@ -109,7 +109,7 @@ def build(
 
 
 def selecting(names: Iterable[str]) -> dict[str, list[DeviceHolder]]:
-    """Return the `holders` for `build` that select the GPUs, MIG partitions and NICs with these names."""
+    """Return `holders` for `build_node_tree` that mark the named GPUs, MIG partitions and NICs as selected."""
     holders: dict[str, list[DeviceHolder]] = {}
     for name in names:
         whole = devices.whole_name(name)
@@ -133,6 +133,7 @@ def _branches(parts: Mapping[tuple[str, str], Sequence[TreeDevice]]) -> tuple[Tr
 
 
 def _nvlink_groups(machine: nodes.NodeTopology) -> tuple[tuple[str, ...], ...]:
+    """Return the groups of GPU names for `NodeTree.nvlinks`."""
     links = pod_links.nvlinked_pairs(machine, machine.gpus)
     peers: dict[int, set[int]] = {}
     for link in links:

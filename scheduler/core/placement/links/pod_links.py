@@ -128,6 +128,7 @@ def nvlinked_pairs(machine: nodes.NodeTopology, gpus: Iterable[devices.Gpu]) -> 
 
 
 def _path(machine: nodes.NodeTopology, gpus: Sequence[devices.Gpu]) -> Path:
+    """Return whether NVLink connects all GPU pairs ("nvlink"), some ("mixed") or none ("pcie"), or "unknown"."""
     if machine.links is nodes.Links.UNKNOWN:
         return "unknown"
     linked = len(nvlinked_pairs(machine, gpus))

@@ -6,6 +6,7 @@ and spread) still apply, so an assignment that violates them is rejected.
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -100,7 +101,7 @@ def broken(fleet: topologies.Topology, gang: gangs.Gang, grants: Sequence[snapsh
         problem = problem or _torn(fleet.tree, role.constraint.required, nodes, max(1, len(nodes)))
         for segment in role.segments:
             torn = _torn(fleet.tree, segment.level, nodes, segment.size)
-            problem = problem or (torn and (reasons.Reason.SEGMENT, *torn[1:]))
+            problem = problem or (torn and torn._replace(reason=reasons.Reason.SEGMENT))
         for spread in spreads(role):
             problem = problem or _crowded(fleet.tree, spread, nodes)
     for group in gang.groups:
@@ -109,8 +110,7 @@ def broken(fleet: topologies.Topology, gang: gangs.Gang, grants: Sequence[snapsh
         problem = problem or _torn(fleet.tree, required, nodes, max(1, len(nodes)))
     if problem is None:
         return None
-    reason, level, cause = problem
-    return reasons.Rejection(gang.name, reason, level, missing=1, causes=(cause,))
+    return reasons.Rejection(gang.name, problem.reason, problem.level, missing=1, causes=(problem.cause,))
 
 
 def spreads(role: gangs.Role) -> list[gangs.Spread]:
@@ -119,7 +119,12 @@ def spreads(role: gangs.Role) -> list[gangs.Spread]:
     return own + [gangs.Spread(level, pods) for level, pods in role.request.caps]
 
 
-_Problem = tuple[reasons.Reason, str, Cause]
+class _Problem(NamedTuple):
+    """A topology constraint that the assigned domains violate."""
+
+    reason: reasons.Reason
+    level: str
+    cause: Cause
 
 
 def _torn(fabric_tree: trees.CompiledTree, level: str, nodes: Ints, size: int) -> _Problem | None:
@@ -132,11 +137,13 @@ def _torn(fabric_tree: trees.CompiledTree, level: str, nodes: Ints, size: int) -
         group = above[start : start + size]
         if (group != group[0]).any() or group[0] < 0:
             names = sorted({fabric_tree.names[vertex] for vertex in group.tolist() if vertex >= 0})
-            return reasons.Reason.DOMAIN, level, Cause.of("AssignedApart", domains=tuple(names[:4]), level=level)
+            cause = Cause.of("AssignedApart", domains=tuple(names[:4]), level=level)
+            return _Problem(reasons.Reason.DOMAIN, level, cause)
     return None
 
 
 def _crowded(fabric_tree: trees.CompiledTree, spread: gangs.Spread, nodes: Ints) -> _Problem | None:
+    """Return the violation if any domain has more pods than `spread` allows, otherwise None."""
     index = fabric_tree.level_index(spread.level)
     if index is None or not len(nodes):
         return None
@@ -147,4 +154,4 @@ def _crowded(fabric_tree: trees.CompiledTree, spread: gangs.Spread, nodes: Ints)
     cause = Cause.of(
         "AssignedTooMany", pods=int(counts[worst]), domain=fabric_tree.names[vertex[worst]], most=spread.max_pods
     )
-    return reasons.Reason.SPREAD, spread.level, cause
+    return _Problem(reasons.Reason.SPREAD, spread.level, cause)

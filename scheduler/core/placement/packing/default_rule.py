@@ -43,7 +43,7 @@ def ranked(search: searches.Search, pod: demands.Demand, held: domain_capacity.C
 
     Parameters
     ----------
-    held : Capacity
+    capacity : Capacity
         The capacity for this role on this snapshot.
 
     Notes
@@ -95,7 +95,8 @@ def _candidates(
         return
     nodes = domain_capacity.family(tree).node[vertices]
     if nodes[0] >= 0:
-        model = speed_prices.models(search.snapshot.topology)[0][nodes] * any(model_prices.weights(search, pod))
+        model_of_node = speed_prices.models(search.snapshot.topology).model_of_node
+        model = model_of_node[nodes] * any(model_prices.weights(search, pod))
         first = np.sort(np.concatenate([np.flatnonzero(model == each)[:NODE_BEAM] for each in np.unique(model)]))
         for vertex, node in zip(vertices[first].tolist(), nodes[first].tolist(), strict=True):
             yield packs.Pack(vertex, np.array([node]), np.array([need]))

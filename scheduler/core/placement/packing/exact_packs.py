@@ -22,6 +22,9 @@ Counts = tuple[int, ...]
 Amounts = tuple[int, ...]
 """GPUs, CPU, memory and pod slots."""
 
+GPUS = 0
+"""The position of the GPUs in `Amounts`."""
+
 
 def ways(search: searches.Search, gang: gangs.Gang) -> Iterator[gangs.Gang]:
     """Yield copies of the gang at its minimum size, with each pod preassigned to a node by bin packing.
@@ -40,7 +43,7 @@ def ways(search: searches.Search, gang: gangs.Gang) -> Iterator[gangs.Gang]:
     for domain in tree.domains_at(tree.level_index(gang.constraint.required) or 0):
         rows = np.arange(tree.first_node[domain], tree.last_node[domain])
         rows = rows[most[rows].any(axis=1)]
-        rows = rows[np.argsort(-free[rows, 0], kind="stable")][: PODS * 2]
+        rows = rows[np.argsort(-free[rows, GPUS], kind="stable")][: PODS * 2]
         fillings = packer.pack([(tuple(most[row].tolist()), tuple(free[row].tolist())) for row in rows], counts)
         if fillings is not None:
             yield _bound(gang, [snapshot.topology.nodes[row].name for row in rows], fillings)
@@ -55,6 +58,7 @@ def _is_plain(role: gangs.Role) -> bool:
 
 
 def _bound(gang: gangs.Gang, nodes: Sequence[str], fillings: Sequence[Counts]) -> gangs.Gang:
+    """Return a copy of the gang whose pods are preassigned to `nodes`. `fillings` has each node's pods per role."""
     roles = []
     for row, role in enumerate(gang.roles):
         places = tuple(gangs.Place(node, pods[row]) for node, pods in zip(nodes, fillings, strict=False) if pods[row])
@@ -77,12 +81,12 @@ class _Packer:
         Each node is given as its maximum pod count per role and its free resources.
         """
         self._failed = set()
-        later = list(itertools.accumulate(reversed([free[0] for _, free in nodes]), initial=0))[::-1]
+        later = list(itertools.accumulate(reversed([free[GPUS] for _, free in nodes]), initial=0))[::-1]
 
         def rest(first: int, left: Counts) -> list[Counts] | None:
             if not any(left):
                 return []
-            gpus = sum(count * size[0] for count, size in zip(left, self.sizes, strict=True))
+            gpus = sum(count * size[GPUS] for count, size in zip(left, self.sizes, strict=True))
             if first == len(nodes) or gpus > later[first] or (first, left) in self._failed:
                 return None
             most, free = nodes[first]
@@ -113,4 +117,5 @@ class _Packer:
 
 
 def _times(size: Amounts, free: Amounts) -> int:
+    """Return how many pods of one `size` fit into the `free` resources."""
     return max(0, min(has // each for has, each in zip(free, size, strict=True) if each))

@@ -49,7 +49,7 @@ class FreePrices:
     domain : ndarray of int64
         ``[start[vertex] + untouched nodes] -> milli-GPU``, flat; equal domains share their part.
     start : ndarray of int64, shape (V,)
-    between : tuple of int
+    intermediate_levels : tuple of int
         Levels strictly between the root and the nodes.
     """
 
@@ -105,7 +105,7 @@ def prices(
     gangs: scoring_policies.GangScoring,
     tiers: bandwidths.Tiers,
 ) -> list[Price]:
-    """Score several candidate distributions ("packs") of one role's pods over nodes. A lower price is better.
+    """Score several candidate distributions ("packs") of one role's pods over nodes. A lower cost is better.
 
     Notes
     -----
@@ -150,7 +150,7 @@ def prices(
 
 
 def with_distance(price: Price, lost: int, gangs: scoring_policies.GangScoring) -> Price:
-    """Return a price with the term ``distance``, for so many `lost` milli-GPUs."""
+    """Return the cost with the term ``distance`` added, for the milli-GPUs `lost` to distant devices."""
     return with_terms(price, ((DISTANCE, lost),), [lost_time_weight(gangs)]) if lost else price
 
 
@@ -168,7 +168,10 @@ def _device_choices(
 
 
 def with_crossings(search: searches.Search, pod: demands.Demand, candidates: Sequence[packs.Pack]) -> list[Price]:
-    """Return `prices` with the term ``crossing``: the pack's GPUs times its `slowdowns`."""
+    """Price candidate distributions of pods over nodes, including the run time lost by spanning several domains.
+
+    This is `price_pod_distributions` plus the term ``crossing``: the GPUs times their slowdown from `slowdowns`.
+    """
     fleet, spec = search.score.topology, search.score.policy.spec
     stated = spec.run_time.crossings
     priced = prices(search.snapshot, pod, candidates, spec.gangs, slowdowns.unpriced_tiers(fleet, stated, search.tiers))
@@ -181,6 +184,7 @@ def with_crossings(search: searches.Search, pod: demands.Demand, candidates: Seq
 
 
 def lost_time_weight(gangs: scoring_policies.GangScoring) -> int:
+    """Return the weight of the terms that measure lost run time. It follows from the policy's weight ``bandwidth``."""
     return round(LOST_TIME_SCALE * scoring_policies.gang_weights(gangs).get("bandwidth", 0))
 
 

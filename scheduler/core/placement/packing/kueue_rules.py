@@ -36,7 +36,7 @@ def choose(
     2. Best fit takes the first domain that holds everything with the fewest segments to spare; least free the first
        domain in its order that holds everything.
     3. When no domain does: a required level refuses; a preferred one climbs to the next coarser level and repeats;
-       otherwise the domains are taken in order until everything is held.
+       otherwise the domains are taken in order until all pods fit.
     4. Down to the segments' level (the nodes, without segments) the children of all chosen domains are pooled, and
        `_minimise` chooses among the pool. Below it, and below the level of a spread limit, each domain's pods are dealt
        to its own children: in segments of the next layer down to its level, below all layers one by one.

@@ -64,7 +64,8 @@ def _filled(search: searches.Search, gang: gangs.Gang, frugal: bool) -> list[Cou
 def _taken(search: searches.Search, role: gangs.Role, frugal: bool) -> Counts:
     """Allocate as many of a role's pods as fit in `search.snapshot`, and return their count per alternative.
 
-    `frugal` tries the smallest alternatives first. If the pods may not differ, an alternative gets all of them or none.
+    `smallest_first` tries the smallest alternatives first. If the pods may not differ, an alternative gets all of them
+    or none.
     """
     asked = [alternatives.choice(role.request, pick) for pick in range(1 + len(role.request.alternatives))]
     counts, left, differ = Counts(), role.count, alternatives.may_differ(role)
@@ -72,7 +73,7 @@ def _taken(search: searches.Search, role: gangs.Role, frugal: bool) -> Counts:
         limit = domain_capacity.bounds(search.tree, gangs.TopologyConstraint(), replace(role, request=asked[pick]))
         pod = search.score.demand(asked[pick])
         held = role_choice.capacity_within(search, pod, limit)
-        count = min(left, domain_capacity.largest(search.tree, held, search.within)[1]) if differ else left
+        count = min(left, domain_capacity.largest(search.tree, held, search.within).pods) if differ else left
         chosen = role_choice.choose(search, pod, held, count) if count else None
         if chosen is not None:
             bulk.take_all(search.snapshot, role_choice.with_grants(search, pod, chosen).grants)

@@ -34,7 +34,7 @@ def weights(search: searches.Search, pod: demands.Demand) -> tuple[int, ...]:
 
 
 def pressure_at(score: scorings.Scoring, steps: Ints) -> Ints:
-    """Return the pressure that gangs pay on each node, at some steps of its model's use."""
+    """Return what a gang pays on each node for taking a GPU model that other pods need, at the utilization `steps`."""
     pressure, _, speed = multipliers(score.policy.spec.gangs)
     return speed_prices.pressure_at(score.protected(steps), score.tables.prices.pressure, score.slower, speed, pressure)
 
@@ -63,7 +63,7 @@ def added(
 
 def alone(fleet: topologies.Topology, pods: Ints) -> Iterator[Ints]:
     """Yield the per-node capacities `pods` restricted to each GPU model in turn, if several models have capacity."""
-    model, _ = speed_prices.models(fleet)
+    model = speed_prices.models(fleet).model_of_node
     present = np.unique(model[pods > 0])
     if len(present) > 1:
         yield from (np.where(model == number, pods, 0) for number in present)

@@ -24,7 +24,7 @@ Manner = Literal["fewest", "even", "fullest", "in-order"]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Pack:
-    """Pods of one role per node.
+    """A distribution of one role's pods over nodes, called a pack for short.
 
     Attributes
     ----------
@@ -49,13 +49,13 @@ def fill(
     Parameters
     ----------
     need : int
-        At most ``held.whole[domain]``.
-    manner : {"fewest", "even", "fullest", "in-order"}
+        At most ``capacity.whole[domain]``.
+    strategy : {"fewest", "even", "fullest", "in-order"}
         * ``fewest`` uses as few children of each domain as possible. See `fewest`.
         * ``even`` is like ``fewest``, but gives the chosen nodes of a domain equal numbers of pods.
-        * ``fullest`` is like ``fewest`` above the nodes, and fills the nodes with the lowest `dear` first.
+        * ``fullest`` is like ``fewest`` above the nodes, and fills the nodes with the lowest `tie_keys` first.
         * ``in-order`` fills the children in preorder.
-    dear : ndarray of int64, shape (V,)
+    tie_keys : ndarray of int64, shape (V,)
         Breaks ties between domains of equal capacity, lowest first. Remaining ties go by preorder.
 
     Notes
@@ -92,7 +92,7 @@ def deal(capacity: Ints, need: int, manner: Manner, dear: Ints, unit: int = 1) -
 
     Parameters
     ----------
-    capacity, dear : ndarray of int64, shape (D,)
+    capacity, tie_keys : ndarray of int64, shape (D,)
     unit : int
         Shares of ``even`` are multiples of it.
     """
@@ -113,8 +113,8 @@ def fewest(capacity: Ints, need: int, dear: Ints) -> list[int]:
 
     Notes
     -----
-    1. Sort the domains by descending capacity, then by `dear`, then by position. Take the shortest prefix that fits the
-       pods.
+    1. Sort the domains by descending capacity, then by `tie_keys`, then by position. Take the shortest prefix that fits
+       the pods.
     2. Visit the chosen domains largest first, and equal ones last first. Swap each for the smallest unchosen domain
        with which the pods still fit, if that is smaller. Ties go by the order of step 1.
 

@@ -45,10 +45,7 @@ def capacity_within(
 def choose(search: searches.Search, pod: demands.Demand, held: domain_capacity.Capacity, need: int) -> Chosen | None:
     """Choose nodes for `need` pods of one role, with the packing algorithm that the ScoringPolicy selects.
 
-    Returns
-    -------
-    Chosen or None
-        None exactly when ``held`` has no domain for them.
+    The result is None exactly when no domain has the capacity for them.
     """
     rule = search.score.policy.spec.gangs.domains
     pack: packs.Pack | None
@@ -142,7 +139,7 @@ def link_bandwidth(
     tiers: bandwidths.Tiers,
     joined: bool = False,
 ) -> int:
-    """Return what `predict` would give if the pods on each node could use the links between their GPUs."""
+    """Predict the MB/s of a collective over some grants, if pods on one node could use the links between them."""
     if any(grant.mask and grant.milli != snapshots.FULL for grant in grants):
         return 0
     masks: dict[int, int] = {}

@@ -40,7 +40,7 @@ class Part:
 
     @property
     def is_stricter(self) -> bool:
-        """Whether it applies to all its members together a constraint that each has only for itself."""
+        """Whether this merged part applies to all its roles together a constraint that each has only for itself."""
         apart = self.limit.caps or self.limit.spread != domain_capacity.NO_LEVEL
         return bool(self.members and (apart or (self.limit.required and not self.shared)))
 
@@ -84,7 +84,10 @@ def place(search: searches.Search, part: Part) -> ByRole | None:
 
 
 def _divided(snapshot: snapshots.Snapshot, part: Part, chosen: role_choice.Chosen) -> ByRole | None:
-    """Give each member the first grants whose nodes have its CPUs and memory, or return None if there are too few."""
+    """Divide a merged part's grants among its roles, or return None if the nodes lack the CPUs or memory for that.
+
+    Each role gets the first grants whose nodes have enough of both.
+    """
     pods = Counter(grant.node for grant in chosen.grants)
     cpu = {node: int(snapshot.cpu_free[node]) - count * part.pod.cpu_milli for node, count in pods.items()}
     memory = {node: int(snapshot.memory_free[node]) - count * part.pod.memory_mib for node, count in pods.items()}

@@ -42,5 +42,6 @@ def preferred(place: Place, gang: gangs.Gang, answer: placements.Placement) -> p
 
 
 def _larger(request: requests.PodRequest) -> requests.PodRequest:
+    """Return the request, and its alternatives, with any share enlarged to more than half a GPU."""
     others = tuple(map(_larger, request.alternatives))
     return replace(request, gpu_milli=max(request.gpu_milli, OVER_HALF), alternatives=others)

@@ -33,11 +33,12 @@ def choose(search: searches.Search, gang: gangs.Gang, counts: Sequence[int]) -> 
 
 
 def fits(search: searches.Search, gang: gangs.Gang, counts: Sequence[int]) -> bool:
-    """Return whether `choose` finds a placement."""
+    """Return whether a placement is found for `counts` pods of each role."""
     return any(_of_gang(search, _limit(search, gang), role_parts.of_gang(search, gang, counts)))
 
 
 def _limit(search: searches.Search, gang: gangs.Gang) -> domain_capacity.Bounds:
+    """Return the required and the preferred level of the gang as a whole."""
     return domain_capacity.bounds(search.tree, gang.constraint, gangs.Role("", 1, requests.PodRequest()))
 
 
@@ -48,8 +49,8 @@ def _has_prices(search: searches.Search) -> bool:
 def _of_gang(search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part]) -> Iterator[_Candidate]:
     """Yield placements with equal roles merged: at their smallest request, at their largest, and then not merged.
 
-    The first way excludes no node that a member could use. If it succeeds, the others are needed only if it is stricter,
-    or splits a role that prefers a domain of its own.
+    The first variant excludes no node that a member could use. If it succeeds, the others are needed only if it is
+    stricter, or splits a role that prefers a domain of its own.
     """
     for _, members in itertools.groupby(_joined(parts), lambda part: part.unit):
         group = list(members)

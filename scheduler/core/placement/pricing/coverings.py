@@ -39,8 +39,9 @@ class Covering:
         for inverse, duals in self._optima:
             if (inverse @ demand).min() >= 0:
                 return duals
-        self._optima.append(self._solve(demand))
-        return self._optima[-1][1]
+        inverse, duals = self._solve(demand)
+        self._optima.append((inverse, duals))
+        return duals
 
     def _solve(self, demand: Floats) -> tuple[Floats, Floats]:
         """Return the inverse of an optimal basis, and its duals. The first basis gives each request a GPU of its own."""

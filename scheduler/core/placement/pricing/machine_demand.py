@@ -26,7 +26,7 @@ FABRIC_FACTOR = 2
 
 
 def combined(required: Ints, unselected: Ints | int) -> Ints:
-    """Add the result of `for_size_and_links` to the demand that requires each node.
+    """Return each node's pressure: the demand that requires the node, plus the result of `demand_for_size_and_links`.
 
     Beyond `MAX_SPREAD` both parts are scaled down alike, which keeps the order of the machines.
     """
@@ -34,10 +34,10 @@ def combined(required: Ints, unselected: Ints | int) -> Ints:
 
 
 def blocked_by_one_gpu(fleet: topologies.Topology, unselected: Ints | int) -> Ints:
-    """Return the pressure that a pod of one GPU pays beyond `combined`: that of the node's other GPUs.
+    """Return the extra cost, on each node, of a single-GPU pod that keeps larger pods from using the whole node.
 
-    It keeps the node from a pod that needs all of it, and loses nothing on slow links. At the pressure of a single GPU,
-    it would rather fill a gap on a machine with NVLink than open an empty PCIe machine, which large pods should avoid.
+    It is the demand for the node's other GPUs. Such a pod loses nothing on slow links. If it paid for its own GPU only,
+    it would rather fill a gap on a machine with NVLink than use an empty PCIe machine, which large pods should avoid.
     """
     return combined(np.zeros(len(fleet.nodes), dtype=np.int64), unselected) * np.maximum(fleet.gpus - 1, 0)
 
@@ -57,10 +57,11 @@ def for_partitions(fleet: topologies.Topology, wanted: targets.TargetWorkload) -
 
 
 def for_size_and_links(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
-    """Return the demand that each node's size and links draw, in thousandths of its capacity above the least of any node.
+    """Return the expected demand for each node because of its GPU count and links.
 
-    Pods of several GPUs are divided among the machines that are large enough, in proportion to how fast each is as a
-    whole. Nodes with unknown links keep an even part. On equal machines the result is zero.
+    The unit is thousandths of the node's capacity, above the least demand for any node. Pods of several GPUs are
+    divided among the machines that are large enough, in proportion to how fast each is as a whole. Nodes with unknown
+    links keep an even part. On equal machines the result is zero.
     """
     shifted = np.zeros(len(fleet.nodes), dtype=np.int64)
     known = _known(fleet)

@@ -40,19 +40,19 @@ class Prices:
     ----------
     residual : ndarray of int64, shape (1001,)
         The value to the workload, in micro-GPUs, of a GPU with r thousandths free.
-    kappa : ndarray of int64, shape (Q,)
+    gpu_per_cpu : ndarray of int64, shape (Q,)
         The micro-GPUs that one milli-CPU supports, times 1024, at each quantile of the workload's CPU per GPU.
     pressure : ndarray of int64, shape (N,)
         The demand that requires the node's GPU model or its MIG mode, in thousandths of the capacity of such nodes.
-    whole : dict of int to int
+    whole_node_shares : dict of int to int
         By GPUs per node, the fraction (of 1024) of the GPU demand that needs whole nodes of that size.
-    unselected : ndarray of int64, shape (N,)
+    implied_demand : ndarray of int64, shape (N,)
         The demand that the node's size and links draw, in the same unit.
     pod_pressure : ndarray of int64, shape (N,)
         The pressure for a standalone pod, which combines the two. Gangs pay only `pressure`, because one slow machine
         would slow all their pods.
     machines_differ : bool
-        Whether any node has `unselected` demand.
+        Whether any node has `implied_demand` demand.
     """
 
     residual: NDArray[np.int64]

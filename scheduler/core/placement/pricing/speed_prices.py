@@ -3,6 +3,8 @@
 Sparing a machine is free while another is as fast, so among equally fast models the pressure is constant.
 """
 
+from typing import NamedTuple
+
 import numpy as np
 from numpy.typing import NDArray
 
@@ -32,18 +34,26 @@ def slower(fleet: topologies.Topology, stated: gpu_speeds.Stated) -> Ints:
     return np.asarray(np.rint(1000 * np.log(1000 / speed)), dtype=np.int64)
 
 
+class NumberedModels(NamedTuple):
+    """The number that identifies each node's GPU model, and the cluster's count of GPUs for each such number."""
+
+    model_of_node: Ints
+    gpus_of_model: Ints
+
+
 @fleet_caches.per_fleet(1)
-def models(fleet: topologies.Topology) -> tuple[Ints, Ints]:
-    """Number the GPU models. Return each node's number, and each model's GPUs."""
+def models(fleet: topologies.Topology) -> NumberedModels:
+    """Give each GPU model a number, and return the number of each node's model and the GPU count of each model."""
     of_shapes = np.unique([name or "" for name in topologies.shape_models(fleet)], return_inverse=True)[1]
     model = of_shapes.astype(np.int64)[fleet.shape]
-    return model, np.bincount(model, fleet.gpus).astype(np.int64)
+    return NumberedModels(model, np.bincount(model, fleet.gpus).astype(np.int64))
 
 
 def use(snapshot: snapshots.Snapshot) -> Ints:
-    """Return each node's step of use: the part of its model's GPUs that are not entirely free, plus that of all GPUs.
+    """Return for each node the utilization of its GPU model plus that of all GPUs, each from 0 to `UTILIZATION_STEPS`.
 
-    The cluster counts because the pods that need a model come more often when it is busy.
+    A GPU counts as used unless it is entirely free. The whole cluster counts because the pods that need a model come
+    more often when it is busy.
     """
     model, gpus = models(snapshot.topology)
     used = gpus - np.bincount(model, np.bitwise_count(snapshot.free_mask)).astype(np.int64)
@@ -51,10 +61,11 @@ def use(snapshot: snapshots.Snapshot) -> Ints:
 
 
 def pressure_at(steps: Ints, pressure: Ints, slow: Ints, speed_weight: int, pressure_weight: int) -> Ints:
-    """Return each node's pressure at some steps of use, from its constant `pressure` and the result of `slower`.
+    """Return each node's pressure, the cost of taking a GPU model that other pods need, at the utilization `steps`.
 
-    An idle fast model has none. At high use, the pressure also offsets its lead over the slowest model, so
-    that its last GPUs go to the pods that need them.
+    `pressure` is the constant part, and `slow` the result of `log_slowdown_by_node`. An idle fast model has no
+    pressure. At high utilization, the pressure also offsets its lead over the slowest model, so that its last GPUs go
+    to the pods that need them.
     """
     lead = speed_weight * (slow.max(initial=0) - slow)
     full = pressure + np.minimum(lead // max(1, pressure_weight), LEVERAGE * pressure)
@@ -62,5 +73,5 @@ def pressure_at(steps: Ints, pressure: Ints, slow: Ints, speed_weight: int, pres
 
 
 def in_force(steps: Ints, pressure: Ints, slow: Ints) -> Ints:
-    """Return the part of each node's `pressure` that applies at some steps of use. The slowest model has all of it."""
+    """Return the part of each node's `pressure` that applies at utilization `steps`: all for the slowest model."""
     return np.where(slow < slow.max(initial=0), pressure * PROTECTION[steps] // 1000, pressure)

@@ -33,6 +33,7 @@ class Runs(NamedTuple):
 
 @fleet_caches.per_fleet(1)
 def runs(fleet: topologies.Topology) -> Runs:
+    """Return the groups of consecutive nodes that share all their domains, such as the nodes of each rack."""
     tree = fleet.tree
     begins = np.diff(tree.parent[tree.vertex], prepend=-1) != 0
     first = np.flatnonzero(begins)
@@ -42,10 +43,10 @@ def runs(fleet: topologies.Topology) -> Runs:
 
 
 def keys(snapshot: snapshots.Snapshot, nodes: Ints) -> Ints:
-    """Return a sort key for each of `nodes`, which is 0 for a node in use and in a cluster without racks.
+    """Return a sort key for each of `nodes` that puts empty nodes in partly used domains before those in idle ones.
 
-    Empty nodes go by the GPUs of the idle domains above them, then by the free GPUs of the nearest domain in use, then
-    by the order of the domains.
+    The key is 0 for a node in use and in a cluster without racks. Empty nodes go by the GPUs of the idle domains above
+    them, then by the free GPUs of the nearest domain in use, then by the order of the domains.
     """
     fleet = snapshot.topology
     known = runs(fleet)

@@ -46,6 +46,7 @@ class Row:
         return (self.snapshot.changed > self.version).nonzero()[0]
 
     def score(self, rule: Rule, tables_: tables.Tables, nodes: NDArray[np.int64]) -> None:
+        """Store the cost under `rule` of each of `nodes`, or `INFEASIBLE` where the pod does not fit."""
         fits = feasible.feasible(self.snapshot, self.wanted, nodes)
         self.cost[nodes] = INFEASIBLE
         self.gpu[nodes] = -1

@@ -74,7 +74,7 @@ class Fragmentation:
         ----------
         gpu_free : ndarray of int64, shape (n, G)
         gpu_after : ndarray of int64, shape (n, W, G)
-            The GPUs after each of W ways.
+            The GPUs after each of W candidate allocations.
         cpu_free, cpu_after, nodes : ndarray of int64, shape (n,)
 
         Returns
@@ -89,6 +89,7 @@ class Fragmentation:
         return unusable[:, :-1] - unusable[:, -1:]
 
     def _of(self, gpu_free: Ints, cpu_free: Ints, nodes: Ints) -> Ints:
+        """Compute `unusable_gpu_capacity` for few enough nodes that the temporary arrays stay small."""
         sizes, of_kind = self._sizes  # Most kinds differ only in CPU or in their number of GPUs.
         by_gpu = np.ascontiguousarray(gpu_free.T)
         enough = by_gpu >= sizes[:, None, None]

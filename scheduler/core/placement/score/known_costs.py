@@ -29,7 +29,7 @@ class KnownCosts:
     _pods: dict[demands.Demand, tuple[int, ...] | None] = field(default_factory=dict)
 
     def refresh(self, row: cost_rows.Row, t: tables.Tables) -> None:
-        """Do the same as `Row.refresh` with the opportunity cost, but score only the states that are new."""
+        """Update a request's opportunity costs on the changed nodes, computing only those of new node states."""
         s, w = row.snapshot, row.wanted
         if row.version == s.version:
             return

@@ -105,7 +105,7 @@ def opening_price(weight: int, share: int, free: int, untouched_milli: int) -> i
 
 
 def _fragmentation(t: tables.Tables, free: Ints, cpu: Ints, after: Ints, w: demands.Demand, nodes: Ints) -> Ints:
-    """Return the weighted growth of fragmentation for each way in which the pod changes the GPUs, nano-GPU, (n, W)."""
+    """Return the weighted growth of fragmentation in nano-GPUs, by node and state in `after`, shape (n, W)."""
     if not t.weights["fragmentation"]:
         return np.zeros(after.shape[:2], dtype=np.int64)
     growth = t.whole.growth(free, cpu, after, cpu - w.cpu_milli, nodes)

@@ -14,16 +14,16 @@ Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Rings:
-    """Lookup tables of `Subsets.peak_speed`, by node type ("shape"), GPU count and set of free GPUs.
+    """Lookup tables of `Subsets.peak_speed`, by hardware layout, GPU count and set of free GPUs.
 
     Attributes
     ----------
     peak : ndarray of int64
-        ``[start[shape] + gpus * masks[shape] + free]``: the speed on the best of the free GPUs without NICs, flat.
+        ``[start[layout] + gpus * masks[layout] + free]``: the speed on the best of the free GPUs without NICs, flat.
     start, masks : ndarray of int64, shape (S,)
-        Where a shape begins, and its number of masks.
+        Where a layout begins, and its number of masks.
     sizes : ndarray of int64, shape (S,)
-        GPUs of a machine of each shape.
+        GPUs of a machine of each layout.
     """
 
     peak: Ints
@@ -34,8 +34,8 @@ class Rings:
     def best(self, wanted: demands.Demand, fleet: topologies.Topology, unknown: bool = False) -> int:
         """Return the best speed for one pod in the empty cluster, or 0 for a single GPU without NICs.
 
-        One node per shape is checked, because all allowed nodes of a shape have the same eligible GPUs. If `unknown` is
-        set, only nodes with unknown links count, and otherwise only the others.
+        One node per layout is checked, because all allowed nodes of a layout have the same eligible GPUs. If `unknown`
+        is set, only nodes with unknown links count, and otherwise only the others.
         """
         if wanted.gpus < 2 and not wanted.nics:
             return 0
@@ -60,9 +60,9 @@ class Rings:
 
 
 def compile_rings(fleet: topologies.Topology) -> Rings:
-    """Concatenate the speed tables of all node shapes. A shape without GPUs has the single entry 0.
+    """Concatenate the speed tables of all hardware layouts. A layout without GPUs has the single entry 0.
 
-    A node shape is the device layout that nodes with the same hardware share.
+    A hardware layout is the devices and links that nodes of the same type share.
     """
     tables = [shape.tables.peak_speed.ravel() if shape.gpus else np.zeros(1, dtype=np.int64) for shape in fleet.shapes]
     return Rings(

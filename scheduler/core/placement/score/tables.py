@@ -56,7 +56,7 @@ class Tables:
 
 
 def multipliers(weights: Mapping[str, int]) -> dict[str, int]:
-    """Return the `Tables.weights` for the pod weights of a policy."""
+    """Return the `ScoringTables.weights` for a policy's pod weights. Only ``bandwidth`` changes, by `SPEED_SCALE`."""
     return {name: round(SPEED_SCALE * weight) if name == "bandwidth" else weight for name, weight in weights.items()}
 
 
@@ -88,7 +88,7 @@ def sigmoid_thresholds(total: int) -> Ints:
 
 
 def mix(seed: int, version: int, nodes: Ints) -> NDArray[np.uint64]:
-    """Hash integers (splitmix64's finaliser), equal on every platform."""
+    """Return a pseudo-random number for each of `nodes`, equal on every platform. It uses splitmix64's finaliser."""
     with np.errstate(over="ignore"):
         x = nodes.astype(np.uint64) + np.uint64((seed * 0x9E3779B97F4A7C15 + version * 0xBF58476D1CE4E5B9) % (1 << 64))
         x = (x ^ (x >> np.uint64(30))) * np.uint64(0xBF58476D1CE4E5B9)
