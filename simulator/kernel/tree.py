@@ -166,7 +166,7 @@ def with_models(tree: Tree, scored: scorings.Scoring) -> Tree:
 def counts_of(fleet: topologies.Topology) -> Counts:
     """Return the counts of the empty fleet."""
     gpus = fleet.gpus.astype(np.int64)
-    used = np.zeros_like(speed_prices.models(fleet)[1])
+    used = np.zeros_like(speed_prices.models(fleet).gpus_of_model)
     return Counts(gpus.copy(), fleet.tree.sums(gpus), fleet.tree.sums((gpus > 0).astype(np.int64)), used)
 
 
