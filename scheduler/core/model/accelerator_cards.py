@@ -20,7 +20,10 @@ OTHER_RANK = 3
 
 
 def as_scheduled(machine: nodes.NodeTopology) -> nodes.NodeTopology:
-    """Return a node of Muster's driver with its cards as whole devices or, where that is impossible, counted by product."""
+    """Return the node in the form that the scheduler plans with.
+
+    The accelerator cards of its main kind become entries of `gpus`. All other cards are only counted by product.
+    """
     if not machine.accelerators:
         return machine
     cards = [replace(card, model=_product(card, machine)) for card in machine.accelerators]
@@ -39,7 +42,10 @@ def as_scheduled(machine: nodes.NodeTopology) -> nodes.NodeTopology:
 
 
 def is_counted_by_product(card: devices.Accelerator) -> bool:
-    """Return False for a device plugin's slices, and for the cards in logs up to 0.6.0, which are counted by kind."""
+    """Return whether requests identify this card by its product name, and not by a general kind such as ``fpga``.
+
+    It is False for a device plugin's slices, and for the cards in logs up to 0.6.0, which are counted by kind.
+    """
     return card.kind == card.model
 
 

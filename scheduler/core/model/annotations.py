@@ -179,10 +179,10 @@ class Contradiction(ValueError):
 
 
 def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> GangAnnotations:
-    """Parse an object's gang annotations, or raise `Contradiction` with all invalid and conflicting values.
+    """Parse an object's gang annotations, or raise `InvalidAnnotationsError` with all invalid and conflicting values.
 
-    `where` names the object in messages, as in ``pod ml/w-0``. Pass ``whole=False`` for a pod without its owner: a
-    missing companion annotation is then accepted, because the owner may have it.
+    `object_name` names the object in messages, as in ``pod ml/w-0``. Set `includes_owner` to False for a pod
+    without its owner. An annotation that requires another is then accepted alone, because the owner may have the other.
     """
     if not any(key.startswith(names.PREFIX) for key in annotations):
         return GangAnnotations()
@@ -197,9 +197,9 @@ def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> Gang
 
 
 def readable(annotations: Mapping[str, str]) -> GangAnnotations:
-    """Parse the annotations of a gang that runs already, and so cannot be refused.
+    """Parse the annotations of a gang that is already running, and so cannot be rejected.
 
-    An invalid value counts as absent, but a gang is not preemptible if that very annotation is invalid.
+    An invalid value counts as unset, but a gang is not preemptible if that very annotation is invalid.
     """
     return _parse(_Reader(annotations, ""))
 
@@ -212,7 +212,7 @@ def is_invalid_duration(annotations: Mapping[str, str], key: str) -> bool:
 
 
 def forbid_preemption(annotations: Mapping[str, str]) -> bool:
-    """Return whether a running pod's annotations protect it from preemption. As in `readable`, an invalid value does."""
+    """Return whether a running pod's annotations protect it from preemption. An invalid value does."""
     return _preemptible(_Reader(annotations, "")) is False
 
 
@@ -227,13 +227,17 @@ def decide_borrowing(annotations: Mapping[str, str]) -> bool:
 
 
 def _preemptible(reader: _Reader) -> bool | None:
-    """A gang declines to borrow in order not to be preempted, and the quotas rely on it that such a gang stays."""
+    """Return whether the annotations allow preempting the gang, or None if they do not say.
+
+    A gang that may not borrow is never preemptible. It declines to borrow in order not to be preempted, and the quotas
+    rely on such a gang not being evicted.
+    """
     stated = reader.truth(names.PREEMPTIBLE)
     return False if reader.truth(names.MAY_BORROW) is False else stated
 
 
 def resumable(declared: Iterable[bool | None]) -> bool | None:
-    """Combine the values of `names.RESUMABLE` on a workload and its pods. One that opts out decides."""
+    """Combine the values of `names.RESUMABLE` on a workload and its pods. False wins; None if none is set."""
     return min((each for each in declared if each is not None), default=None)
 
 
@@ -267,7 +271,7 @@ def _parse(reader: _Reader) -> GangAnnotations:
 
 
 def unread(annotations: Mapping[str, str]) -> tuple[str, ...]:
-    """Return warnings about unreadable hints, and about up to `MAX_SLIPS` unrecognized ``muster.dev/`` annotations."""
+    """Return warnings about invalid hints, and about the first few unrecognized ``muster.dev/`` annotations."""
     reader = _Reader(annotations, "")
     if any(key in annotations for key in HINTS):
         _parse(reader)
@@ -307,6 +311,7 @@ def _meant(key: str) -> str:
 
 
 def _meant_by_label(key: str) -> str:
+    """Return a "; did you mean ...?" suffix for an unrecognized ``muster.dev/`` label, or "" if nothing is close."""
     if key in LABELS or key in LEVELS or not key.startswith(names.PREFIX):
         return ""
     near = key if key in READ else _nearest(key, (*LABELS, *READ))
@@ -337,6 +342,7 @@ class _Reader:
         return self._whole(names.RANK, 0, f"a whole number from 0 to {MAX_PODS - 1}")
 
     def name(self, key: str, form: re.Pattern[str], longest: int, words: str) -> str:
+        """Return an annotation's value if it matches `pattern`, and otherwise "". An invalid value is recorded."""
         text = self.annotations.get(key)
         if text is None:
             return ""
@@ -346,6 +352,7 @@ class _Reader:
         return text
 
     def choice(self, key: str, values: Collection[str]) -> None:
+        """Record an error if the annotation is set to something other than one of `values`."""
         if key in self.annotations and self.annotations[key] not in values:
             self._fault(key, self.annotations[key], f"write {' or '.join(values)}")
 
@@ -385,6 +392,10 @@ class _Reader:
         return asked
 
     def truth(self, key: str) -> bool | None:
+        """Parse "true" or "false", and return None if the annotation is unset.
+
+        An invalid value is recorded. It counts as False for the keys in `_OPT_OUTS`, and otherwise as unset.
+        """
         text = self.annotations.get(key)
         if text not in (None, "true", "false"):
             self._fault(key, text, 'write "true" or "false"')
@@ -402,6 +413,7 @@ class _Reader:
         return value
 
     def _fault(self, key: str, text: str, remedy: str) -> None:
+        """Record an invalid value: as a warning if the annotation is only a hint, and otherwise as an error."""
         if key in HINTS:
             effect = 'counts as "false"' if key in _OPT_OUTS else "is ignored"
             self.warnings.append(f"annotation {key} {text[:40]!r} is not valid and {effect}: {remedy}")

@@ -56,6 +56,7 @@ class Cause:
         return cls(reason, source, tuple(facts.items()))
 
     def fact(self, name: str, default: object = None) -> Any:
+        """Return the value that this cause stores under `name` for its message, or `default`."""
         return next((value for key, value in self.facts if key == name), default)
 
 

@@ -90,7 +90,7 @@ Device = Gpu | Partition | Nic | Accelerator
 
 
 class Holding(Protocol):
-    """The devices that a pod holds on one node. `snapshots.Grant` implements this protocol."""
+    """The devices that are allocated to a pod on one node. `snapshots.Grant` implements this protocol."""
 
     @property
     def gpus(self) -> tuple[int, ...]:
@@ -98,7 +98,7 @@ class Holding(Protocol):
 
     @property
     def milli(self) -> int:
-        """The thousandths held of each GPU, or 0 for MIG partitions."""
+        """The thousandths allocated of each GPU, or 0 for MIG partitions."""
 
     @property
     def partitions(self) -> tuple[tuple[int, int], ...]:
@@ -106,15 +106,15 @@ class Holding(Protocol):
 
     @property
     def nic_mask(self) -> int:
-        """The bitmask of the held NICs."""
+        """The bitmask of the allocated NICs."""
 
 
 @dataclass(frozen=True, slots=True)
 class AllocatedHolding:
     """The devices that a pod holds on one node, reconstructed from its claims' allocations.
 
-    `accelerators` has the indexes of non-GPU accelerators. `shares` has the thousandths held of each of `gpus`, and
-    `milli` is the largest of them. Empty `shares` means `milli` of each GPU. `sharing` is the mode of
+    `accelerators` has the indexes of non-GPU accelerators. `shares` has the thousandths allocated of each of `gpus`,
+    and `milli` is the largest of them. Empty `shares` means `milli` of each GPU. `sharing` is the mode of
     the shares; several modes make one that no request has.
     """
 
@@ -133,7 +133,7 @@ class AllocatedHolding:
 
     @property
     def mask(self) -> int:
-        """The bitmask of the GPUs that are held wholly or in part."""
+        """The bitmask of the GPUs that are allocated wholly or in part."""
         return sum(1 << gpu for gpu in {*self.gpus, *(gpu for gpu, _ in self.partitions)})
 
 

@@ -47,7 +47,7 @@ class Engines:
 
 @dataclass(frozen=True, slots=True)
 class MigProfile:
-    """One MIG partition shape of a GPU model.
+    """One MIG profile of a GPU model: a partition size, and where on the GPU it can be.
 
     Attributes
     ----------
@@ -129,7 +129,7 @@ class GpuModel:
         return next((p for p in self.mig if p.name == name), None)
 
     def layouts(self, profiles: str) -> dict[int, tuple[int, ...]]:
-        """Return the ways to lay out MIG `profiles`, joined by `BESIDE`, on one GPU, best first.
+        """Return the possible layouts of the MIG `profiles`, joined by `PROFILE_SEPARATOR`, on one GPU, best first.
 
         The result maps each combined slice mask to the masks of the individual partitions.
         """

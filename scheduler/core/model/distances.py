@@ -1,7 +1,7 @@
 """How far apart two devices of a node sit on PCIe and NUMA, in the classes that ``nvidia-smi topo -m`` prints.
 
-Only positions are compared here; NVLinks are no part of it. The driver, which loads no networkx, uses `between` for
-what it publishes. Placement takes its distances from `node_graphs.Routes`, and a test holds the two equal.
+Only positions are compared here; NVLinks are no part of it. The driver, which loads no networkx, uses `pcie_distance`
+for what it publishes. Placement takes its distances from `node_graphs.DeviceRoutes`. A test keeps the two equal.
 """
 
 from enum import IntEnum

@@ -1,4 +1,4 @@
-"""What a running gang needs to go on after a preemption, which may be less than it needed to start."""
+"""Describes which pods a running gang can lose to a preemption while its other pods keep running."""
 
 from dataclasses import dataclass
 

@@ -21,7 +21,7 @@ with lazy_imports.deferred():  # Commands that only name a level build no graph.
     import networkx as nx
 
 ROOT = "cluster"
-"""The name and level of the root in a tree built by `from_paths`."""
+"""The name and level of the root in a tree built by `build_from_domain_paths`."""
 
 NODE_LEVEL = "node"
 """Name of the finest level; its domains are the nodes themselves."""
@@ -137,7 +137,10 @@ class Fabric:
     def _weigh(
         self, domains: Iterable[str], joined: Iterable[NodeTopology], left: Iterable[NodeTopology] = ()
     ) -> set[str]:
-        """Set the edges' attributes after nodes joined and left, given their paths; return all domains concerned."""
+        """Recompute the ``oversubscription`` and ``crossing`` of the tree's edges after nodes were added or removed.
+
+        `domains` are the domains on the paths to those nodes. Return all domains whose edges may have changed.
+        """
         before = set(self._clique_domains.values())
         self._locate_cliques(joined, left)
         costly = set(self._clique_domains.values())
@@ -155,7 +158,7 @@ class Fabric:
         return touched
 
     def _locate_cliques(self, joined: Iterable[NodeTopology], left: Iterable[NodeTopology]) -> None:
-        """Find the tightest domain around each multi-node NVLink domain that has gained or lost a node."""
+        """Record the smallest domain that contains each multi-node NVLink domain that has gained or lost a node."""
         changed = set()
         for machines, change in ((left, set.discard), (joined, set.add)):
             for machine in machines:
@@ -210,7 +213,10 @@ def from_paths(nodes: Mapping[str, NodeTopology], paths: Mapping[str, Sequence[s
 def attach(
     graph: nx.DiGraph[str], name: str, machine: NodeTopology, path: Sequence[str], levels: Sequence[str]
 ) -> list[str]:
-    """Add one node of `from_paths` with the domains that are missing, and return the vertices from the root to it."""
+    """Add a node to the topology graph below the domains in `path`, creating those that are missing.
+
+    Return the vertices from the root to the node. `path` and `levels` are as in `build_from_domain_paths`.
+    """
     if len(path) not in (0, len(levels)):
         raise FabricError(f"node {name}: path has {len(path)} domains, levels are {', '.join(levels)}")
     steps = [ROOT]

@@ -190,7 +190,7 @@ class ServiceName(NamedTuple):
 
     @property
     def key(self) -> str:
-        """The service's name beside those of gangs, such as ``ml/deployment-chat``."""
+        """The service's name in the format of gang names, such as ``ml/deployment-chat``."""
         return f"{self.namespace}/{self.kind.lower()}-{self.name}"
 
 
@@ -408,7 +408,7 @@ class Gang:
     roles_apart : tuple of RolesApart
         Anti-affinity between its roles, sorted.
     alike : tuple of str
-        The `ATTRIBUTES` that must be equal on all its GPUs and NICs.
+        The `MATCHABLE_ATTRIBUTES` that must be equal on all its GPUs and NICs.
     template : str
         Identifies the tenant's gangs that are created in the same way, for run time estimates, or "".
     replica : Replica or None
@@ -537,7 +537,7 @@ class Gang:
 
     @property
     def ties(self) -> tuple[Tie, ...]:
-        """The rules that involve its pending pods without devices."""
+        """The affinity, anti-affinity and spread rules that involve the gang's pending pods without devices."""
         return self.companions.ties if self.companions else ()
 
     @property
@@ -557,7 +557,10 @@ class Gang:
 
     @property
     def cover_priority(self) -> int:
-        """The priority by which its tenant's quota covers it. Lowering a covered gang does not make it a borrower."""
+        """The priority that decides whether the gang counts as within its tenant's nominal quota.
+
+        It ignores an administrator's lowering of the priority, so that this does not turn the gang into a borrower.
+        """
         return self.priority if self.own_priority is None else max(self.priority, self.own_priority)
 
     @property
@@ -584,7 +587,7 @@ class Gang:
                 rank += 1
 
     def ranks_of(self, wanted: Iterable[int]) -> Iterator[tuple[int, Role, int]]:
-        """Yield only some of `ranks`, at a cost that does not depend on the gang's size."""
+        """Yield ``(rank, role, index within the role)`` for the `wanted` ranks, without visiting all pods."""
         ordered, start = sorted(wanted), 0
         for role in self.roles:
             own = ordered[bisect.bisect_left(ordered, start) : bisect.bisect_left(ordered, start + role.count)]
@@ -625,7 +628,7 @@ def _role_problems(role: Role) -> Iterator[str]:
 
 
 def with_later_roles(gang: Gang, roles: Iterable[Role]) -> Gang:
-    """Return `gang` with other `Gang.later_roles`."""
+    """Return a copy of `gang` in which `roles` are the roles of the later stages that run together with it."""
     later = tuple(roles)
     if later == gang.later_roles:
         return gang
@@ -643,7 +646,7 @@ def is_plain(gang: Gang) -> bool:
 
 
 def closed_to(gang: Gang, domains: Iterable[str], only: str = "") -> Gang:
-    """Return `gang` with the named nodes or domains added to its exclusions, for all roles or just the role `only`."""
+    """Return `gang` with the named nodes or domains added to its exclusions, for all roles or just `only_role`."""
     names = frozenset(domains)
     if not names:
         return gang
@@ -720,7 +723,11 @@ def with_override(gang: Gang, priority: int) -> Gang:
 
 
 def shrunk(gang: Gang, keeps: tuple[int, ...]) -> Gang:
-    """Return the gang of a placement that keeps only the ascending ranks `keeps`. A placement has no gaps in its ranks."""
+    """Return the gang that describes a placement after it has shrunk to the ascending `kept_ranks`.
+
+    That is `gang` itself if the kept ranks start at 0 without gaps and reach its minimum. Otherwise it is a gang of
+    only those pods, because a placement has no gaps in its ranks.
+    """
     return gang if gang.minimum <= len(keeps) == keeps[-1] + 1 else subset(gang, keeps)
 
 

@@ -50,7 +50,7 @@ def _facts(machine: nodes.NodeTopology | None) -> dict[str, Any]:
 
 
 def _json(graph: nx.Graph[str]) -> str:
-    """Return a graph in the node-link form, vertices and edges in their order."""
+    """Return a graph as JSON in networkx's node-link format, keeping the order of its vertices and edges."""
     data = nx.node_link_data(graph, edges="links")
     return json.dumps({"nodes": data["nodes"], "links": data["links"]}, indent=1)
 

@@ -1,11 +1,11 @@
-"""The table of signals that say that a node is unhealthy, and what Muster does about each."""
+"""The node conditions and labels (signals) that show that a node is unhealthy, and Muster's action for each."""
 
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Literal, cast, get_args
 
 Action = Literal["exclude", "avoid", "notice", "maintenance", "ignore"]
-"""Evidence closes a node (`exclude`), and a hint makes it the last choice (`avoid`).
+"""Evidence of a fault excludes a node (`exclude`), and a hint makes it the last choice (`avoid`).
 
 A `notice` of planned work is a hint, but no failure. `maintenance` also reserves the node, if the signal names a time.
 """
@@ -46,7 +46,7 @@ _ADVISORY = {
     # Node Problem Detector
     **_conditions("avoid", "True", "KernelDeadlock", "ReadonlyFilesystem"),
     **_conditions("avoid", "True", "CperHardwareErrorFatal"),  # Linux logs it again after the reboot.
-    # NVSentinel cordons or taints the nodes that it wants closed.
+    # NVSentinel cordons or taints the nodes that it wants excluded.
     **_conditions("avoid", "True", "GpuMemWatch", "GpuNvlinkWatch", "GpuPcieWatch"),
     **_conditions("avoid", "True", "SysLogsXIDError", "SysLogsSXIDError"),
     # The node monitoring agent of EKS
@@ -96,9 +96,10 @@ _SIGNAL = re.compile(r"condition:[\w./-]+=(True|False|Unknown)(/[\w.-]+)?|label:
 
 
 def table(rows: str) -> Table:
-    """Return the built-in table with comma-separated rows `SIGNAL:ACTION` applied. `*` stands for all signals so far.
+    """Return the action for each health signal: the built-in table, with an administrator's overrides applied.
 
-    A row for a condition replaces the earlier rows for its reasons.
+    `overrides` has comma-separated rows `SIGNAL:ACTION`, in which `*` stands for all signals so far. A row for a
+    condition replaces the earlier rows for its reasons.
     """
     actions = dict(BUILT_IN)
     for row in filter(None, map(str.strip, rows.split(","))):
@@ -119,13 +120,13 @@ def table(rows: str) -> Table:
 
 
 def of_labels(actions: Table, labels: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str]]:
-    """Yield the signal and the value for each of a node's labels that has a row."""
+    """Yield the health signal and the label's value for each of a node's labels that is listed in `actions`."""
     for key, value in labels:
         yield from ((signal, value) for signal in (f"label:{key}={value}", f"label:{key}") if signal in actions)
 
 
 def of_conditions(actions: Table, conditions: Iterable[tuple[str, str, str]]) -> Iterator[str]:
-    """Yield the most specific signal for each (type, status, reason) that has a row."""
+    """Yield the most specific health signal in `actions` for each node condition, given as (type, status, reason)."""
     for kind, status, reason in conditions:
         plain = f"condition:{kind}={status}"
         yield from [signal for signal in (f"{plain}/{reason}", plain) if signal in actions][:1]
@@ -142,12 +143,15 @@ def _subject(signal: str) -> str:
 
 
 def short_name(signal: str) -> str:
-    """Return the shortest name that overrules a signal, but no later fatal fault of the same condition."""
+    """Return the shortest name that an administrator can put in a node's annotation to ignore this health signal.
+
+    The name does not also match a later fatal fault of the same condition.
+    """
     has_reasons = any(other.startswith(f"{signal}/") for other in BUILT_IN)
     return signal if has_reasons else split_reason(signal)[1] or _subject(signal)
 
 
 def applies(actions: Table, signal: str, overruled: Collection[str]) -> bool:
-    """Return whether neither the table nor a node's list of `overruled` signals ignores a signal."""
+    """Return whether Muster acts on a health signal: its action is not ``ignore``, and the node does not ignore it."""
     spellings = {"*", signal, signal.rpartition(":")[2], _subject(signal), split_reason(signal)[1]}
     return actions[signal] != "ignore" and spellings.isdisjoint(overruled)

@@ -34,7 +34,7 @@ FINE = (
     "accelerator.topograph.run/sub-domain",
     "nvidia.com/gpu.clique",
 )
-"""Standard topology labels, coarsest first. Custom labels go between `COARSE` and `FINE`, and unused ones are skipped."""
+"""Standard topology labels, coarsest first. Custom labels go between these two lists. Unused ones are skipped."""
 
 IMEX_REACH = "nvidia-imex reach"
 """An internal topology key. Each node without a working IMEX daemon has a value of its own, and all others share one."""

@@ -37,7 +37,7 @@ def avoided(taints: Iterable[Taint]) -> str:
 
 
 def avoided_by(value: str, tolerations: Collection[Toleration]) -> bool:
-    """Return whether a pod with `tolerations` should avoid a node that has the comma-separated taints in `value`.
+    """Return whether a pod with `tolerations` should avoid a node that has the comma-separated `avoided_taints`.
 
     It should if a PreferNoSchedule taint is not tolerated, or a NoExecute taint is tolerated only for a limited time.
     """
@@ -202,7 +202,7 @@ class NodeConstraints:
     terms : tuple of tuple of Requirement
         Required node affinity. If there are terms, one must match entirely. An empty term matches no node.
     closed : tuple of str
-        The sorted names of excluded nodes and domains, and of excluded GPUs and NICs in the format of `gpus_of`.
+        The sorted names of excluded nodes and domains, and of excluded GPUs and NICs; see `format_device_exclusion`.
     preferred : tuple of (int, tuple of Requirement)
         Preferred node affinity, as sorted (weight, term) pairs.
     """
@@ -245,9 +245,10 @@ class NodeConstraints:
         return all(any(toleration.tolerates(taint) for toleration in self.tolerations) for taint in taints)
 
     def tolerated_keys(self) -> set[str]:
-        """Return the keys of the taints that a pod tolerates on purpose.
+        """Return the keys of the taints that a pod tolerates explicitly.
 
-        A wildcard stands for a cordon only if the pod names its nodes. Others would return to a node that is drained.
+        A wildcard toleration counts for the cordon taint only if the pod is pinned to named nodes. Other pods would
+        return to a node that is being drained.
         """
         keys = {toleration.key for toleration in self.tolerations}
         terms = self.terms or ((),)
@@ -257,7 +258,7 @@ class NodeConstraints:
     def enters(self, taints: Collection[Taint]) -> bool:
         """Return whether a pod may use an unschedulable node: it tolerates all `taints`, and lifecycle taints by key.
 
-        See `tolerated_keys` for wildcard tolerations.
+        See `explicitly_tolerated_taint_keys` for wildcard tolerations.
         """
         named = self.tolerated_keys()
         ours = all(key in named for key, _, _ in taints if key.startswith(LIFECYCLE))
@@ -277,6 +278,7 @@ class NodeConstraints:
 
 
 def _names_nodes(rule: Requirement) -> bool:
+    """Return whether this is a requirement of the user's own that allows only nodes with certain names or hostnames."""
     return rule.key in (NAME, "kubernetes.io/hostname") and rule.operator == "In" and not (rule.passing or rule.volume)
 
 
@@ -298,7 +300,7 @@ def _in_words(several: Sequence[Requirement]) -> Iterator[str]:
 
 
 def common(several: Sequence[NodeConstraints]) -> NodeConstraints:
-    """Return the required node constraints and tolerations that all of `several` have in common."""
+    """Return the required node constraints and tolerations that all of `constraints` have in common."""
     first, *rest = several
     selector = tuple(
         requirement for requirement in first.selector if all(requirement in other.selector for other in rest)

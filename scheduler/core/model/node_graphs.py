@@ -1,6 +1,6 @@
 """The inside of a node as a networkx graph, and the distances and bandwidths that follow from it.
 
-``scheduler.core.snapshot.wiring`` compiles the graph once for each machine shape. Placement reads only the resulting tables.
+``scheduler.core.snapshot.wiring`` compiles the graph once for each node shape. Placement reads only its tables.
 """
 
 from collections.abc import Iterable, Iterator
@@ -80,7 +80,7 @@ def graph(machine: nodes.NodeTopology) -> nx.Graph[str]:
 
 
 class Routes:
-    """The distances and bandwidths between the devices of a node's `graph`, which are given as its vertices."""
+    """The distances and bandwidths between the devices of a node, which are given as vertices of its device graph."""
 
     def __init__(self, wires: nx.Graph[str]) -> None:
         self.switched: bool = wires.graph["switched"]

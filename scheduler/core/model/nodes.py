@@ -153,7 +153,7 @@ class NodeTopology:
 
     @property
     def has_rails(self) -> bool:
-        """Whether the NICs' port state was discovered, so that `rails` can pair NICs with GPUs.
+        """Whether the NICs' port state was discovered, so that the module `rails` can pair NICs with GPUs.
 
         Machine models, and the slices and decision logs of earlier releases, have no port state. They are paired by
         distance alone, to match the ``rail`` that such a driver publishes and to keep logs replayable.

@@ -80,21 +80,25 @@ _further: list[str] = []
 
 
 def configure(listed: str) -> None:
-    """Set the further, comma-separated resources of whole accelerators, before the process parses any pod or node.
+    """Set which extended resources count whole accelerators, in addition to the built-in ones.
 
-    Only the parsing depends on them. Decisions use `is_resource_name`, so a log replays without the setting.
+    `listed` is comma-separated. Call this before the process parses any pod or node. Only the parsing depends on the
+    setting. Decisions use `is_plugin_resource_name`, so a log replays without it.
     """
     _further[:] = filter(None, map(str.strip, listed.split(",")))
     is_accelerator.cache_clear()
 
 
 def whole_resources() -> tuple[str, ...]:
-    """Return `WHOLE` and the resources that the administrator has named."""
+    """Return the names of the extended resources that count whole accelerators: built-in and configured ones."""
     return *WHOLE, *_further
 
 
 def is_resource_name(kind: str) -> bool:
-    """Return whether a kind of device is named after a device plugin's resource. The kinds of drivers have no domain."""
+    """Return whether a kind of device is a device plugin's resource name, such as ``amd.com/gpu``.
+
+    The kinds that DRA drivers publish have no domain.
+    """
     return "/" in kind
 
 
@@ -240,7 +244,10 @@ def resource_of(model: str) -> str:
 
 
 def is_plugin_node(node: nodes.NodeTopology) -> bool:
-    """Return whether a node's accelerators come from a device plugin. The kubelet then picks them, so indexes only count."""
+    """Return whether a node's accelerators come from a device plugin.
+
+    The kubelet then picks the devices, so only the number of Muster's device indexes matters.
+    """
     if node.gpus:
         return bool(resource_of(node.gpus[0].model.name))
     return bool(node.accelerators) and is_resource_name(node.accelerators[0].kind)

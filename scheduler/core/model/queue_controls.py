@@ -1,4 +1,4 @@
-"""What administrators have ordered about the queue. `uid` and `created` are those of the order's own object."""
+"""Administrators' overrides of the queue: stops and priorities. `uid` and `created` are those of the API object."""
 
 from collections.abc import Container
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ HELD, STOPPED = "Held", "QueueStopped"
 
 @dataclass(frozen=True, slots=True)
 class QueueStop:
-    """No new starts for a tenant and its descendants, or with "" for the cluster."""
+    """An order to start no new gangs of a tenant and its descendants, or of the whole cluster if `tenant` is ""."""
 
     name: str
     tenant: str = ""
@@ -18,7 +18,7 @@ class QueueStop:
     created: float = 0.0
 
     def applies_to(self, lineage: Container[str]) -> bool:
-        """Return whether it stops a tenant, given that one and its ancestors."""
+        """Return whether this stop applies to a tenant, given the names of that tenant and its ancestors."""
         return not self.tenant or self.tenant in lineage
 
 

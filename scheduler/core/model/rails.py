@@ -55,7 +55,7 @@ def paired(gpu: devices.Gpu, gpus: Sequence[devices.Gpu], nics: Sequence[devices
 
 
 def _nearest(gpu: devices.Gpu, every: Sequence[devices.Nic], fabric: str) -> list[devices.Nic]:
-    """Return the NICs nearest to a GPU. At equal distance, those on the link layer `fabric` beat front-end NICs."""
+    """Return the NICs nearest to a GPU. At equal distance, those on `preferred_link_layer` beat front-end NICs."""
     keys = [(distances.between(gpu, nic), nic.link_layer != fabric) for nic in every]
     best = min(keys)
     return [nic for nic, key in zip(every, keys, strict=True) if key == best]

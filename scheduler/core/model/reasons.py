@@ -18,7 +18,7 @@ CALLED = {
     ResourceKind.CAPACITY: "the ",
     ResourceKind.PARTS: "",
 }
-"""The words that `called` puts before each kind of resource."""
+"""The words that `resource_display_name` puts before each kind of resource."""
 
 
 class Reason(Enum):
@@ -210,7 +210,7 @@ class Rejection:
     Attributes
     ----------
     gang : str
-        The gang's name, or "" until `of` sets it.
+        The gang's name, or "" until `for_gang` sets it.
     level : str
         The level at which a domain was needed, or "" for the whole cluster.
     nearest : str
@@ -347,7 +347,7 @@ def _partitions(resource: str) -> str:
 
 
 def first(names: Sequence[str], most: int) -> str:
-    """Join the first `most` names, and add "..." if there are more.
+    """Join the first `max_shown` names, and add "..." if there are more.
 
     >>> first(["a", "b", "c"], 2), first(["a", "b"], 2)
     ('a, b, ...', 'a, b')
@@ -356,7 +356,7 @@ def first(names: Sequence[str], most: int) -> str:
 
 
 def some(names: Sequence[str], most: int) -> str:
-    """Join the first `most` names, and add the number of the others.
+    """Join the first `max_shown` names, and add the number of the others.
 
     >>> some(["a", "b", "c"], 2), some(["a", "b"], 2)
     ('a, b and 1 more', 'a, b')

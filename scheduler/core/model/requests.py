@@ -48,7 +48,10 @@ class DeviceConstraint:
     takes: tuple[tuple[int, str, int], ...] = ()
 
     def taken_by(self, numas: Sequence[int], sets: int) -> tuple[tuple[str, int], ...]:
-        """Return the resources that so many `sets` of devices take, given the NUMA node of each of their GPUs."""
+        """Return the per-NUMA-node resources, such as CPUs, that `sets` sets of devices consume.
+
+        `numas` has the NUMA node of each of their GPUs.
+        """
         each = (
             (name, amount * sets * numas.count(numa) // len(numas))
             for numa, name, amount in self.takes
@@ -98,7 +101,7 @@ def volumes(driver: str) -> str:
 
 
 ADDRESSES = "addresses for "
-"""The prefix of host port address resources. A node has `MOST_ADDRESSES` per port, and a pod takes one or all."""
+"""The prefix of host port address resources. A node has `ADDRESSES_PER_PORT` per port, and a pod takes one or all."""
 
 MOST_ADDRESSES = 64
 
@@ -108,7 +111,7 @@ ALIKE = ", of which each node has "
 
 
 def devices_of_class(name: str, each: int) -> str:
-    """Return the name of the synthetic resource for another driver's DeviceClass, with `each` devices per node."""
+    """Return the name of the synthetic resource for another driver's DeviceClass, with `per_node` devices per node."""
     return f"devices of class {name}{ALIKE}{each}"
 
 
@@ -119,7 +122,7 @@ DEVICE_PARTS = 1_000_000
 
 
 def parts_of(what: str, each: int) -> str:
-    """Return the name of the synthetic resource for shares of another driver's device or capacity, with `each` per node."""
+    """Return the name of the synthetic resource for shares of another driver's device or capacity."""
     return f"{PARTS}{what}{ALIKE}{each}"
 
 

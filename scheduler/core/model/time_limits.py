@@ -80,7 +80,7 @@ def duration_s(text: str) -> float:
 
 
 def duration(seconds: float) -> str:
-    """Format seconds as a duration that `duration_s` can parse.
+    """Format seconds as a duration that `parse_duration_s` can parse.
 
     >>> duration(5400), duration(0)
     ('1h30m', '0s')

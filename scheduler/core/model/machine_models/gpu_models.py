@@ -47,7 +47,7 @@ _H100_ENGINES = (
     devices.Engines(64, 4, 4, jpeg=4),
     devices.Engines(132, 8, 7, jpeg=7, ofa=1),
 )
-"""In the order of `_SHAPES`, as ``nvidia-smi mig -lgip`` lists them."""
+"""In the order of `_SEVEN_SLICE_PROFILES`, as ``nvidia-smi mig -lgip`` lists them."""
 
 _UNKNOWN = (devices.Engines(),) * 7
 
@@ -64,7 +64,7 @@ def seven(
     memory_mib : sequence of int
         Memory of a partition with 1, 2, 4 and 8 memory slices.
     engines : sequence of Engines
-        Of the seven shapes.
+        Of the seven profiles.
     """
     small, double, two, three, four, full = names.split()
     memory = dict(zip((1, 2, 4, 8), memory_mib, strict=True))

@@ -217,7 +217,7 @@ def _numa(known: Facts, numa: int) -> Entry | None:
 
 
 def _beside(machine: nodes.NodeTopology, a: int, b: int) -> bool:
-    """Return whether NUMA node b is on the socket of a and at the least distance from it."""
+    """Return whether NUMA node `b` is on the same socket as `a`, and no other NUMA node is nearer to `a`."""
     if a >= len(machine.numa_distances):
         return False
     row = machine.numa_distances[a]

@@ -64,7 +64,8 @@ def _matching(gpus: int, weights: tuple[tuple[int, int, int], ...]) -> Pairs:
 
     left, matched = (1 << gpus) - 1, []
     while left:
-        low, partner = (left & -left).bit_length() - 1, best(left)[2]
+        low = (left & -left).bit_length() - 1
+        _, _, partner = best(left)
         left ^= 1 << low
         if partner >= 0:
             matched.append((low, partner))

@@ -104,7 +104,7 @@ def encode(
     ----------
     generation : int
         The pool's generation.
-    form : Layout, optional
+    features : SliceFeatures, optional
         The API server's features. The default is the newest version.
     taints : mapping of device name to taints, optional
         Taints in API form. A GPU's taints also apply to its partitions. NICs without a link are tainted automatically.
@@ -239,7 +239,7 @@ def _tainted(
 
 
 def _worst(taints: list[dict[str, str]], most: int) -> list[dict[str, str]]:
-    """Return the `most` taints with the most severe effects, in their original order."""
+    """Return the `limit` taints with the most severe effects, in their original order."""
     by_effect = sorted(range(len(taints)), key=lambda i: EFFECTS.index(taints[i]["effect"]))
     return [taints[i] for i in sorted(by_effect[:most])]
 
