@@ -20,7 +20,7 @@ FEW = 16
 
 @dataclass(frozen=True, slots=True, eq=False)
 class _Sums:
-    """Per-node totals of the resources allocated to several pods. `once` is False if two use the same GPU or NIC."""
+    """Per-node totals of the resources allocated to several pods, and whether no two use the same GPU or NIC."""
 
     nodes: Ints
     pods: Ints
@@ -85,7 +85,7 @@ def carry_over(before: snapshots.Snapshot, fleet: topologies.Topology, source: N
 
     Parameters
     ----------
-    source : ndarray of intp, shape (N,)
+    old_rows : ndarray of intp, shape (N,)
         For each node of `fleet`, the row of the identical node in `before`. A node with -1 starts empty and
         schedulable.
     """
@@ -102,9 +102,9 @@ def carry_over(before: snapshots.Snapshot, fleet: topologies.Topology, source: N
         if used[old].any():
             after.resources_used[name] = np.zeros(len(source), dtype=np.int64)
             after.resources_used[name][new] = used[old]
-    for mode, held in before.shared.items():
+    for mode, milli in before.shared.items():
         after.shared[mode] = np.zeros_like(after.gpu_free)
-        after.shared[mode][new, :width] = held[old, :width]
+        after.shared[mode][new, :width] = milli[old, :width]
     after.free_in[:] = fleet.tree.sums(np.bitwise_count(after.free_mask).astype(np.int64))
     after.version = before.version + 1
     return after
@@ -137,6 +137,7 @@ def _plain(grants: Sequence[snapshots.Grant]) -> bool:
 
 
 def _is_plain(grant: snapshots.Grant) -> bool:
+    """Return whether the vectorised code can apply a grant: one pod with only whole GPUs, NICs, CPU and memory."""
     counted = grant.partitions or grant.accelerators or grant.resources or grant.sharing
     return grant.milli in (0, snapshots.FULL) and not counted and grant.pods == 1
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -12,11 +13,16 @@ from scheduler.core.snapshot import device_groups, fleet_caches, node_masks, top
 ALL_GPUS = 0xFFFF_FFFF
 """The mask that allows every device. It is used for pods without GPUs, and for nodes with no excluded NIC."""
 
-Layouts = tuple[tuple[int, tuple[int, ...]], ...]
-"""Pairs of a GPU mask and the slice masks at which those GPUs offer a MIG profile.
 
-A node can have several pairs, because its GPUs may have different static partitions.
-"""
+class MigLayout(NamedTuple):
+    """Some GPUs of a node, and the slice masks at which each of them offers a MIG profile, best first."""
+
+    gpu_mask: int
+    slice_masks: tuple[int, ...]
+
+
+Layouts = tuple[MigLayout, ...]
+"""A node can have several MIG layouts, because its GPUs may have different static partitions."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -90,7 +96,7 @@ def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Dema
         gpu_milli=pod.gpu_milli,
         nics=pod.nics,
         eligible=eligible if nodes is None else np.where(nodes.both, eligible, np.uint32(0)),
-        partitions=tuple(layouts[0][1] if layouts else () for layouts in mig_layouts),
+        partitions=tuple(layouts[0].slice_masks if layouts else () for layouts in mig_layouts),
         admitted=nodes,
         groups=device_groups.groups(fleet, pod),
         eligible_nics=nics,
@@ -106,7 +112,7 @@ def has_mig_mode(fleet: topologies.Topology) -> bool:
 
 
 def with_mig_rule(fleet: topologies.Topology, gang: gangs.Gang) -> gangs.Gang:
-    """Return a gang as it is to be submitted: restricted by `mig_modes`, if that matters in this cluster."""
+    """Return the gang, kept off GPUs that stay in MIG mode if it needs several GPUs and the cluster has such GPUs."""
     return mig_modes.restricted(gang) if has_mig_mode(fleet) else gang
 
 
@@ -161,4 +167,4 @@ def _compile(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[i
     for gpu, masks in placements:
         if gpu.model.name in offered:
             alike[masks] = alike.get(masks, 0) | 1 << gpu.index
-    return sum(alike.values()), tuple((among, masks) for masks, among in alike.items())
+    return sum(alike.values()), tuple(MigLayout(among, masks) for masks, among in alike.items())

@@ -35,8 +35,9 @@ NIC_ON_OTHER_RAIL = 200
 
 
 def of_sockets(sockets: Sequence[int], masks: Ints, gpus: int, pods: int) -> Ints:
-    """Return the mean loss of `pods` pods with `gpus` GPUs each, if they divide each of the GPU `masks` among them.
+    """Return the mean slowdown, in thousandths, that pods suffer from having GPUs on more than one CPU socket.
 
+    There is one result for each of the GPU `masks`, which `pods` pods with `gpus` GPUs each divide among them.
     `sockets` has the mask of each socket's GPUs.
 
     >>> of_sockets((0x0F, 0xF0), np.array([0b0011_0011, 0b0001_0111]), gpus=2, pods=2).tolist()
@@ -54,7 +55,9 @@ def can_span(sockets: Sequence[int], gpus: int) -> bool:
 
 
 def of_nics(losses: Sequence[Sequence[int]], masks: Ints, gpus: int, nics: int, free: int) -> Ints:
-    """Return the mean loss of the best `nics` NICs in the mask `free`, for each of the `masks` of `gpus` GPUs.
+    """Return the mean slowdown, in thousandths, that a pod suffers from the distance between its GPUs and its NICs.
+
+    There is one result for each of the `masks` of `gpus` GPUs, which gets the best `nics` NICs in the mask `free`.
 
     `losses` has the loss for each GPU and NIC. A NIC serves one GPU, and no GPU has more than its share, rounded up.
 

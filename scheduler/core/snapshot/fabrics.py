@@ -16,6 +16,9 @@ def fabric_numbers(fleet: topologies.Topology) -> NDArray[np.int64]:
 
 @fleet_caches.per_fleet(1)
 def joined_numbers(fleet: topologies.Topology) -> NDArray[np.int64]:
-    """Return `fabric_numbers` as if all fabrics of several nodes were one: 0 for their nodes, and -1 for the others."""
+    """Return 0 for each node that shares an NVLink fabric with another node, and -1 for all other nodes.
+
+    That is the fabric index of each node if all multi-node fabrics were one.
+    """
     numbers = fabric_numbers(fleet)
     return np.where((numbers >= 0) & (np.bincount(numbers + 1)[numbers + 1] > 1), 0, -1)

@@ -91,7 +91,7 @@ def rows_of(fleet: topologies.Topology, domain: str) -> slice | None:
 
 
 def _open(fleet: topologies.Topology, closed: Iterable[str]) -> Mask:
-    """Return a mask of the nodes outside the domains in `closed`. Unknown domain names are ignored."""
+    """Return a mask of the nodes outside the domains in `excluded_domains`. Unknown domain names are ignored."""
     mask = np.ones(len(fleet.nodes), dtype=np.bool_)
     for name in closed:
         if (there := rows_of(fleet, name)) is not None:
@@ -162,6 +162,7 @@ def compared(fleet: topologies.Topology, key: str) -> Column[str | None]:
 
 @fleet_caches.per_fleet(1)
 def _imex_reach(fleet: topologies.Topology) -> Column[str | None]:
+    """Return a value for each node that is equal for nodes which can reach each other through ``nvidia-imex``."""
     return _column(node.name if IMEX in node.lacks else "" for node in fleet.nodes)
 
 

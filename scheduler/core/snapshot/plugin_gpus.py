@@ -34,7 +34,7 @@ def all_on_free(
 
     Parameters
     ----------
-    yielding : callable
+    gpus_being_released : callable
         Given a node's index, returns the mask of allocated GPUs that count as free because their pods will give them
         up.
     """

@@ -41,7 +41,7 @@ def popcounts(bits: int) -> Ints:
 
 
 def paths(edges: Ints) -> Ints:
-    """Return the bottleneck of the best path over every subset, by its last GPU.
+    """Return the bandwidth of the slowest link on the best path through each subset of GPUs, by the path's last GPU.
 
     Parameters
     ----------
@@ -95,7 +95,7 @@ def bandwidths(edges: Ints) -> NDArray[np.int32]:
 
 
 def ring(edges: Ints) -> tuple[int, ...]:
-    """Return the vertices along the best Hamiltonian cycle of the whole graph.
+    """Return the GPUs in the order of the fastest ring through all of them, given their bandwidth matrix `edges`.
 
     Of the cycles with the widest bottleneck, the one with the largest sum of edges; of those the first in the order
     of the search. It starts at vertex 0, and its second vertex is below its last.

@@ -22,7 +22,7 @@ class NodeShape:
     machine : NodeTopology
         A representative. The others may differ in name, UUIDs, labels and capacities.
     gpus : int
-    tables : Subsets
+    tables : GpuSubsetTables
         Shared by all shapes with the same links and distances.
 
     Examples
@@ -44,7 +44,7 @@ class NodeShape:
 
         Notes
         -----
-        The criteria, in order, are `Subsets.speed`, ring bandwidth, total NVLink bandwidth, PCIe, NUMA and NIC
+        The criteria, in order, are the pod's speed, ring bandwidth, total NVLink bandwidth, PCIe, NUMA and NIC
         locality, the quality of the GPUs left free (to keep NVLink pairs and islands intact), and the lowest mask.
         Nodes with up to 8 GPUs need one lookup. Larger nodes need a memoised search of at most 12,870 subsets.
         """

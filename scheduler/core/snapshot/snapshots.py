@@ -171,23 +171,29 @@ class Snapshot:
             self.changed.copy(),
             self.version,
             {name: used.copy() for name, used in self.resources_used.items()},
-            {mode: held.copy() for mode, held in self.shared.items()},
+            {mode: milli.copy() for mode, milli in self.shared.items()},
         )
 
     def free_for(self, sharing: str, nodes: int | slice | NDArray[np.int64] = slice(None)) -> NDArray[np.int32]:
-        """Return `gpu_free` of some nodes as a share of one mode sees it: 0 where a GPU has shares of another mode."""
+        """Return the thousandths of each GPU of `nodes` that a fractional request with this sharing mode can use.
+
+        It is 0 for a GPU that has shares of another mode.
+        """
         free: NDArray[np.int32] = self.gpu_free[nodes]
         return np.where(self.held_otherwise(sharing, nodes), 0, free) if sharing or self.shared else free
 
     def held_otherwise(self, sharing: str, nodes: int | slice | NDArray[np.int64]) -> NDArray[np.int32]:
-        """Return the thousandths of each GPU that must be freed before a share of one mode can be on it."""
+        """Return the thousandths of each GPU of `nodes` that are used by anything but shares of this sharing mode.
+
+        They must be freed before a share of this mode can use the GPU.
+        """
         used: NDArray[np.int32] = FULL - self.gpu_free[nodes]
         if not sharing:
-            return sum((held[nodes] for held in self.shared.values()), np.zeros_like(used))
+            return sum((milli[nodes] for milli in self.shared.values()), np.zeros_like(used))
         return used - self.shared[sharing][nodes] if sharing in self.shared else used
 
     def mixes_modes(self, grant: Grant) -> bool:
-        """Return whether a grant is a share of a GPU with shares of another mode.
+        """Return whether `grant` is a fraction of a GPU that already has shares with another sharing mode.
 
         `take` accepts that, because other schedulers and earlier releases allocate such claims.
         """

@@ -18,10 +18,10 @@ DENSE_GPUS = 8
 
 LINKS_SHIFT = 12
 BANDWIDTH_SHIFT = 40
-"""`Subsets.quality` packs, from high to low bits: ring MB/s, total NVLink MB/s (28 bits), alignment (12 bits)."""
+"""An interconnect score packs, from high to low bits: ring MB/s, total NVLink MB/s (28 bits), alignment (12 bits)."""
 
 PROMISE_SHIFT = 20
-"""`Subsets.promise` packs ring bandwidth into the high bits, and alignment into the low 20 bits."""
+"""A usefulness score packs ring bandwidth into the high bits, and alignment into the low 20 bits."""
 
 
 class Subsets:
@@ -66,12 +66,12 @@ class Subsets:
 
     @cached_property
     def pace(self) -> Ints:
-        """For each bitmask of GPUs, the `rings.pace` of their all-reduce. A single GPU has the full pace."""
+        """For each bitmask of GPUs, a pod's speed at their all-reduce bandwidth, in millionths of the maximum."""
         return np.where(self.sizes == 1, 1_000_000, rings.pace(self.bandwidth.astype(np.int64)))
 
     @cached_property
     def socket_loss(self) -> Ints:
-        """For each bitmask of GPUs, the thousandths of its speed that one pod on them loses to a second socket."""
+        """For each bitmask of GPUs, the thousandths of its speed that a pod loses if they span several CPU sockets."""
         loss = np.zeros(1 << self.gpus, dtype=np.int64)
         for size in range(2, self.gpus):
             masks = np.flatnonzero(self.sizes == size)
@@ -80,12 +80,15 @@ class Subsets:
 
     @cached_property
     def speed(self) -> Ints:
-        """For each bitmask of GPUs, how fast one pod without NICs runs on them: `pace` less `socket_loss`."""
+        """For each bitmask of GPUs, the relative speed in millionths of one pod without NICs that runs on them.
+
+        It accounts for their all-reduce bandwidth, and for the loss from spanning CPU sockets.
+        """
         return self.pace * (1000 - self.socket_loss) // 1000
 
     @cached_property
     def peak_speed(self) -> Ints:
-        """The `speed` of the best k GPUs in each GPU bitmask, or 0 if it has fewer, shape (G + 1, 2**G)."""
+        """A pod's relative speed on the best k GPUs in each GPU bitmask, or 0 if it has fewer, shape (G + 1, 2**G)."""
         return np.maximum(self._peaks(self.speed), 0)
 
     @cached_property
@@ -130,7 +133,7 @@ class Subsets:
         Raises
         ------
         ValueError
-            The node has more than `DENSE_GPUS` GPUs, so the table would be too large. Use `best_of`.
+            The node has more than `DENSE_GPUS` GPUs, so the table would be too large. Use `best_free_gpu_mask`.
         """
         if self.gpus > DENSE_GPUS:
             raise ValueError(f"no dense table for {self.gpus} GPUs, only up to {DENSE_GPUS}")
@@ -232,7 +235,10 @@ def _pair_sums(matrix: wiring.Matrix) -> Ints:
 
 
 def _narrowest_cuts(inside: Ints, sides: Ints) -> Ints:
-    """Return for every mask the least bandwidth that one of `sides` cuts. `inside` sums the links within each mask."""
+    """Return, for every GPU bitmask, the lowest total link bandwidth between two parts into which it can be split.
+
+    Each mask in `sides` defines one split. `inside` has the sum of the links within each mask.
+    """
     masks = np.arange(len(inside))
     near, far = masks & sides[:, None], masks & ~sides[:, None]
     return np.asarray(np.where((near > 0) & (far > 0), inside - inside[near] - inside[far], inside).min(axis=0))

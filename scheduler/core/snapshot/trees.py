@@ -101,8 +101,8 @@ Part = tuple[list[str], NDArray[np.int64]]
 def compile_tree(source: fabrics.Fabric, parts: dict[str, Part] | None = None) -> CompiledTree:
     """Flatten the graph of a cluster's topology domains and nodes into arrays, in depth-first order.
 
-    Node numbers follow the cluster's rank order. `parts` is a cache by domain, from which the caller removes every
-    domain below which the graph has changed.
+    Node numbers follow the cluster's rank order. `subtree_cache` is a cache by domain, from which the caller removes
+    every domain below which the graph has changed.
     """
     levels, root = source.levels, source.root
     below, rows = _part(source, root, {} if parts is None else parts)
@@ -131,6 +131,7 @@ def compile_tree(source: fabrics.Fabric, parts: dict[str, Part] | None = None) -
 
 
 def _part(source: fabrics.Fabric, domain: str, parts: dict[str, Part]) -> Part:
+    """Return the domains and nodes below `domain` in depth-first order, with a row of numbers for each."""
     if domain not in parts:
         names: list[str] = []
         rows, edges = array.array("q"), source.graph.succ[domain]

@@ -81,7 +81,7 @@ class Wiring:
         return self.nic_grade[nic] if self.nic_grade else 0
 
     def best_nics(self, count: int, free: int) -> int:
-        """Return the mask `free` without the NICs of grades that are worse than `count` NICs need."""
+        """Return the bitmask `free` without its lower-quality NICs, as far as `count` better NICs are free."""
         grades = sorted(grade for nic, grade in enumerate(self.nic_grade) if free >> nic & 1)[:count]
         return free & ~sum(1 << nic for nic, grade in enumerate(self.nic_grade) if grade > max(grades, default=0))
 
