@@ -73,7 +73,7 @@ class Batches:
         return Batches(*(memory.copy() for memory in memories))  # type: ignore[arg-type]
 
     def submitted(self, gang: gangs.Gang, now: float) -> None:
-        """Add a new gang to the current batch of identical gangs, or start a new batch after `TOGETHER_S`."""
+        """Add a new gang to the current batch of identical gangs, or start a new batch after `BATCH_WINDOW_S`."""
         asked = gang.tenant, gang.template, gang.roles
         began, batch = self._open.pop(asked, (-math.inf, ""))
         if now - began > TOGETHER_S:

@@ -59,7 +59,7 @@ class Capacity:
 
 
 def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> Capacity:
-    """Count how many copies of a gang could start now, up to `most`, and forecast the next one. Changes nothing."""
+    """Count how many copies of a gang could start now, up to `max_copies`, and forecast the next. Changes nothing."""
     first = _copied(gang, 0)
     copies = equal_gangs.find(machine, first) if engine.permanent_rejection(first, machine.scoring) is None else None
     known = None if copies is None else equal_gangs.allowed(machine, copies, most)
@@ -84,9 +84,9 @@ def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> Cap
 
 
 def most_at_once(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], most: int) -> int:
-    """Return an upper bound, at most `most`, on how many copies of all `wanted` gangs fit in an empty cluster and quota.
+    """Return an upper bound on how many copies of all `wanted` gangs fit in an empty cluster and quota.
 
-    Constraints other than resource counts can make the real number lower.
+    It is at most `max_copies`. Constraints other than resource counts can make the real number lower.
     """
 
     def exceeds(number: int) -> bool:
@@ -165,7 +165,7 @@ def _refusal(answer: Sequence[effects.Effect], gang: gangs.Gang, copied: gangs.G
 def _submitted(
     machine: decision_machine.Machine, gang: gangs.Gang, most: int
 ) -> tuple[Capacity, decision_machine.Machine]:
-    """Simulate submitting up to `most` copies of a gang until one waits; return the result and the simulated state."""
+    """Simulate submitting up to `max_copies` of a gang until one waits; return the result and the simulated state."""
     trial = machine.copy()
     trial.skip_notices()
     evicted: dict[str, None] = {}
@@ -185,15 +185,16 @@ def _loses_pods(effect: effects.Effect) -> bool:
 
 
 def startable(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> int:
-    """Return how many copies of a gang would start now, up to `most`, without changing the scheduling state."""
+    """Return how many copies of a gang would start now, up to `max_copies`, without changing the scheduling state."""
     counted = equal_gangs.count(machine, _copied(gang, 0), most)
     return _submitted(machine, gang, most)[0].now if counted is None else counted
 
 
 def after_jobs(machine: decision_machine.Machine, gang: gangs.Gang, most: int, nodes_come: bool) -> int:
-    """Return how many more replicas of a service, up to `most`, would start by waiting in the queue.
+    """Return how many more replicas of a service, up to `max_copies`, would start by waiting in the queue.
 
-    They get what jobs and terminating pods use now, and if `nodes_come`, all that their quota allows.
+    They get the capacity that jobs and terminating pods use now. If `can_add_nodes`, they get all that their quota
+    allows.
     """
     trial = machine.copy()
     running = [(each.gang, each.started_at) for each in trial.held]
@@ -243,7 +244,7 @@ def _behind(trial: decision_machine.Machine, name: str) -> Start | None:
 
     held = list(trial.held)
     ends = expected_ends.in_order(expected_ends.of(trial, held), held)
-    future = futures.Future(trial, lasts, running=(end for end in ends if COPY not in end[2]))
+    future = futures.Future(trial, lasts, running=(end for end in ends if COPY not in end.name))
     for time, started in itertools.islice(future.starts(), STARTS):
         if started == name:
             return time, trial.held[name].placement.nodes

@@ -22,7 +22,7 @@ from scheduler.core.snapshot import snapshots
 
 
 def count(machine: decision_machine.MachineView, gang: gangs.Gang, most: int) -> int | None:
-    """Return how many copies of a gang would start now, up to `most`, or None if counting alone cannot decide.
+    """Return how many copies of a gang would start now, up to `max_copies`, or None if counting alone cannot decide.
 
     The gang's name must differ from those of all waiting and running gangs.
     """
@@ -33,7 +33,7 @@ def count(machine: decision_machine.MachineView, gang: gangs.Gang, most: int) ->
 
 
 def allowed(machine: decision_machine.MachineView, certain: Copies, most: int) -> int | None:
-    """Limit the number of fitting copies by `most` and by the tenant's quota.
+    """Limit the number of fitting copies by `max_copies` and by the tenant's quota.
 
     Returns None if some copies would borrow while nodes are reserved, since the reservation may exclude only those.
     """
@@ -88,7 +88,7 @@ class Copies:
         One copy, as prepared for the engine.
     free : Snapshot
         The free capacity before the copies start.
-    held : Capacity
+    pod_capacity : Capacity
         How many of their pods each node and domain of `free` can take.
     pods : ndarray of int64, shape (N,)
         How many of their pods each node gets.
@@ -114,7 +114,7 @@ class Copies:
 
 
 def _copies(machine: decision_machine.MachineView, asked: gangs.Gang, none: bool) -> Copies:
-    """Count the copies of a gang that fit in the capacity available to it. With `none`, report zero copies."""
+    """Count the copies of a gang that fit in the capacity available to it, or report zero if `is_known_not_to_fit`."""
     [role], tree, free = asked.roles, machine.scoring.topology.tree, machine.capacity.open_to(asked)
     held = capacity(free, asked, machine.scoring)
     domain = tree.ancestor[held.bounds.required]

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 from numpy.typing import NDArray
 
+from scheduler.core.forecast import futures
 from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import holdings
 from scheduler.core.gang.queries import gang_times
@@ -14,12 +15,12 @@ Floats = NDArray[np.float64]
 
 
 def of(state: state_views.StateView, held: Sequence[holdings.Holding]) -> Floats:
-    """Return the expected end time of each gang in `held`, from the run times of similar gangs."""
+    """Return the expected end time of each placed gang, from the run times of similar gangs."""
     return gang_times.ends_without_limits(state, held)
 
 
 def first(ends: Floats, most: int) -> list[int]:
-    """Return the indexes of the `most` earliest end times, earliest first.
+    """Return the indexes of the `limit` earliest end times, earliest first.
 
     >>> first(np.array([30.0, 10.0, 20.0, 10.0]), 3)
     [1, 3, 2]
@@ -30,7 +31,7 @@ def first(ends: Floats, most: int) -> list[int]:
     return [int(row) for row in rows[np.argsort(ends[rows], kind="stable")][:most]]
 
 
-def in_order(ends: Floats, held: Sequence[holdings.Holding]) -> Iterator[tuple[float, int, str]]:
-    """Lazily yield (end time, start sequence number, name) for each running gang that has an end, earliest first."""
+def in_order(ends: Floats, held: Sequence[holdings.Holding]) -> Iterator[futures.End]:
+    """Lazily yield the end of each placed gang whose time in `ends` is finite, earliest first."""
     for end, same in itertools.groupby(np.argsort(ends)[: np.isfinite(ends).sum()], ends.__getitem__):
-        yield from sorted((float(end), held[row].decision, held[row].gang.name) for row in same)
+        yield from sorted(futures.End(float(end), held[row].decision, held[row].gang.name) for row in same)

@@ -1,8 +1,9 @@
 """Continues a simulation that has run out of time, by counting GPUs instead of placing gangs.
 
-The gangs of a tenant that request the same hardware form a line. Each line keeps the number of GPUs that it has when
-the simulation stops, and passes them on as its gangs end. That number is the outcome of quotas, fair shares and
-fragmentation, so no rule of the decision machine is repeated here. A line without running gangs gets no start times.
+The gangs of a tenant that request the same hardware form one simplified queue. Each queue keeps the number of GPUs that
+it has when the simulation stops, and passes them on as its gangs end. That number is the outcome of quotas, fair shares
+and fragmentation, so no rule of the decision machine is repeated here. A queue without running gangs gets no start
+times.
 """
 
 import heapq
@@ -21,11 +22,11 @@ from scheduler.core.placement import engine
 from scheduler.core.snapshot import node_masks, snapshots
 
 EVENTS = 16
-"""The ends and arrivals that are followed for each gang of a line. A gang that is overtaken for longer gets no start."""
+"""The ends and arrivals that are simulated for each gang of a queue. A gang overtaken for longer gets no start."""
 
 
 class Queued(NamedTuple):
-    """A gang as a line sees it. One that is yet to arrive has no name."""
+    """A gang reduced to its queue position, milli-GPUs and run time. A gang that has yet to arrive has no name."""
 
     key: queues.Key
     name: str
@@ -35,7 +36,11 @@ class Queued(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Line:
-    """The ends of running gangs with their milli-GPUs, a heap of waiting gangs for each size, and one period's arrivals."""
+    """A simplified queue of gangs that compete for the same GPUs, in which only the number of GPUs matters.
+
+    `ends` has the end time and milli-GPUs of each running gang. `waiting` has a heap of gangs for each size in
+    milli-GPUs. `arrivals` has the future submissions of one period.
+    """
 
     ends: list[tuple[float, int]] = field(default_factory=list)
     waiting: dict[int, list[Queued]] = field(default_factory=dict)
@@ -45,19 +50,25 @@ class Line:
         heapq.heappush(self.waiting.setdefault(gang.milli, []), gang)
 
     def starts(self, period_s: float, overtaking: float) -> Iterator[tuple[str, float]]:
-        """Yield the waiting gangs with their start times. The share `overtaking` of freed GPUs goes to any gang that fits."""
+        """Simulate this queue, consuming it, and yield the name and start time of each waiting gang.
+
+        The fraction `overtaking` of freed GPUs goes to any gang that fits. The rest is reserved for the first gang.
+        """
         heapq.heapify(self.ends)
         sizes = [each.milli for heap in self.waiting.values() for each in heap]
-        # About half a gang's GPUs are idle in a line at any time. In the cluster, other lines would use them.
+        # About half a gang's GPUs are idle in a queue at any time. In the cluster, other queues would use them.
         missing, free, reserved = len(sizes), sum(sizes) // max(1, 2 * len(sizes)), 0.0
         arrivals = self._repeated(period_s)
-        coming = next(arrivals, None)
+        arrives, arriving = next(arrivals, (math.inf, None))
         for _ in range(EVENTS * (missing + len(self.ends))):
-            if not (missing and self.ends) or self.ends[0][0] == math.inf:
+            if not (missing and self.ends):
                 return
-            if coming and coming[0] <= self.ends[0][0]:
-                self.add(coming[1])
-                coming = next(arrivals, None)
+            next_end, _ = self.ends[0]
+            if next_end == math.inf:
+                return
+            if arriving is not None and arrives <= next_end:
+                self.add(arriving)
+                arrives, arriving = next(arrivals, (math.inf, None))
                 continue
             now, milli = heapq.heappop(self.ends)
             free, reserved = free + milli, reserved + milli * (1 - overtaking)
@@ -75,7 +86,9 @@ class Line:
                     yield gang.name, now
 
     def _repeated(self, period_s: float) -> Iterator[tuple[float, Queued]]:
-        numbers = itertools.count(1 + max((each.key[-1] for heap in self.waiting.values() for each in heap), default=0))
+        """Yield the arrivals endlessly, later by `period_s` in each round, and with new submission numbers."""
+        keys = (each.key for heap in self.waiting.values() for each in heap)
+        numbers = itertools.count(1 + max((number for _, _, number in keys), default=0))
         for shift_s in itertools.count(0.0, period_s) if self.arrivals else ():
             for time, gang in self.arrivals:
                 priority, deadline, _ = gang.key
@@ -83,7 +96,10 @@ class Line:
 
 
 def starts(future: futures.Future, overtaking: float) -> Iterator[tuple[str, float]]:
-    """Yield the gangs that wait in a simulation with their start times, as far as these can be estimated."""
+    """Yield the name and estimated start time of each gang that is still waiting in an unfinished simulation.
+
+    Gangs whose start cannot be estimated by counting GPUs are left out.
+    """
     machine, lines, ends = future.machine, dict[Hashable, Line](), future.ends()
 
     def queued(gang: gangs.Gang, key: queues.Key, name: str) -> Queued:
@@ -105,13 +121,14 @@ def starts(future: futures.Future, overtaking: float) -> Iterator[tuple[str, flo
 
 
 def _line_of(machine: decision_machine.MachineView, gang: gangs.Gang) -> Hashable:
+    """Return a key that is equal for gangs which compete for the same GPUs: by tenant, models and node selection."""
     models = frozenset((role.request.gpu_models, role.request.mig) for role in gang.roles)
     nodes = frozenset((each.selector, each.terms) for each in node_masks.asked_by(gang))
     return gang.tenant if machine.ledger.quotas else "", models, nodes
 
 
 def _fitting_without(machine: decision_machine.MachineView, ending: Iterable[str]) -> Iterator[queues.Waiting]:
-    """Yield in queue order the gangs with GPUs that have nodes and quota once the `ending` gangs are gone."""
+    """Yield, in queue order, the waiting GPU gangs that would have nodes and quota after `finished_gangs` end."""
     ledger, grants = machine.ledger.trial(), list[snapshots.Grant]()
     for name in ending:
         ledger.charge(machine.held[name].counted(), -1)

@@ -7,6 +7,7 @@ import heapq
 import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.gang.parts import deadlines
@@ -19,8 +20,14 @@ Lasts = Callable[[gangs.Gang, float], float | None]
 Arrival = tuple[float, gangs.Gang]
 """A submission time and the gang."""
 
-End = tuple[float, int, str]
-"""A gang's end time, the number of the decision that started it, and its name."""
+
+class End(NamedTuple):
+    """A gang's end time, the number of the decision that started it, and its name. Ends sort in that order."""
+
+    time: float
+    decision: int
+    name: str
+
 
 NO_GANG = -1
 """The decision number in the `End` of a foreign holder, which no decision started."""
@@ -34,14 +41,14 @@ class Future:
     ----------
     machine : Machine
         It is modified, so pass a copy.
-    lasts : callable
+    estimate_run_time_s : callable
         The run time estimator, usually `RunTimes.expected_s`.
     arrivals : iterator of Arrival
         The future submissions, in time order.
     running : iterator of End, optional
-        The ends of the currently running gangs, in time order. By default they are estimated with `lasts`.
-    leaving : mapping of str to float
-        Foreign holders, each with the seconds until it is gone.
+        The ends of the currently running gangs, in time order. By default they are from `estimate_run_time_s`.
+    terminating_holders : mapping of str to float
+        Pods and claims outside Muster's gangs, each with the seconds until it has terminated.
     """
 
     machine: decision_machine.Machine
@@ -61,7 +68,7 @@ class Future:
             for holding in self.machine.held:
                 self._expect(holding.gang, holding.decision, holding.ran_s(self.now))
         for holder, left_s in self.leaving.items():
-            heapq.heappush(self._ends, (self.now + left_s, NO_GANG, holder))
+            heapq.heappush(self._ends, End(self.now + left_s, NO_GANG, holder))
         self._follow()
 
     def starts(self) -> Iterator[tuple[float, str]]:
@@ -71,10 +78,10 @@ class Future:
 
     def steps(self) -> Iterator[tuple[float, list[str]]]:
         """Run the simulation until no gang is left to finish, yielding each event's time and the gangs that it starts."""
-        coming = next(self.arrivals, None)
+        arrives, arriving = next(self.arrivals, (math.inf, None))
         while self._ends or self.machine.next_deadline() < math.inf:
-            tick, arrives = self.machine.next_tick(), math.inf if coming is None else coming[0]
-            ends = self._ends[0][0] if self._ends else math.inf
+            tick = self.machine.next_tick()
+            ends = self._ends[0].time if self._ends else math.inf
             # The debt counts from the moment at which a reservation begins.
             reserved = self.machine.reservations.starving
             may_begin = not reserved or node_pools.shapes_outside(self.machine, reserved)
@@ -83,9 +90,9 @@ class Future:
                 yield self._handle(events.QueueAged(), ages)
             elif tick < min(arrives, ends):
                 yield self._handle(events.Tick(), tick)
-            elif coming is not None and arrives < ends:
-                yield self._handle(events.GangSubmitted(coming[1]), arrives)
-                coming = next(self.arrivals, None)
+            elif arriving is not None and arrives < ends:
+                yield self._handle(events.GangSubmitted(arriving), arrives)
+                arrives, arriving = next(self.arrivals, (math.inf, None))
             else:
                 time, decision, name = heapq.heappop(self._ends)
                 self._follow()
@@ -121,6 +128,7 @@ class Future:
             heapq.heappush(self._ends, following)
 
     def _expect(self, gang: gangs.Gang, decision: int, ran_s: float) -> None:
+        """Estimate when a running gang will finish, and add that end to the simulation unless it never finishes."""
         left_s = deadlines.left_s(self.lasts(gang, ran_s), ran_s)
         if left_s < math.inf:
-            heapq.heappush(self._ends, (self.now + left_s, decision, gang.name))
+            heapq.heappush(self._ends, End(self.now + left_s, decision, gang.name))

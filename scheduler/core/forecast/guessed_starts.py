@@ -22,7 +22,10 @@ LATER = 2.0
 def find(
     machine: decision_machine.MachineView, past: past_gangs.PastGangs, start_timer: Callable[[], Callable[[], bool]]
 ) -> set[str]:
-    """Return those gangs. `start_timer` returns the `is_late` of `start_times.look_ahead` for a simulation that begins."""
+    """Return the names of the waiting gangs whose forecast start depends strongly on run times that are only guessed.
+
+    `start_timer` is called as each simulation begins, and returns a function that says whether its time is up.
+    """
     present = (each.gang for each in (*machine.held, *machine.queue.waiting.values()))
     guessed = {gang.name for gang in present if gang.name not in past.ending and machine.runs.is_guess(gang)}
     if not guessed:

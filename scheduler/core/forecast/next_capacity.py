@@ -27,8 +27,8 @@ FURTHER = 8
 class Opening:
     """The earliest time at which one more gang fits on top of `copies`, if no other gang starts.
 
-    `free` is the capacity at that time, before subtracting the copies. `held` is how many more pods each node and
-    domain can take after subtracting them.
+    `free` is the capacity at that time, before subtracting the copies. `pod_capacity` is how many more pods each node
+    and domain can take after subtracting them.
     """
 
     copies: equal_gangs.Copies

@@ -46,7 +46,7 @@ class PastForecasts:
         return calibrated
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:
-        """Calibrate the forecast intervals with each gang that starts, and drop the forecasts of gangs that are gone."""
+        """Adjust the interval factors with each start, and drop the forecasts of gangs that have left the queue."""
         if isinstance(event, events.GangCancelled | events.GangFinished):
             self._reported.pop(event.name, None)
         for name in event.names if isinstance(event, events.GangsWithheld) else ():

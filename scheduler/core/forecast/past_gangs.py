@@ -40,10 +40,10 @@ class PastGangs:
     ----------
     since : float
         The time from which the history is complete.
-    ending : dict of str to float
-        Terminating gangs, each with the seconds until its last pod must be gone. The value is infinite for gangs that
-        run until they are deleted.
-    leaving : dict of str to float
+    terminating_gangs : dict of str to float
+        Terminating gangs, each with the seconds until its last pod must have terminated. The value is infinite for
+        gangs that run until they are deleted.
+    terminating_holders : dict of str to float
         The same for foreign holders, such as the remaining pods of a finished gang.
     """
 
@@ -130,8 +130,8 @@ class PastGangs:
     def again(self, now: float, begin: float) -> Iterator[futures.Arrival]:
         """Yield predicted future submissions by replaying the recent ones in an endless loop, with the same spacing.
 
-        This models the small gangs that will overtake a large one. `begin`, in [0, 1), is the offset into the history.
-        Nothing is yielded if the history is too short.
+        This models the small gangs that will overtake a large one. `start_fraction`, in [0, 1), is the offset into the
+        history. Nothing is yielded if the history is too short.
         """
         since = max(self.since, now - LONGEST_S)
         span_s = now - since

@@ -22,7 +22,10 @@ from scheduler.core.snapshot import snapshots, topologies
 
 
 class PlacedRunTimes:
-    """Caches the best placements of one preview. Scorings must not be shared between threads."""
+    """Estimates how placements change run times in one policy comparison, and caches each gang's best placement.
+
+    Use one instance for each comparison, because scorings must not be shared between threads.
+    """
 
     def __init__(self) -> None:
         self._scoring = functools.lru_cache(16)(_scoring)
@@ -31,25 +34,30 @@ class PlacedRunTimes:
     def stretch(
         self, machine: decision_machine.MachineView, stated: scoring_policies.RunTime, placement: placements.Placement
     ) -> float:
-        """Return the run time on a placement, over that on the best one."""
+        """Return a gang's run time on `placement`, divided by that on its best placement in the empty cluster."""
         score = self._scoring(machine.snapshot.topology, stated.model_dump_json(by_alias=True))
         best = self._best(score, machine.tiers, replace(placement.gang, name="best"))
         return _pace(placement, score, machine.tiers).by_all(best) if best else 1.0
 
 
 def _scoring(fleet: topologies.Topology, stated: str) -> scorings.Scoring:
-    """Return default weights with the stated costs, so that both sides of a preview have the same best placement."""
+    """Compile the default scoring policy with the given run time costs.
+
+    The default weights ensure that both sides of a policy comparison have the same best placement.
+    """
     default = scoring_policies.ScoringPolicy(metadata=scoring_policies.Metadata(name="best"))
     costs = scoring_policies.RunTime.model_validate_json(stated)
     return scorings.compile_scoring(scoring_policies.stating(default, costs), fleet)
 
 
 def _best(score: scorings.Scoring, tiers: bandwidths.Tiers, gang: gangs.Gang) -> paces.Pace | None:
+    """Return the speed factors of a gang's placement in the empty cluster, or None if it does not fit there."""
     answer = engine.place(snapshots.empty(score.topology), gang, score, tiers)
     return _pace(answer, score, tiers) if isinstance(answer, placements.Placement) else None
 
 
 def _pace(placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers) -> paces.Pace:
+    """Return the factors that determine a gang's speed on a placement: links, crossed domains and the slowest GPU."""
     speeds = gpu_speeds.of_nodes(score.topology, score.policy.spec.run_time.speeds)
     speed = min((int(speeds[grant.node]) for grant in placement.grants if grant.mask), default=0)
     crossing = slowdowns.of_gang(score, placement.gang, placement.grants)

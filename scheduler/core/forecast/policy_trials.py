@@ -9,6 +9,7 @@ import statistics
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 import numpy as np
 
@@ -107,13 +108,32 @@ class Comparison:
     differences: tuple[Difference, ...]
 
 
+class _Submission(NamedTuple):
+    """The latest submission of a gang's name: its index in `Side.submitted`, and its run if that will finish."""
+
+    number: int
+    run: Run | None
+
+
+_NOT_SUBMITTED = _Submission(-1, None)
+
+
+class _ScheduledEnd(NamedTuple):
+    """A started gang's end, with `Run.order` and the number of the decision that started it."""
+
+    time: float
+    order: int
+    decision: int
+    name: str
+
+
 @dataclass(slots=True, eq=False)
 class Side:
     """One of the two simulations that compare scoring policies: a copy of the scheduler, and the gangs that it started.
 
     `submitted` lists each gang with its submission time, and may repeat a name. `starts` and `gpu_s`, the GPU time of
-    a gang's last run, are keyed by index into it. `stated` returns the costs by which a gang really runs. `before_event`
-    may raise an exception to abandon the simulation.
+    a gang's last run, are keyed by index into it. `run_time_costs` returns the model of how a placement slows a
+    gang down. `before_event` may raise an exception to abandon the simulation.
     """
 
     machine: decision_machine.Machine
@@ -124,8 +144,8 @@ class Side:
     stated: Callable[[gangs.Gang], scoring_policies.RunTime] = lambda _: scoring_policies.RunTime()
     before_event: Callable[[], None] = field(default=lambda: None, kw_only=True)
     _run_times: placed_run_times.PlacedRunTimes = field(default_factory=placed_run_times.PlacedRunTimes)
-    _latest: dict[str, tuple[int, Run | None]] = field(default_factory=dict)
-    _ends: list[tuple[float, int, int, str]] = field(default_factory=list)
+    _latest: dict[str, _Submission] = field(default_factory=dict)
+    _ends: list[_ScheduledEnd] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         self.take(Step(self.machine.now, 0, events.PoliciesChanged(self.machine.scoring.assignment)))
@@ -139,7 +159,7 @@ class Side:
                 # An earlier gang of this name started late here, and would have been replaced by now.
                 if self.machine.knows(gang.name):
                     self._decide(events.GangCancelled(gang.name), step.now)
-                self._latest[gang.name] = len(self.submitted), step.run
+                self._latest[gang.name] = _Submission(len(self.submitted), step.run)
                 self.submitted.append((gang, step.now - event.waited_s))
             case events.GangChanged(gang) if gang.name in self.machine.held:
                 event = _for_pods_held(event, len(self.machine.held[gang.name].placement.grants))
@@ -153,11 +173,12 @@ class Side:
         """Process the gang completions and scheduler timers that come before `now`."""
         ticked = -math.inf
         while True:
-            tick, end = self.machine.next_tick(), self._ends[0][:2] if self._ends else (math.inf, 0)
-            if ticked < tick < min(now, end[0]):
+            tick = self.machine.next_tick()
+            end_time, end_order = (self._ends[0].time, self._ends[0].order) if self._ends else (math.inf, 0)
+            if ticked < tick < min(now, end_time):
                 ticked = tick
                 self._decide(events.Tick(), tick)
-            elif end < (now, order):
+            elif (end_time, end_order) < (now, order):
                 self._end_next()
             else:
                 return
@@ -165,11 +186,11 @@ class Side:
     def drain(self) -> None:
         """Run the simulation until the queue is empty or no running gang is left to finish."""
         while self._ends and self.machine.queue.waiting:
-            self.advance(self._ends[0][0], self._ends[0][1] + 1)
+            self.advance(self._ends[0].time, self._ends[0].order + 1)
 
     def _end_next(self) -> None:
         time, _, decision, name = heapq.heappop(self._ends)
-        run = self._latest[name][1]
+        run = self._latest[name].run
         # Skip gangs that were evicted meanwhile.
         if run and name in self.machine.held and self.machine.held[name].decision == decision:
             self._decide(run.ending, time)
@@ -187,19 +208,22 @@ class Side:
                     self._decide(events.GangCancelled(effect.gang.name), now)
 
     def _started(self, start: effects.Start, now: float) -> None:
-        number, run = self._latest.get(start.gang.name, (-1, None))
+        number, run = self._latest.get(start.gang.name, _NOT_SUBMITTED)
         if number >= 0 and number not in self.starts:
-            self.starts[number] = _start(start.placement, self.machine.snapshot, now - self.submitted[number][1])
+            _, submitted_at = self.submitted[number]
+            self.starts[number] = _start(start.placement, self.machine.snapshot, now - submitted_at)
         if run is not None:
             stretch = self._run_times.stretch(self.machine, self.stated(start.gang), start.placement)
             end = run.end + (now - run.start) + (stretch - 1) * (run.end - run.start)
-            heapq.heappush(self._ends, (end, run.order, start.decision, start.gang.name))
+            heapq.heappush(self._ends, _ScheduledEnd(end, run.order, start.decision, start.gang.name))
             self.gpu_s[number] = start.gang.gpus * (end - now)
             self._completes(start.gang.name, end)
 
     def _completes(self, name: str, end: float | None) -> None:
-        if (number := self._latest.get(name, (-1, None))[0]) in self.starts:
-            completion_s = None if end is None else round(end - self.submitted[number][1], 1)
+        """Set the time from submission to `end` in the record of a gang's first start. None means it was evicted."""
+        if (number := self._latest.get(name, _NOT_SUBMITTED).number) in self.starts:
+            _, submitted_at = self.submitted[number]
+            completion_s = None if end is None else round(end - submitted_at, 1)
             self.starts[number] = replace(self.starts[number], completion_s=completion_s)
 
 
@@ -220,12 +244,14 @@ class _Stranded:
     """Measures the free GPUs that the average pod of a workload can't use."""
 
     target: targets.TargetWorkload
-    _measure: tuple[topologies.Topology, fragmentation.Fragmentation] | None = None
+    _topology: topologies.Topology | None = None
+    _measure: fragmentation.Fragmentation | None = None
 
     def of(self, snapshot: snapshots.Snapshot) -> float:
-        if self._measure is None or self._measure[0] is not snapshot.topology:
-            self._measure = snapshot.topology, fragmentation.compile_fragmentation(snapshot.topology, self.target)
-        measure, nodes = self._measure[1], np.flatnonzero(snapshot.up)
+        if self._measure is None or self._topology is not snapshot.topology:
+            self._measure = fragmentation.compile_fragmentation(snapshot.topology, self.target)
+            self._topology = snapshot.topology
+        measure, nodes = self._measure, np.flatnonzero(snapshot.up)
         if not measure.total or not len(nodes):
             return 0.0
         unusable = measure.of(snapshot.gpu_free[nodes].astype(np.int64), snapshot.cpu_free[nodes], nodes)
@@ -254,6 +280,7 @@ class Trial:
         return made
 
     def _stated(self, gang: gangs.Gang) -> scoring_policies.RunTime:
+        """Return how placements slow a gang down: the proposed policy's, completed from the current one."""
         tried, in_force = (
             side.machine.scoring.for_gang(gang).policy.spec.run_time for side in (self.after, self.before)
         )
@@ -299,6 +326,7 @@ class Trial:
 
 
 def _differs(pair: Difference) -> bool:
+    """Return whether a gang starts only under one policy, or differs in nodes, bandwidth, or by a second in timing."""
     before, after = pair.before, pair.after
     if before is None or after is None:
         return before is not after

@@ -95,9 +95,9 @@ def look_ahead(
     steps: int = STEPS,
     is_late: Callable[[], bool] = lambda: False,
 ) -> dict[str, float]:
-    """Run one simulation with the seed `number`, and return each waiting gang's start time.
+    """Run one simulation with the given `seed`, and return each waiting gang's start time.
 
-    The time is infinite for a gang that does not start within `steps` events. Once `is_late` returns True, the
+    The time is infinite for a gang that does not start within `steps` events. Once `is_out_of_time` returns True, the
     remaining starts are extrapolated.
     """
 
@@ -112,7 +112,7 @@ def look_ahead(
 def run_time_s(
     machine: decision_machine.MachineView, past: past_gangs.PastGangs, gang: gangs.Gang, ran_s: float, drawn: float
 ) -> float:
-    """Return the quantile `drawn` of the total run time of a gang that has run for `ran_s`."""
+    """Estimate a quantile of the total run time, in seconds, of a gang that has already run for `ran_s`."""
     if ran_s and gang.name in past.ending:
         return ran_s + past.ending[gang.name]
     if ran_s >= gang_times.endless_after_s(gang):
@@ -126,7 +126,11 @@ def run_time_s(
 def starts_in(
     future: futures.Future, steps: int, is_late: Callable[[], bool], extrapolated: tuple[float, float]
 ) -> dict[str, float]:
-    """Run a simulation as `look_ahead` describes. `extrapolated` is a row of `EXTRAPOLATIONS`."""
+    """Run a simulation until all gangs that are waiting now have started, and return their start times.
+
+    A time is infinite if the gang does not start within `steps` events. Once `is_out_of_time` returns True, the
+    remaining starts are extrapolated with `extrapolated`, a row of `EXTRAPOLATIONS`.
+    """
     starts = dict.fromkeys(future.machine.queue.waiting, math.inf)
     missing = len(starts)
     for time, names in itertools.islice(future.steps(), steps):
@@ -159,7 +163,7 @@ def summary(looks: Sequence[Mapping[str, float]], now: float) -> dict[str, Expec
 
 
 def _reached(times: Sequence[float], part: float) -> float:
-    """Estimate the `part` quantile from a small sorted sample of simulated start times.
+    """Estimate a quantile from a small sorted sample of simulated start times.
 
     The real start is one more sample, so it precedes the k-th of n with probability k / (n + 1). Plain sample quantiles
     are too narrow: with 12 samples, they cover 62 % of the starts instead of 80 %.
