@@ -40,7 +40,7 @@ class State(enum.StrEnum):
 
 
 class Key(NamedTuple):
-    """`tenant` and `workload` are empty for GPUs that belong to nobody."""
+    """What GPU time is booked under. `tenant` and `workload` are empty for GPUs that belong to nobody."""
 
     tenant: str
     workload: str
@@ -54,7 +54,7 @@ class Key(NamedTuple):
 
 
 Rates = Mapping[Key, int]
-"""Milli-GPUs."""
+"""The milli-GPUs that each key currently has."""
 
 
 @dataclass(slots=True)
@@ -79,7 +79,10 @@ class Period:
 
 @dataclass(slots=True, eq=False)
 class Account:
-    """Integrates rates over time. An entry is touched only when its rate changes, or on `advance`.
+    """The GPU-seconds that were spent in each period, by tenant, workload, GPU model and state.
+
+    It integrates `rates`, the milli-GPUs that each key currently has, over time. An entry is updated only when its
+    rate changes, or on `accrue_usage_until`.
 
     Attributes
     ----------
@@ -105,7 +108,7 @@ class Account:
     _tenants: set[str] = field(default_factory=lambda: {""})
 
     def change(self, by: Rates, now: float) -> None:
-        """Add to the rates from `now` on."""
+        """Add `deltas` to the milli-GPUs that each key has from `now` on. The usage before `now` is booked first."""
         for key, milli in by.items():
             if milli:
                 self._settle(key, now)
@@ -115,7 +118,7 @@ class Account:
                     del self.rates[key], self._since[key]
 
     def advance(self, now: float) -> None:
-        """Count everything up to `now`."""
+        """Book the GPU time of all keys up to `now`, at their current rates."""
         for key in self.rates:
             self._settle(key, now)
         for period, seconds in self._spans(self.until, now) if self._measures_idle or self._omitted else ():
@@ -130,7 +133,7 @@ class Account:
             self._measures_idle = measures
 
     def omit(self, kinds: frozenset[str], now: float) -> None:
-        """Record the kinds of accelerator that the rates lack from `now` on."""
+        """Record which kinds of accelerator the cluster has from `now` on that this account does not count."""
         if kinds != self._omitted:
             self.advance(now)
             self._omitted = kinds
@@ -138,9 +141,10 @@ class Account:
     def lose(
         self, tenant: str, workload: str, cause: State, first: float, last: float, part: Mapping[str, int] | None = None
     ) -> None:
-        """Move the time that a workload used between two past moments to `cause`. Call this before its rates fall.
+        """Rebook the GPU time that a workload used between two past times as lost, under the state `cause`.
 
-        `part` has the milli-GPUs by model whose work is lost; by default all that the workload has.
+        Call this before the workload's rates are lowered. `milli_by_model` has the milli-GPUs whose work is lost. By
+        default, that is all that the workload has.
         """
         for model in self._models:
             own = Key(tenant, workload, model, State.USED)
@@ -179,7 +183,7 @@ class Account:
         self.began = min(self.began, earlier.began)
 
     def compact(self, most: int) -> None:
-        """Merge old hours into days, and keep at most `most` entries.
+        """Merge old hours into days, and keep at most `max_entries` entries.
 
         Small and old workloads lose their names first, which changes no tenant's sum. The oldest periods are dropped
         if the entries without names would take more than half of the space.
@@ -205,7 +209,7 @@ class Account:
                 period.gpu_s[merged[key]] += gpu_s
 
     def _largest(self, space: int) -> set[str]:
-        """Return the workloads that keep their names within `space` entries: running ones, then large and recent ones."""
+        """Return the workloads that keep their names within `max_entries`: running, then large and recent ones."""
         weights, sizes = defaultdict[str, float](float), Counter[str]()
         for (start, _), period in self.periods.items():
             for key, gpu_s in period.gpu_s.items():
@@ -223,6 +227,7 @@ class Account:
         self.began = max(self.began, min(end, self.until))
 
     def _settle(self, key: Key, now: float) -> None:
+        """Book the GPU time of one key from its last update up to `now`."""
         since = self._since.get(key, now)
         if since < now:
             self._book(key, self.rates[key], since, now)
@@ -230,16 +235,18 @@ class Account:
             self._since[key] = now
 
     def _count(self, key: Key, gpu_s: float) -> None:
+        """Add GPU-seconds to `totals`. Tenants beyond the first `MAX_TENANTS` are counted as "other"."""
         if len(self._tenants) <= MAX_TENANTS:
             self._tenants.add(key.tenant)
         self.totals[key.tenant if key.tenant in self._tenants else "other", key.model, key.state] += gpu_s
 
     def _book(self, key: Key, milli: int, first: float, last: float) -> None:
+        """Add the use of `milli` milli-GPUs between two times to the periods that this interval overlaps."""
         for period, seconds in self._spans(first, last):
             period.gpu_s[key] += milli * seconds / devices.WHOLE_GPU_MILLI
 
     def _spans(self, first: float, last: float) -> Iterator[tuple[Period, float]]:
-        """Yield the periods between two moments, each with its seconds between them."""
+        """Yield each period that overlaps an interval, with the seconds of the overlap. Missing periods are created."""
         while first < last:
             hour = first // HOUR_S * HOUR_S
             start, end = (hour, hour + HOUR_S) if self.hourly else (self.began, math.inf)

@@ -18,27 +18,38 @@ from scheduler.core.model import gangs, nodes
 from scheduler.core.model.activities import Activity
 from scheduler.core.snapshot import fleet_caches, snapshots, topologies
 
-Use = tuple[str, str, State]
-"""A tenant, a workload and a state."""
 
-Share = tuple[Use, snapshots.Grant]
+class Use(NamedTuple):
+    """Who is charged for some GPU time, and in which state. `tenant` and `workload` are empty if nobody is."""
 
-FREE: Use = "", "", State.FREE
-UNAVAILABLE: Use = "", "", State.UNAVAILABLE
+    tenant: str
+    workload: str
+    state: State
+
+
+class Share(NamedTuple):
+    """Some GPUs of one node, or parts of them, with what they are used for."""
+
+    use: Use
+    grant: snapshots.Grant
+
+
+FREE = Use("", "", State.FREE)
+UNAVAILABLE = Use("", "", State.UNAVAILABLE)
 
 PRECEDENCE = {State.USED: 0, State.IDLE: 0, State.UNAVAILABLE: 1, State.RESERVED: 2}
 """Decides who is charged for a contested GPU: a terminating pod still uses the GPU that its preemptor has reserved."""
 
 
 class Pods:
-    """What the decision machine does not know about pods. The defaults suit the simulator."""
+    """Supplies the facts about pods that the decision machine does not know. The defaults suit the simulator."""
 
     def running(self, holding: holdings.Holding) -> Container[int]:
         """Return the ranks whose pods are bound and have not finished."""
         return range(len(holding.placement.grants))
 
     def idle_gpus(self, holding: holdings.Holding) -> Mapping[int, int]:
-        """Return by rank how many GPUs are idle, whatever the rest of the gang does."""
+        """Return the number of idle GPUs of each rank's pod, regardless of whether the rest of the gang is active."""
         return {}
 
     def has_worked(self, name: str) -> bool:
@@ -55,7 +66,7 @@ class Pods:
 
 
 class _Work(NamedTuple):
-    """The grants on which a gang has work to lose. The machine forgets them at an eviction."""
+    """The GPUs on which a gang would lose work if it were evicted. The decision machine forgets them at an eviction."""
 
     workload: str
     grants: list[tuple[nodes.NodeTopology, snapshots.Grant]]
@@ -68,14 +79,17 @@ class _Work(NamedTuple):
 
 
 def cause_of(reason: effects.Eviction) -> State:
-    """Return the state of the work that an eviction throws away."""
+    """Return the accounting state for the GPU time that an eviction wastes: lost to evictions, or lost to failures."""
     planned = reason.rule.for_capacity or reason.rule.caps_grace
     return State.LOST_TO_EVICTIONS if planned else State.LOST_TO_FAILURES
 
 
 @dataclass(slots=True, eq=False)
 class Meter:
-    """Feeds an account from one machine. Times are on the machine's clock, which reads 0 at the account's `epoch_s`."""
+    """Keeps a GPU-hour account up to date with the state of one decision machine.
+
+    Times are on the machine's clock, which reads 0 at the account's time `epoch_s`.
+    """
 
     machine: state_views.StateView
     account: accounts.Account
@@ -98,11 +112,14 @@ class Meter:
         self._snapshot = self.machine.snapshot
 
     def touch(self, node: str) -> None:
-        """Have a node read again, because the answers of `pods` have changed there."""
+        """Mark a node to be read again at the next refresh, because the status of its pods has changed."""
         self._stale.add(node)
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:
-        """Follow a live decision, and estimate the work that it loses. The simulator knows its losses exactly."""
+        """Take note of an event and its effects in a live cluster, and book the estimated work that evictions lose.
+
+        The simulator does not need this, because it knows its losses exactly.
+        """
         if isinstance(event, events.CheckpointWritten) and event.name in self._unsaved_since:
             self._unsaved_since[event.name] = max(self._unsaved_since[event.name], now - event.ago_s)
         elif isinstance(event, events.ActivityChanged) and event.name in self.machine.held:
@@ -131,7 +148,7 @@ class Meter:
                 self._lose(holding.gang, cause, now)
 
     def update(self, now: float) -> bool:
-        """Read the nodes that have changed, and return whether any rate has."""
+        """Recompute the GPU usage of changed nodes, and update the account. Return whether any rate changed."""
         self._find_stale()
         self._find_withheld(now)
         if not self._stale:
@@ -161,6 +178,7 @@ class Meter:
         return any(change.values())
 
     def _lose(self, gang: gangs.Gang, cause: State, now: float) -> None:
+        """Rebook a gang's GPU time since its last checkpoint as lost, unless it serves or never used its GPUs."""
         if gang.name in self._unsaved_since and not gang.serves and self.pods.has_worked(gang.name):
             first, self._unsaved_since[gang.name] = self._unsaved_since[gang.name], now
             work, span = self._work[gang.name], (self.epoch_s + first, self.epoch_s + now)
@@ -178,23 +196,29 @@ class Meter:
             self._find_stale()
 
     def _find_withheld(self, now: float) -> None:
-        """Note the nodes whose unallocated GPUs are not free. Of two claims to a node, the later in the list counts."""
+        """Update which nodes' unallocated GPUs count as reserved or unavailable, and mark the affected nodes as stale.
+
+        If two reservations include a node, the later one in the list counts.
+        """
         withheld: list[tuple[Set[str], Use]] = [
-            (each.nodes, (each.owner.tenant, self.pods.workload(each.owner), State.RESERVED))
+            (each.nodes, Use(each.owner.tenant, self.pods.workload(each.owner), State.RESERVED))
             for each in self.machine.reservations
             if each.nodes and each.purpose is not Purpose.CALENDAR and not each.services_only
         ]
         for each in self.machine.reservations.of(Purpose.CALENDAR).values():
             if each.needed_at <= now:
                 tenant = each.owner.tenant
-                withheld.append((each.nodes, (tenant, "", State.RESERVED) if tenant else UNAVAILABLE))
+                withheld.append((each.nodes, Use(tenant, "", State.RESERVED) if tenant else UNAVAILABLE))
         if withheld != self._withheld:
             spare = {node: use for names, use in withheld for node in names}
             self._stale.update(node for node, _ in spare.items() ^ self._spare.items())
             self._withheld, self._spare = withheld, spare
 
     def _read_kinds(self, node: str) -> None:
-        """Note a node's other accelerators, such as time slices. The machine does not know how much of a GPU they are."""
+        """Update which kinds of accelerator a node has that the account omits, such as time slices.
+
+        The decision machine does not know what fraction of a GPU they are.
+        """
         fleet = self._snapshot.topology
         if node in self._kinds:
             self._nodes_of_kind.subtract(self._kinds.pop(node))
@@ -203,7 +227,10 @@ class Meter:
             self._nodes_of_kind.update(self._kinds[node])
 
     def _read_gang(self, holding: holdings.Holding) -> dict[int, list[Share]]:
-        """Return a gang's shares by node, and note its last checkpoint, which the machine forgets at an eviction."""
+        """Return, by node, which GPUs a placed gang has and whether they are used, idle or reserved.
+
+        This also stores the gang's last checkpoint and its work at risk, which the machine forgets at an eviction.
+        """
         name, running, by_node = holding.gang.name, self.pods.running(holding), defaultdict[int, list[Share]](list)
         self._unsaved_since[name] = max(self._unsaved_since.get(name, -math.inf), holding.started_at, holding.saved_at)
         if holding.activity is Activity.UNKNOWN:
@@ -216,35 +243,38 @@ class Meter:
         for rank, grant in enumerate(holding.placement.grants):
             shares = by_node[grant.node]
             if rank not in running:
-                shares.append(
-                    ((tenant, workload, State.RESERVED) if self._snapshot.up[grant.node] else UNAVAILABLE, grant)
-                )
+                use = Use(tenant, workload, State.RESERVED) if self._snapshot.up[grant.node] else UNAVAILABLE
+                shares.append(Share(use, grant))
                 continue
             busy = grant
             if rank in idle:
                 unused, busy = _split(grant, idle[rank])
-                shares.append(((tenant, workload, State.IDLE), unused))
-            shares.append(((tenant, workload, active), busy))
+                shares.append(Share(Use(tenant, workload, State.IDLE), unused))
+            shares.append(Share(Use(tenant, workload, active), busy))
             if holding.activity is not Activity.IDLE:  # In a hung gang, the GPUs that rest have worked before.
                 work.grants.append((self._snapshot.topology.nodes[grant.node], busy if active is State.USED else grant))
         return by_node
 
     def _foreign(self, node: str) -> Iterator[Share]:
+        """Yield the GPUs that pods and claims outside Muster's gangs use or block on a node, and who is charged."""
         for holder, pod in self.machine.foreign.with_gpus(node):
             owner = self.pods.owner(holder)
             if owner is not None:
-                yield (*owner, State.USED if pod.waits is None else State.RESERVED), pod.wanted
+                yield Share(Use(*owner, State.USED if pod.waits is None else State.RESERVED), pod.wanted)
             elif pod.taken is not None:
-                yield UNAVAILABLE, pod.taken
+                yield Share(UNAVAILABLE, pod.taken)
 
     def _divide(self, row: int, shares: list[Share]) -> accounts.Rates:
-        """Divide a node's GPUs among the shares of its gangs and everything else."""
+        """Return a node's milli-GPUs by tenant, workload, model and state. They add up to all its GPUs.
+
+        `shares` has the GPUs of its gangs. Those of foreign pods, and failed GPUs, are appended to it.
+        """
         snapshot, node = self._snapshot, self._snapshot.topology.nodes[row]
         shares += self._foreign(node.name)
         if failed := int(snapshot.failed_gpus[row]):
-            shares.append((UNAVAILABLE, snapshots.Grant(row, failed, snapshots.FULL)))
+            shares.append(Share(UNAVAILABLE, snapshots.Grant(row, failed, snapshots.FULL)))
         rates = defaultdict[Key, int](int)
-        shares.sort(key=lambda share: PRECEDENCE[share[0][2]])
+        shares.sort(key=lambda share: PRECEDENCE[share.use.state])
         for model, mask in _models_in_row(snapshot.topology, row).items():
             left = mask.bit_count() * snapshots.FULL
             for (tenant, workload, state), grant in shares:

@@ -36,7 +36,7 @@ def of(
     since: float = -math.inf,
     shows: Callable[[str], bool] = lambda _workload: True,
 ) -> Statement:
-    """Sum the periods that end after `since`, by some of `DIMENSIONS`."""
+    """Sum the GPU-hours of the account's periods that end after `since`, grouped by some of `DIMENSIONS`."""
     whole, periods = accounts.Period(), {}
     for (start, end), period in sorted(account.periods.items()):
         if end > since:
