@@ -47,7 +47,7 @@ BACKLOG_STEP = 100
 class MachineView(state_views.StateView, Protocol):
     """A read-only view of the decision machine, the state machine that decides which gangs start, wait or are evicted.
 
-    It takes no events. To try something out, hand them to a `copy`.
+    It takes no events. To try something out, send them to a `copy`. `Machine` documents each member.
     """
 
     @property
@@ -133,7 +133,10 @@ class Machine(machine_state.MachineState):
         return self.outbox.emitted
 
     def skip_notices(self) -> list[effects.Effect]:
-        """Make a copy preempt at once, for questions about what can start rather than when; return the effects."""
+        """Turn off notices of eviction, carry out the postponed preemptions at once, and return the effects.
+
+        Call this only on a copy of the machine, to find out what can start rather than when.
+        """
         self.config = replace(self.config, max_notice_s=0.0)
         self.notices.assume_idleness(self.now)
         return self.handle(events.QueueAged(), self.now) if self.notices.postponed else []
@@ -149,10 +152,10 @@ class Machine(machine_state.MachineState):
         return min(self.held.next_check(), calendars.next_check(self), self.notices.check_at, self.notices.pass_at)
 
     def ages_at(self, after: float) -> float:
-        """Return the first time after `after` at which waiting alone changes a gang's rights, or infinity.
+        """Return the first time after `after` at which waiting alone changes how a gang is scheduled, or infinity.
 
-        This is when a gang may no longer be overtaken, a debt is paid, or a reservation is to be reviewed. At that time
-        a scheduling pass may start other gangs, or reserve other nodes and quota.
+        This is when a gang may no longer be overtaken, the idle time of a reservation is paid off, or a reservation is
+        to be reviewed. At that time a scheduling pass may start other gangs, or reserve other nodes and quota.
         """
         heads = filter(None, (shape.head() for shape in self.queue.shapes.values()))
         times = [time for each in self.reservations for time in (each.needed_at, each.review_at)]
@@ -188,32 +191,43 @@ class Machine(machine_state.MachineState):
                 return eviction_offers.of(search.context, found.evicted, found.moves, placement)
         return None
 
-    # Each event goes to its handler, which returns whether capacity may have been freed.
-
     def _note(self, event: events.Event, now: float) -> bool:
-        """Apply an event to the state, and return whether a scheduling pass is needed."""
+        """Pass an event to the method for its kind, and return whether a scheduling pass is needed."""
+        # The most frequent kinds come first.
+        if isinstance(event, events.GangLifecycleEvent):
+            return self._apply_gang_lifecycle_event(event, now)
+        if isinstance(event, events.TimerEvent):
+            return self._apply_timer_event(event, now)
+        if isinstance(event, events.ForeignPodEvent):
+            return self._apply_foreign_pod_event(event)
+        if isinstance(event, events.BatchEvent):
+            return self._apply_batch_event(event, now)
+        if isinstance(event, events.GangPodsEvent):
+            return self._apply_gang_pods_event(event, now)
+        if isinstance(event, events.PreemptionTermsEvent):
+            return self._apply_preemption_terms_event(event, now)
+        if isinstance(event, events.NodeEvent):
+            return self._apply_node_event(event, now)
+        if isinstance(event, events.ConfigurationEvent):
+            return self._apply_configuration_event(event, now)
+        if isinstance(event, events.RestoredStateEvent):
+            return self._apply_restored_state_event(event, now)
+        assert_never(event)
+
+    def _apply_gang_lifecycle_event(self, event: events.GangLifecycleEvent, now: float) -> bool:
+        """Submit, confirm, adopt, evict or remove a gang; return whether a pass is needed."""
         match event:
             case events.GangSubmitted():
                 return gang_events.submit(self, event, now)
-            case events.HandoverBegan(names):
-                replica_handovers.begin(self, names, now)
-                return False
-            case events.HandoverEnded():
-                return False
-            case events.BacklogBegan():
-                self.backlog = self.backlog or []
-                return False
-            case events.BacklogServed():
-                return self.backlog is not None
             case events.GangFinished(name):
                 gang_events.learn(self, name, now)
                 return gang_events.forget(self, name)
+            case events.Bound(name):
+                return gang_events.confirm(self, name)
             case events.GangCancelled(name):
                 return gang_events.forget(self, name)
             case events.GangsWithheld(names):
                 return gang_events.withhold(self, names)
-            case events.Bound(name):
-                return gang_events.confirm(self, name)
             case events.BindFailed(name):
                 return gang_events.back_off(self, name, now)
             case events.EvictionRequested():
@@ -225,16 +239,56 @@ class Machine(machine_state.MachineState):
                 return gang_events.adopt(self, event, now) or left
             case events.GangHidden():
                 return gang_events.hide(self, event, now)
+            case _:
+                assert_never(event)
+
+    def _apply_timer_event(self, event: events.TimerEvent, now: float) -> bool:
+        """React to the passage of time, and return whether a pass is needed."""
+        match event:
+            case events.Tick():
+                return self._tick(now)
+            case events.QueueAged():
+                return True
+            case _:
+                assert_never(event)
+
+    def _apply_foreign_pod_event(self, event: events.ForeignPodEvent) -> bool:
+        """Update the pods, claims and device taints outside Muster's gangs; return whether a pass is needed."""
+        match event:
+            case events.Occupied():
+                return self.capacity.occupy(event)
+            case events.Vacated(holder, also_gone):
+                return self.capacity.vacate((holder, *also_gone))
+            case events.Ending(holder):
+                self.foreign.end(holder)
+                return False
+            case events.CompetitorsChanged(competitors):
+                self.disruptions.set_competitors(competitors)
+                return bool(self.queue.waiting)
+            case _:
+                assert_never(event)
+
+    def _apply_batch_event(self, event: events.BatchEvent, now: float) -> bool:
+        """Begin or end a series of submissions that defers scheduling; return whether a pass is needed."""
+        match event:
+            case events.HandoverBegan(names):
+                replica_handovers.begin(self, names, now)
+                return False
+            case events.HandoverEnded():
+                return False
+            case events.BacklogBegan():
+                self.backlog = self.backlog or []
+                return False
+            case events.BacklogServed():
+                return self.backlog is not None
+            case _:
+                assert_never(event)
+
+    def _apply_gang_pods_event(self, event: events.GangPodsEvent, now: float) -> bool:
+        """React to pods of a gang that are added, lost, expected or terminating; return whether a pass is needed."""
+        match event:
             case events.GangChanged():
                 return gang_repairs.change(self, event, now)
-            case events.LostPodsRestored():
-                gang_repairs.restore_lost(self, event)
-                return False
-            case events.StartRestored(name, ago_s):
-                gang_events.restore_start(self, name, now - ago_s)
-                if earlier_charges.of(self, name) and quota_charges.update(self):
-                    self.count_tenants()
-                return False
             case events.PodsAwaited():
                 return gang_repairs.await_pods(self, event, now)
             case events.ReservationUnusable(name, ranks):
@@ -242,13 +296,64 @@ class Machine(machine_state.MachineState):
             case events.FollowersAwaited(name, starting):
                 gang_starts.await_followers(self, name, now, starting)
                 return False
-            case events.Occupied():
-                return self.capacity.occupy(event)
-            case events.Ending(holder):
-                self.foreign.end(holder)
+            case events.RecoveryChanged():
+                return gang_events.set_recovery(self, event)
+            case events.EndsExpected(names):
+                for name in names:
+                    self.endings.expect(name, now)
                 return False
-            case events.Vacated(holder, also_gone):
-                return self.capacity.vacate((holder, *also_gone))
+            case events.GangEnding(name, is_terminating):
+                changes = name in self.held and self.held[name].ending != is_terminating
+                if changes:
+                    self.held.ends(name, is_terminating)
+                return changes and not is_terminating  # Gangs that waited for its capacity may preempt now.
+            case _:
+                assert_never(event)
+
+    def _apply_preemption_terms_event(self, event: events.PreemptionTermsEvent, now: float) -> bool:
+        """Record whether a gang may preempt, be preempted or be moved; return whether a pass is needed."""
+        match event:
+            case events.BudgetAllows(budget, pods):
+                self.disruptions.allow(budget, pods)
+                return any(resumable_gangs.restarts_for_equals(self, name) for name in self.records.covers)
+            case events.BudgetsChanged(name, broken, cover):
+                known = self.knows(name)
+                self.records.set_budgets(name, broken if known else 0, cover if known else ())
+                is_replica = any(name in each for each in self.disruptions.movable.values())
+                return is_replica or resumable_gangs.restarts_for_equals(self, name)
+            case events.CheckpointWritten(name, ago_s):
+                if name in self.held:
+                    self.held.saved(name, now - ago_s)
+                return name in self.notices.victims()
+            case events.GangLacksRetries(name, lacks):
+                if name in self.held:
+                    self.held.set_lacks_retries(name, lacks, self.lacks_pods(name))
+                return (self.config.defragment or resumable_gangs.restarts_for_equals(self, name)) and not lacks
+            case events.RestartChecked(name, nodes):
+                self.records.set_restarts_on(name, nodes if self.knows(name) else None)
+                if (entry := self.queue.waiting.get(name)) is None:
+                    return bool(self.queue.waiting) and resumable_gangs.restarts_for_equals(self, name)
+                return evictable_backfill.may_gain(self, entry)
+            case events.ServiceChecked(service, replicas, vacated):
+                self.disruptions.set_movable(service, replicas, vacated)
+                return bool(replicas and self.queue.waiting)
+            case events.AdmissionChanged():
+                return gang_events.set_admission(self, event)
+            case events.ActivityChanged():
+                return gang_events.set_activity(self, event, now)
+            case events.GangHangs(name, hangs, cooldown):
+                changes = name in self.held and (self.held[name].hangs, self.held[name].cooldown) != (hangs, cooldown)
+                if changes:
+                    self.held.hang(name, hangs, cooldown)
+                return changes and (cooldown or not hangs)
+            case events.PreemptionPaused(workload, preemptor):
+                return self.disruptions.set_paused(workload, preemptor) or bool(self.reservations)
+            case _:
+                assert_never(event)
+
+    def _apply_node_event(self, event: events.NodeEvent, now: float) -> bool:
+        """Apply a change in the cluster's nodes and devices, or in their health; return whether a pass is needed."""
+        match event:
             case events.NodeCordoned(node, entrance):
                 changed = self.capacity.health.set_entrance(node, entrance)
                 return cluster_events.mark_down(self, node, "cordoned", now) or changed
@@ -272,56 +377,12 @@ class Machine(machine_state.MachineState):
                 return cluster_events.topology_changed(self, compiled, now, cordoned)
             case events.NodeSupplyChanged(supply):
                 return cluster_events.supply_changed(self, supply)
-            case events.BudgetAllows(budget, pods):
-                self.disruptions.allow(budget, pods)
-                return any(resumable_gangs.restarts_for_equals(self, name) for name in self.records.covers)
-            case events.BudgetsChanged(name, broken, cover):
-                known = self.knows(name)
-                self.records.set_budgets(name, broken if known else 0, cover if known else ())
-                is_replica = any(name in each for each in self.disruptions.movable.values())
-                return is_replica or resumable_gangs.restarts_for_equals(self, name)
-            case events.CheckpointWritten(name, ago_s):
-                if name in self.held:
-                    self.held.saved(name, now - ago_s)
-                return name in self.notices.victims()
-            case events.NoticeRestored():
-                notice_periods.restore(self, event, now)
-                return False
-            case events.RecoveryChanged():
-                return gang_events.set_recovery(self, event)
-            case events.EvictionRestored():
-                notice_periods.restore_eviction(self)
-                return False
-            case events.EndsExpected(names):
-                for name in names:
-                    self.endings.expect(name, now)
-                return False
-            case events.GangEnding(name, ending):
-                changes = name in self.held and self.held[name].ending != ending
-                if changes:
-                    self.held.ends(name, ending)
-                return changes and not ending  # Gangs that waited for its capacity may preempt now.
-            case events.GangLacksRetries(name, lacks):
-                if name in self.held:
-                    self.held.set_lacks_retries(name, lacks, self.lacks_pods(name))
-                return (self.config.defragment or resumable_gangs.restarts_for_equals(self, name)) and not lacks
-            case events.RestartChecked(name, nodes):
-                self.records.set_restarts_on(name, nodes if self.knows(name) else None)
-                if (entry := self.queue.waiting.get(name)) is None:
-                    return bool(self.queue.waiting) and resumable_gangs.restarts_for_equals(self, name)
-                return evictable_backfill.may_gain(self, entry)
-            case events.ServiceChecked(service, replicas, vacated):
-                self.disruptions.set_movable(service, replicas, vacated)
-                return bool(replicas and self.queue.waiting)
-            case events.AdmissionChanged():
-                return gang_events.set_admission(self, event)
-            case events.ActivityChanged():
-                return gang_events.set_activity(self, event, now)
-            case events.GangHangs(name, hangs, cooldown):
-                changes = name in self.held and (self.held[name].hangs, self.held[name].cooldown) != (hangs, cooldown)
-                if changes:
-                    self.held.hang(name, hangs, cooldown)
-                return changes and (cooldown or not hangs)
+            case _:
+                assert_never(event)
+
+    def _apply_configuration_event(self, event: events.ConfigurationEvent, now: float) -> bool:
+        """Switch to new quotas, tenants, scoring settings or advance reservations; return whether a pass is needed."""
+        match event:
             case events.QuotasChanged(quotas):
                 self.config = replace(self.config, quotas=quotas)
                 quota_charges.update(self)
@@ -337,9 +398,6 @@ class Machine(machine_state.MachineState):
                 for holding in list(self.held):
                     self.held.retime(self.under_settings(holding))
                 return True
-            case events.PastUseRestored(past):
-                self.ledger.shares.restore(past, now)
-                return False
             case events.PoliciesChanged(assignment):
                 self.assign(assignment)
                 return True
@@ -350,21 +408,35 @@ class Machine(machine_state.MachineState):
             case events.CalendarChanged(wanted, epoch_s):
                 calendars.update(self, wanted, epoch_s)
                 return True
-            case events.CompetitorsChanged(competitors):
-                self.disruptions.set_competitors(competitors)
-                return bool(self.queue.waiting)
-            case events.PreemptionPaused(workload, preemptor):
-                return self.disruptions.set_paused(workload, preemptor) or bool(self.reservations)
+            case _:
+                assert_never(event)
+
+    def _apply_restored_state_event(self, event: events.RestoredStateEvent, now: float) -> bool:
+        """Restore the state of an earlier leader; return whether a pass is needed."""
+        match event:
+            case events.LostPodsRestored():
+                gang_repairs.restore_lost(self, event)
+                return False
+            case events.StartRestored(name, ago_s):
+                gang_events.restore_start(self, name, now - ago_s)
+                if earlier_charges.of(self, name) and quota_charges.update(self):
+                    self.count_tenants()
+                return False
+            case events.NoticeRestored():
+                notice_periods.restore(self, event, now)
+                return False
+            case events.EvictionRestored():
+                notice_periods.restore_eviction(self)
+                return False
+            case events.PastUseRestored(past):
+                self.ledger.shares.restore(past, now)
+                return False
             case events.RunTimesRestored(known):
                 self.runs.restore(known)
                 return False
             case events.DrainsRestored(drains):
                 self.drains.restore(drains)
                 return False
-            case events.QueueAged():
-                return True
-            case events.Tick():
-                return self._tick(now)
             case _:
                 assert_never(event)
 

@@ -670,68 +670,88 @@ class QueueAged:
     """Triggers a scheduling pass because a waiting gang may no longer be overtaken, or now needs its reserved nodes."""
 
 
-Event = (
+GangLifecycleEvent = (
     GangSubmitted
-    | HandoverBegan
-    | HandoverEnded
-    | BacklogBegan
-    | BacklogServed
-    | GangCancelled
-    | GangsWithheld
     | GangFinished
     | Bound
+    | GangCancelled
+    | GangsWithheld
     | BindFailed
     | EvictionRequested
     | Reconsidered
     | Adopted
     | GangHidden
-    | GangChanged
-    | Occupied
-    | Ending
-    | Vacated
-    | NodeCordoned
+)
+"""A gang is submitted, starts, is found running, has to give up its devices, or ends."""
+
+TimerEvent = Tick | QueueAged
+"""Time has passed."""
+
+ForeignPodEvent = Occupied | Vacated | Ending | CompetitorsChanged
+"""A pod, claim or device taint outside Muster's gangs appears, changes or is removed."""
+
+BatchEvent = HandoverBegan | HandoverEnded | BacklogBegan | BacklogServed
+"""Marks the start or end of a series of submissions during which no scheduling pass runs."""
+
+GangPodsEvent = (
+    GangChanged | PodsAwaited | ReservationUnusable | FollowersAwaited | RecoveryChanged | EndsExpected | GangEnding
+)
+"""Pods of a known gang are added, lost, expected or terminating."""
+
+PreemptionTermsEvent = (
+    BudgetAllows
+    | BudgetsChanged
+    | CheckpointWritten
+    | GangLacksRetries
+    | RestartChecked
+    | ServiceChecked
+    | AdmissionChanged
+    | ActivityChanged
+    | GangHangs
+    | PreemptionPaused
+)
+"""Changes whether a gang may preempt, be preempted or be moved, or what its eviction would cost."""
+
+NodeEvent = (
+    NodeCordoned
     | NodeUncordoned
     | NodeFailed
     | NodeRepaired
     | NodeSignalsChanged
     | LastRepairChanged
-    | BudgetsChanged
-    | BudgetAllows
-    | CheckpointWritten
-    | NoticeRestored
-    | EndsExpected
-    | GangEnding
-    | GangHangs
-    | GangLacksRetries
-    | RecoveryChanged
-    | RestartChecked
-    | ServiceChecked
-    | EvictionRestored
-    | AdmissionChanged
-    | ActivityChanged
-    | CompetitorsChanged
-    | PreemptionPaused
-    | PodsAwaited
-    | LostPodsRestored
-    | StartRestored
-    | ReservationUnusable
-    | FollowersAwaited
     | DeviceFailed
     | DeviceRepaired
     | TopologyChanged
     | NodeSupplyChanged
-    | QuotasChanged
-    | PoliciesChanged
-    | PodMixChanged
-    | CalendarChanged
-    | TenantsChanged
+)
+"""Nodes or devices are added or removed, or their health changes."""
+
+ConfigurationEvent = QuotasChanged | TenantsChanged | PoliciesChanged | PodMixChanged | CalendarChanged
+"""Replaces quotas, tenants, scoring settings or advance reservations."""
+
+RestoredStateEvent = (
+    LostPodsRestored
+    | StartRestored
+    | NoticeRestored
+    | EvictionRestored
     | PastUseRestored
     | RunTimesRestored
     | DrainsRestored
-    | Tick
-    | QueueAged
 )
+"""Restores what an earlier leader knew or had begun."""
 
+Event = (
+    GangLifecycleEvent
+    | TimerEvent
+    | ForeignPodEvent
+    | BatchEvent
+    | GangPodsEvent
+    | PreemptionTermsEvent
+    | NodeEvent
+    | ConfigurationEvent
+    | RestoredStateEvent
+)
+"""Any event. The unions above are flattened, so `Event.__args__` lists every event class."""
 
 WithGang = GangSubmitted | GangChanged | GangHidden | Adopted | PodsAwaited | LostPodsRestored
 """The events that carry a gang's requests."""

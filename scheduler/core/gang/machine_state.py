@@ -1,6 +1,6 @@
-"""The parts of the decision machine, and the transitions of a gang that change several parts at once.
+"""The state of the decision machine, and the operations on a gang that change several parts of it at once.
 
-Every transition keeps capacity, holdings, quota ledger and queue consistent, and emits the matching effects.
+Every operation keeps free capacity, placed gangs, quota ledger and queue consistent, and emits the matching effects.
 """
 
 import math
@@ -62,7 +62,7 @@ from scheduler.core.placement.feasibility import node_capacity, role_pools
 from scheduler.core.snapshot import snapshots
 
 KNOWN = 1000
-"""The maximum number of entries in the caches of `best_pace` and `usable`."""
+"""The maximum number of entries in the caches of `best_possible_pace` and `usable_capacity_for`."""
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -79,18 +79,18 @@ class MachineState:
         Network oversubscription, used to predict bandwidth.
     calendar : Calendar
         The advance reservations, which only `calendars` replaces. Those that have nodes are also in `reservations`.
-    runs : RunTimes
+    run_time_history : RunTimes
         The run times of finished gangs.
     recoveries : dict of gang name to RecoveryChanged
         The gangs that are recovering from lost nodes, until another such event ends that.
     backlog : list of str or None
         The gangs that were queued since `events.BacklogBegan`, and that have not been served yet.
-    decisions : int
+    decision_count : int
         The number of allocation decisions so far.
     now : float
         The time of the latest event.
-    read_holdings : Memory
-        A cache of `held` for estimating end times.
+    placed_gang_table_cache : TableCache
+        A cache of the placed gangs, for estimating end times.
     """
 
     scoring: scorings.Scoring
@@ -166,7 +166,7 @@ class MachineState:
         return searches.Search(self.capacity.snapshot, self.scoring, self.tiers, thorough=True)
 
     def knows(self, name: str) -> bool:
-        """Return whether the named gang is queued, in back-off, or holding devices."""
+        """Return whether the named gang is queued, in back-off, or placed."""
         return name in self.held or name in self.queue.waiting or name in self.records.back_offs
 
     def quota_cover(self) -> covered_gangs.CoveredGangs:
@@ -192,7 +192,7 @@ class MachineState:
         return refused or separate_roles.permanent_rejection(self.search, gang)
 
     def best_pace(self, gang: gangs.Gang) -> paces.Pace:
-        """Return the cached `paces.best`."""
+        """Return how fast a gang would run on its best possible placement. This caches `paces.best`."""
         asks = gang.roles, gang.constraint, gang.min_member, gang.within, self.scoring.for_gang(gang)
         if asks not in self._best:
             if len(self._best) >= KNOWN:
@@ -201,9 +201,10 @@ class MachineState:
         return self._best[asks]
 
     def charged(self, gang: gangs.Gang, started_at: float | None = None) -> gangs.Gang:
-        """Return a gang as the quotas count it now. The ledger needs this for a gang that the machine does not have.
+        """Return a gang with its current quota charge, including the GPUs that its CPU and memory requests block.
 
-        `started_at` is when a running gang first started, if the machine does not know that yet.
+        Call this before asking the ledger about a gang that the machine does not track. `started_at` is when a running
+        gang first started, if the machine does not know that yet.
         """
         config, gang = self.config, followed_gangs.with_survivors(gang, (each.gang for each in self.held))
         if not config.charge_blocked_gpus:
@@ -213,7 +214,7 @@ class MachineState:
         return blocked_gpus.charged(gang, self.scoring.topology, earlier_charges.of(self, gang.name, started_at))
 
     def usable(self, gang: gangs.Gang) -> drain_debts.Usable:
-        """Return what "the cluster" means for a gang."""
+        """Return the nodes on which a gang's pods could run in an empty cluster, and their number of GPUs."""
         pods = tuple(role.request for role in list(filter(quotas.role_milli, gang.roles)) or gang.roles)
         if pods not in self._usable:
             if len(self._usable) >= KNOWN:
@@ -230,7 +231,7 @@ class MachineState:
         return 2 * quotas.requested_milli(quotas.minimum(gang)) >= self.usable(gang).gpus * quotas.WHOLE > 0
 
     def eviction_context(self, now: float, waits: gangs.Gang | None = None) -> eviction_contexts.EvictionContext:
-        """Build the input for a preemption or defragmentation search on behalf of the waiting gang `waits`."""
+        """Build the input for a preemption or defragmentation search on behalf of `waiting_gang`."""
         before = now - self.config.move_after_s
         quota_blocked = waits if waits is not None and not self.ledger.allows(waits) else None
         is_starving = waits is not None and waits.name in self.reservations.of(Purpose.STARVING)
@@ -358,7 +359,10 @@ class MachineState:
         return deadlines.deadline(submitted, gang, own_s, self.config, self.deadline_percent(gang)), lasts_s
 
     def deadline_percent(self, gang: gangs.Gang) -> int:
-        """Return the delay until a gang's deadline in percent. Sweeps fix it at its submission."""
+        """Return the delay until a gang's starvation deadline, in percent of the usual delay.
+
+        It depends on how many jobs of one template were waiting when the gang was first submitted; see `sweeps`.
+        """
         if not self.config.rules.by_deadline:
             return sweeps.USUAL_PERCENT
         if (recorded := self.records.of(gang.name).deadline_percent) is not None:
@@ -398,6 +402,7 @@ class MachineState:
     # Allocating and freeing devices.
 
     def count_decision(self) -> None:
+        """Count one allocation decision. The new `decision_count` is the sequence number of that decision."""
         self.decisions += 1
 
     def keep(self, holding: holdings.Holding, confirmed: bool) -> None:
@@ -419,19 +424,20 @@ class MachineState:
         self.held.add(self.under_settings(holding))
 
     def under_settings(self, holding: holdings.Holding) -> holdings.Holding:
-        """Return a running gang with what follows from the current settings of its tenant and the cluster."""
+        """Return a placed gang with its time limits and its `resumable` flag updated from the current settings."""
         if holding.resumable != resumable_gangs.is_resumable(self, holding.gang):
             holding = replace(holding, resumable=not holding.resumable)
         return run_limits.timed(holding, gang_times.limits(self, holding.gang), self.now)
 
     def _book(self, holding: holdings.Holding, held: cluster_models.Held | None = None) -> None:
+        """Charge a placed gang to its tenant's quota. `use_by_model` defaults to the GPU models of its grants."""
         if self.ledger.tree.has_tenant_objects:
             held = cluster_models.held(self.scoring.topology, holding.placement.grants) if held is None else held
             self.ledger.record_devices(holding.counted(), held, holding.placement.grants)
         self.ledger.book(holding.counted(), +1, self.now, self.ledger.on_models.get(holding.gang.name, ()))
 
     def book_hidden(self, gang: gangs.Gang, held: cluster_models.Held | None = None) -> None:
-        """Charge quota for a hidden gang, also by GPU model as far as its devices are published."""
+        """Charge quota for a running gang whose devices cannot be tracked, by GPU model as far as that is known."""
         if self.ledger.tree.has_tenant_objects:
             grants = tuple(self.foreign.taken_by(self.records.hidden_holders(gang.name)))
             held = cluster_models.held(self.scoring.topology, grants) if held is None else held
@@ -489,7 +495,11 @@ class MachineState:
         spared: str = "",
         by: effects.Claimant | None = None,
     ) -> None:
-        """Preempt a running gang: take all its pods but those of the ranks `keeps`."""
+        """Preempt a running gang: evict it or, if `kept_ranks` is not empty, shrink it to those ranks.
+
+        If the gang is past its idle or soft time limit, that becomes the reported reason and is recorded for its
+        workload.
+        """
         if holding.past_idle_limit and not holding.ending:
             why = effects.Eviction.IDLE
             self.disruptions.set_paused(run_limits.workload(holding.gang), by.gang if by else "")
@@ -508,7 +518,7 @@ class MachineState:
         why: effects.Eviction,
         by: effects.Claimant | None = None,
     ) -> None:
-        """Shrink a running gang to the ranks `keeps`, free the devices of the rest, and emit the decision."""
+        """Shrink a running gang to `kept_ranks`, free the devices of its other pods, and emit the decision."""
         gang, before, kept = gangs.shrunk(holding.gang, keeps), holding.placement, set(keeps)
         grants = tuple(before.grants[rank] for rank in keeps)
         rest = replacements.located(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
@@ -528,6 +538,7 @@ class MachineState:
         self.outbox.emit(effects.Evict(holding.gang, holding.placement, why, self.outbox.because, lost_gpu_s, spared))
 
     def _queue_again(self, holding: holdings.Holding, now: float) -> None:
+        """Add an eviction to a gang's history, and put the gang back in the queue at its former position."""
         self.records.set_first_start(holding.gang.name, math.inf)
         self.records.count_eviction(holding.gang.name)
         if holding.resumable:

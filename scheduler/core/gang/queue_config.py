@@ -181,5 +181,9 @@ class QueueConfig:
 
     @property
     def waits_for_better(self) -> bool:
-        """Whether a gang may decline a slow placement. Where the head blocks the queue, all would wait with it."""
+        """Whether a gang may decline a placement with slow links, and wait for a faster one.
+
+        This is never so in the modes in which the head of the queue restricts later gangs, since all would wait with
+        it.
+        """
         return bool(self.least_bandwidth) and not self.rules.head_blocks

@@ -26,7 +26,10 @@ from scheduler.core.snapshot import snapshots
 
 
 class StateView(Protocol):
-    """A read-only view of the scheduling state: free capacity, queue, allocations, quotas and reservations."""
+    """A read-only view of the scheduling state: free capacity, queue, placed gangs, quotas and reservations.
+
+    `MachineState` implements it, and documents each member.
+    """
 
     @property
     def scoring(self) -> scorings.Scoring: ...

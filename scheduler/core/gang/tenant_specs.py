@@ -17,7 +17,7 @@ class Amount:
     percent: bool = False
 
     def gpus(self, in_cluster: int) -> int:
-        """Return the amount in whole GPUs, rounded down. A percentage refers to `in_cluster`.
+        """Return the amount in whole GPUs, rounded down. A percentage refers to `cluster_gpus`.
 
         >>> Amount(25, percent=True).gpus(30), Amount(8).gpus(30)
         (7, 8)

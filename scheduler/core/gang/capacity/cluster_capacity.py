@@ -32,30 +32,30 @@ class ClusterCapacity:
     # The capacity that a gang may use.
 
     def open_to(self, gang: gangs.Gang, given_back: Sequence[snapshots.Grant] = ()) -> snapshots.Snapshot:
-        """Return a snapshot of the capacity that this gang may use now, with the grants in `given_back` freed.
+        """Return a snapshot of the capacity that this gang may use now, counting `freed_grants` as free.
 
-        It includes capacity held for lower-priority nominated pods, and tainted devices and cordoned nodes that all the
-        gang's pods tolerate.
+        It includes capacity set aside for lower-priority nominated pods, and tainted devices and cordoned nodes that
+        all the gang's pods tolerate.
         """
         return self._entered(gang, self._without(self._yielding(gang), given_back))
 
     def open_soon(
         self, gang: gangs.Gang, given_back: Sequence[snapshots.Grant] = (), but: Set[str] = frozenset()
     ) -> snapshots.Snapshot:
-        """Return the capacity that a gang may use once the terminating non-gang pods, except those in `but`, are gone.
+        """Return the capacity that a gang may use once the terminating non-gang pods, except `staying_pods`, are gone.
 
-        The grants in `given_back` count as free too.
+        The `freed_grants` count as free too.
         """
         return self.open_without(gang, self.foreign.ending - but, given_back)
 
     def open_without(
         self, gang: gangs.Gang, gone: Set[str], given_back: Sequence[snapshots.Grant]
     ) -> snapshots.Snapshot:
-        """Return the capacity that a gang could use without the non-gang pods in `gone` and the grants in `given_back`."""
+        """Return the capacity that a gang could use without the non-gang `removed_pods` and the `freed_grants`."""
         return self._entered(gang, self._without(gone | self._yielding(gang), given_back))
 
     def access(self, gang: gangs.Gang) -> object:
-        """Return a key that is equal for gangs to which the same capacity is open."""
+        """Return a key that is equal for gangs that may use the same capacity, by tolerations and priority."""
         return frozenset(self._yielding(gang)), tuple(self.health.tolerated_nodes(gang))
 
     def idle_for(self, gang: gangs.Gang) -> snapshots.Snapshot | None:
@@ -74,7 +74,7 @@ class ClusterCapacity:
         return self._entered(gang, idle)
 
     def _without(self, gone: Collection[str], given_back: Sequence[snapshots.Grant]) -> snapshots.Snapshot:
-        """Return the free capacity without the non-gang pods or taints in `gone` and the allocations in `given_back`.
+        """Return the free capacity without the non-gang pods or taints in `removed_pods`, and the `freed_grants`.
 
         Tainted GPUs that this frees count as failed.
         """
@@ -179,7 +179,7 @@ class ClusterCapacity:
         return taken
 
     def on_free_gpus(self, grants: Sequence[snapshots.Grant]) -> tuple[snapshots.Grant, ...]:
-        """Remap the grants of running pods on device-plugin nodes to GPU indexes that no other gang holds."""
+        """Remap the grants of running pods on device-plugin nodes to GPU indexes that no other gang has."""
         nodes = self.snapshot.topology.nodes
         return plugin_gpus.all_on_free(self.snapshot, grants, lambda row: self.foreign.gpus_on(nodes[row].name))
 

@@ -13,7 +13,7 @@ from scheduler.core.snapshot import topologies
 class Displaced:
     """The gangs and nodes whose allocations must be applied again after a topology change.
 
-    `gangs` are in start order, still have the old node indexes, and are absent from the new snapshot. `nodes` were
+    `gangs` are in start order, still have the old node indexes, and are missing from the new snapshot. `nodes` were
     added, removed, changed or overcommitted by pods outside Muster's gangs, and have nothing allocated in the new
     snapshot.
     """

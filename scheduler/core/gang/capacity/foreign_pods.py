@@ -27,7 +27,7 @@ STUCK = "stuck"
 
 
 class Preemptible(NamedTuple):
-    """What decides a pod's turn among kube-scheduler's victims."""
+    """A pod's priority and whether a budget protects it, by which kube-scheduler orders its victims."""
 
     priority: int
     has_budget: bool
@@ -62,21 +62,21 @@ class ForeignPods:
 
     Attributes
     ----------
-    short : set of str
+    overcommitted_nodes : set of str
         Overcommitted nodes, on which a holder could not be charged in full.
-    ending : set of str
+    terminating : set of str
         Terminating holders.
-    waiting : set of str
+    nominated : set of str
         Pending pods that are nominated to a node.
     profiles : dict of holder to str
         The MIG profile of each tainted partition.
     _tainted : set of str
         Holders that represent device taints.
     _rows : dict of node to int
-        Node indexes in the topology of the last `move`.
+        Node indexes in the topology of the last `charge_usage_after_topology_change`.
     members : dict of holder to str
         For pods without devices, the gang that they are evicted with.
-    on_plugins : dict of holder to Preemptible
+    on_plugins : dict of holder to PreemptionRank
         The pods that kube-scheduler can preempt for the devices that they have from a device plugin.
     """
 
@@ -110,10 +110,12 @@ class ForeignPods:
 
     @property
     def least_on_plugins(self) -> float:
+        """The lowest priority among the preemptible pods that have a device plugin's devices, or infinity."""
         return min(self._plugin_priorities, default=math.inf)
 
     @property
     def has_gpus(self) -> bool:
+        """Whether any pod or claim outside Muster's gangs uses GPUs. Device taints do not count."""
         return bool(self._on_gpus)
 
     def put(
@@ -189,7 +191,10 @@ class ForeignPods:
             self._by_holder[holder] = pod.having(pod.taken, yields)
 
     def rank_on_plugin(self, holder: str, pod: Preemptible | None) -> bool:
-        """Update a holder in `on_plugins`; return whether it was there with other values."""
+        """Record how kube-scheduler ranks a pod with a device plugin's devices as a victim. None clears that.
+
+        Returns whether the pod was recorded with other values before.
+        """
         if before := self.on_plugins.pop(holder, None):
             self._plugin_priorities -= Counter((before.priority,))
         if pod and not holder.startswith(f"{STUCK}/"):
@@ -218,7 +223,7 @@ class ForeignPods:
         return {holder for holder, profile in self.profiles.items() if own and profile not in own}
 
     def _count(self, yields: int | None, change: int) -> None:
-        """Add `change` to the number of preemptible non-gang pods with priority `yields`."""
+        """Add `change` to the number of preemptible non-gang pods with this `priority`."""
         if yields is not None:
             self._yields[yields] += change
             if not self._yields[yields]:
@@ -281,6 +286,10 @@ class ForeignPods:
         return self._lacks(node, _amounts, self.ending)
 
     def _lacks(self, node: str, amounts: Callable[[snapshots.Grant], Counter[str]], gone: Collection[str]) -> bool:
+        """Return whether a node's non-gang pods, except `ignored_holders`, need more than the node can give them.
+
+        `amounts` selects the resources of a grant that are compared.
+        """
         lacking = Counter[str]()
         for holder in self._by_node.get(node, ()) if node in self.short else ():
             pod = self._by_holder[holder]
@@ -293,8 +302,8 @@ class ForeignPods:
     ) -> frozenset[str]:
         """Return the non-gang pods that have taken the CPU, memory or other capacity allocated to a gang's pod on its node.
 
-        Pods that are terminating, that kube-scheduler would preempt for the gang, or that `counts` rejects are ignored.
-        The result is empty if the grant fits.
+        Pods that are terminating, that kube-scheduler would preempt for the gang, or that `should_count` rejects are
+        ignored. The result is empty if the grant fits.
         """
         node = snapshot.topology.nodes[grant.node].name
         if node not in self.short:
@@ -316,7 +325,7 @@ class ForeignPods:
     def without(
         self, snapshot: snapshots.Snapshot, gone: Collection[str], given_back: Sequence[snapshots.Grant] = ()
     ) -> snapshots.Snapshot:
-        """Return the snapshot as it would be with the holders in `gone` and the grants in `given_back` freed.
+        """Return the snapshot as it would be with the resources of `removed_holders` and the `freed_grants` released.
 
         A holder is a pod, claim or device taint that uses node resources outside Muster's gangs. The input is not
         modified. On overcommitted nodes, the remaining holders get the freed resources first.
@@ -357,6 +366,7 @@ class ForeignPods:
         return taken is not None
 
     def taken_by(self, holders: Iterable[str]) -> tuple[snapshots.Grant, ...]:
+        """Return the resources that currently count as used by each of these non-gang pods, claims or device taints."""
         return tuple(filter(None, map(self.taken, holders)))
 
     def taken(self, holder: str) -> snapshots.Grant | None:
@@ -378,10 +388,11 @@ class ForeignPods:
         return {each for each in self._on_gpus - self.ending - self.waiting if not each.startswith(f"{STUCK}/")}
 
     def with_gpus(self, node: str) -> list[tuple[str, ForeignPod]]:
-        """Return the holders that use or block GPUs of a node, with their names."""
+        """Return the non-gang pods, claims and device taints that use or block GPUs of a node, with their names."""
         return [(name, pod) for name in self._by_node.get(node, ()) if (pod := self._by_holder[name]).wanted.mask]
 
     def _all_taken(self, holders: Iterable[str]) -> Iterator[snapshots.Grant]:
+        """Yield the resources that count as used by each of these non-gang pods, claims or device taints."""
         return filter(None, map(self.taken, holders))
 
     def settle(self, snapshot: snapshots.Snapshot, node: str) -> None:
@@ -391,7 +402,10 @@ class ForeignPods:
             self.enter(snapshot, node)
 
     def leave(self, snapshot: snapshots.Snapshot, node: str) -> None:
-        """Temporarily free the resources of a node's non-gang pods, claims and device taints; `enter` takes them again."""
+        """Temporarily free the resources of a node's non-gang pods, claims and device taints.
+
+        `charge_usage_on_node` subtracts them again.
+        """
         for holder in self._by_node.get(node, ()):
             if (taken := self.taken(holder)) is not None:
                 snapshot.release(taken)
@@ -461,6 +475,10 @@ class ForeignPods:
         return holders
 
     def _take(self, snapshot: snapshots.Snapshot, holder: str) -> None:
+        """Subtract the resources of one non-gang pod, claim or device taint from the snapshot, as far as they are free.
+
+        If some are not, the node is marked as overcommitted.
+        """
         pod = self._by_holder[holder]
         row = snapshot.topology.row.get(pod.node)
         if row is None:

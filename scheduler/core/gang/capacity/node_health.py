@@ -70,6 +70,7 @@ class NodeHealth:
             self.failed_gpus.discard((node, gpu))
 
     def taint(self, node: str, gpu: int) -> None:
+        """Record that a GPU is to count as failed as soon as no gang uses it."""
         self.tainted_gpus.add((node, gpu))
 
     def untaint(self, node: str, gpu: int) -> None:

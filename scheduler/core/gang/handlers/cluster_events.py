@@ -12,6 +12,7 @@ from scheduler.core.snapshot import snapshots
 
 
 def mark_down(state: machine_state.MachineState, node: str, why: node_health.Outage, now: float) -> bool:
+    """Take a cordoned or failed node out of service. The gangs on a failed node are evicted."""
     row = state.scoring.topology.row.get(node)
     if row is None or state.capacity.health.is_down(node, why):
         return False
@@ -25,6 +26,7 @@ def mark_down(state: machine_state.MachineState, node: str, why: node_health.Out
 
 
 def mark_up(state: machine_state.MachineState, node: str, why: node_health.Outage) -> bool:
+    """End one outage of a node, and return whether that has put the node back in service."""
     back = state.capacity.set_up(node, why)
     if back:
         state.queue.forget_prospects()
@@ -33,6 +35,7 @@ def mark_up(state: machine_state.MachineState, node: str, why: node_health.Outag
 
 
 def device_failed(state: machine_state.MachineState, node: str, gpu: int, evict: bool, now: float) -> bool:
+    """Mark a GPU as failed: with `evict` at once, evicting its gangs, and otherwise as soon as it is free."""
     row = state.scoring.topology.row.get(node)
     if row is None or gpu >= int(state.scoring.topology.gpus[row]):
         return False
@@ -50,6 +53,7 @@ def device_failed(state: machine_state.MachineState, node: str, gpu: int, evict:
 
 
 def device_repaired(state: machine_state.MachineState, node: str, gpu: int) -> bool:
+    """Put a failed or tainted GPU back in service, and return whether it was marked as failed."""
     state.capacity.health.untaint(node, gpu)
     if (node, gpu) not in state.capacity.health.failed_gpus:
         return False
@@ -59,6 +63,7 @@ def device_repaired(state: machine_state.MachineState, node: str, gpu: int) -> b
 
 
 def supply_changed(state: machine_state.MachineState, supply: node_supplies.NodeSupply) -> bool:
+    """Record which nodes an autoscaler can add, and return whether that has changed."""
     before, state.supply = state.supply, supply
     if state.config.tenants and before.bounded_models != supply.bounded_models:
         state.count_tenants()

@@ -1,4 +1,4 @@
-"""`commit` is the one function that carries a proposal out: it gives notice, evicts, and allocates."""
+"""Carries out a proposal: gives notice of eviction, evicts the victims, and allocates the devices."""
 
 from dataclasses import replace
 
@@ -11,10 +11,14 @@ from scheduler.core.gang.ways.proposals import Proposal, Way
 
 
 def commit(state: machine_state.MachineState, proposal: Proposal) -> bool:
-    """Carry out a checked proposal. Return False if its evictions have to wait; it is then proposed anew later."""
+    """Carry out a checked proposal. Return False if its evictions have to wait; it is then proposed again later."""
     demand, now = proposal.demand, state.now
-    if proposal.evicted and _has_to_wait(state, proposal):
-        return False
+    if proposal.evicted:
+        needed = proposal.needed if demand.entry else ()
+        if notice_periods.postpone(state, demand.gang, proposal.reason, proposal.evicted, needed):
+            return False
+        if _must_wait_for_next_event(state, proposal):
+            return False
     if proposal.victims:
         _preempt(state, proposal)
     moved = [state.held[each.running.gang.name] for each in proposal.moves]
@@ -38,12 +42,9 @@ def commit(state: machine_state.MachineState, proposal: Proposal) -> bool:
     return True
 
 
-def _has_to_wait(state: machine_state.MachineState, proposal: Proposal) -> bool:
-    """Give notice to those that are evicted, and return whether it is too early to evict them."""
-    demand, evicted = proposal.demand, proposal.evicted
-    if notice_periods.postpone(state, demand.gang, proposal.reason, evicted, proposal.needed if demand.entry else ()):
-        return True
-    shrinks_again = any(each.keeps and each.gang.name in state.outbox.refilled() for each in evicted)
+def _must_wait_for_next_event(state: machine_state.MachineState, proposal: Proposal) -> bool:
+    """Return whether a proposal shrinks a gang that has got new pods during this event, or evicts a new preemptor."""
+    shrinks_again = any(each.keeps and each.gang.name in state.outbox.refilled() for each in proposal.evicted)
     return shrinks_again or evicts_new_preemptor(state, proposal)
 
 
@@ -59,7 +60,7 @@ def evicts_new_preemptor(state: machine_state.MachineState, proposal: Proposal) 
 
 
 def _preempt(state: machine_state.MachineState, proposal: Proposal) -> None:
-    """Evict or shrink the victims. A start of this event is withdrawn instead, since nobody has heard of it."""
+    """Evict or shrink a proposal's victims. If this event has started a victim, its `Start` is withdrawn instead."""
     gang, reason, context = proposal.request, proposal.reason, demands.eviction_context(state, proposal.demand)
     left = {each.gang.name: each.keeps for each in proposal.victims}
     rivals = eviction_search.in_the_way(state.snapshot.topology, gang, proposal.candidates)
@@ -78,7 +79,7 @@ def _preempt(state: machine_state.MachineState, proposal: Proposal) -> None:
 
 
 def _withdraw_start(state: machine_state.MachineState, name: str) -> None:
-    """Queue a gang again as it has waited before this event."""
+    """Undo a start that this event has made, and put the gang back in the queue as it was before."""
     holding = state.forget_holding(name)
     state.capacity.give_back(holding.placement.grants)
     waited = state.outbox.withdraw_start(name)

@@ -48,12 +48,15 @@ def submit(state: machine_state.MachineState, event: events.GangSubmitted, now: 
 
 
 def _keep_loan(state: machine_state.MachineState) -> None:
-    """Withhold nothing from a gang that only exchanges devices which it had. The pass that follows reserves again."""
+    """Drop the reservations that keep borrowers from nominal quota, for a gang that only exchanges devices it had.
+
+    The scheduling pass that follows makes those reservations again.
+    """
     state.reservations.reset(Purpose.NOMINAL)
 
 
 def confirm(state: machine_state.MachineState, name: str) -> bool:
-    """Make a gang's start final, and return whether that lets owners reclaim further pods of its tenant.
+    """Make a gang's start final, and return whether that lets other tenants reclaim further pods of its tenant.
 
     Until then, a start that fails continues the gang's reservation.
     """
@@ -92,9 +95,10 @@ def forget(state: machine_state.MachineState, name: str) -> bool:
 
 
 def withhold(state: machine_state.MachineState, names: tuple[str, ...]) -> bool:
-    """Remove gangs that have no devices, and return whether any was queued.
+    """Remove gangs that were put on hold or stopped, unless they have devices; return whether any was queued.
 
-    Their reservations end and the debts stay, so that holding and releasing cannot drain nodes beyond the idle budget.
+    Their reservations end but the debts stay, so that holding and releasing a gang cannot drain nodes beyond the budget
+    for idle GPU time.
     """
     entries = [entry for name in names if (entry := state.queue.waiting.get(name))]
     for entry in entries:
@@ -130,7 +134,7 @@ def evict_on_request(state: machine_state.MachineState, event: events.EvictionRe
 
 
 def back_off(state: machine_state.MachineState, name: str, now: float) -> bool:
-    """Free a gang's devices and requeue it after an exponential back-off; return whether it held any."""
+    """Free a gang's devices and requeue it after an exponential back-off; return whether it was placed."""
     if name not in state.held:
         return False
     state.records.back_off(state.release(name), now)
@@ -138,7 +142,7 @@ def back_off(state: machine_state.MachineState, name: str, now: float) -> bool:
 
 
 def reconsider(state: machine_state.MachineState, name: str, yielding: tuple[str, ...], now: float) -> bool:
-    """Free and place again a gang whose allocated devices are still in use, preempting the gangs in `yielding`.
+    """Free and place again a gang whose allocated devices are still in use, after evicting `preempted_gangs`.
 
     It starts ahead of the queue unless a higher-priority gang fits. Otherwise a shorter gang could take the
     capacity that was freed for it.
@@ -195,7 +199,7 @@ def set_recovery(state: machine_state.MachineState, event: events.RecoveryChange
 
 
 def set_activity(state: machine_state.MachineState, event: events.ActivityChanged, now: float) -> bool:
-    """Record what a running gang's GPUs do. Return whether a scheduling pass is needed, to review its eviction."""
+    """Record whether a running gang's GPUs are idle, hung or active; return whether its eviction must be reviewed."""
     was_awaited = state.notices.take_reading(event.name)
     if event.name not in state.held:
         return False
@@ -301,6 +305,7 @@ def adopt(state: machine_state.MachineState, event: events.Adopted, now: float) 
 
 
 def restore_start(state: machine_state.MachineState, name: str, started_at: float) -> None:
+    """Set when a placed gang started under an earlier leader, so that its time limits count from then."""
     if name in state.held:
         holding = replace(state.held[name], earlier_s=state.held[name].since - started_at)
         state.held.retime(run_limits.timed(holding, gang_times.limits(state, holding.gang), state.now))

@@ -70,7 +70,7 @@ def change(state: machine_state.MachineState, event: events.GangChanged, now: fl
 
 
 def _while_queued(gang: gangs.Gang) -> tuple[object, ...]:
-    """Return a gang with those of its fields that are compared only while it waits."""
+    """Return a gang with the fields that its equality ignores, but whose change requeues a waiting gang."""
     has_survivors = any(role.followers and role.followers.are_running for role in gang.roles)
     return gang, gang.companions, gang.replica and gang.replica.enough, has_survivors
 
@@ -95,7 +95,7 @@ def await_pods(state: machine_state.MachineState, event: events.PodsAwaited, now
 
 
 def restore_lost(state: machine_state.MachineState, event: events.LostPodsRestored) -> None:
-    """Give an adopted gang the devices of its lost pods, if they are still free. Nothing is to be written for them."""
+    """Give an adopted gang the devices of its lost pods, if they are still free. No effect is emitted."""
     gang, rows = event.gang, state.scoring.topology.row
     if gang.name not in state.held or exclusions.beyond_quota(state, gang) is not None:
         return
@@ -146,7 +146,7 @@ def _end_standstill(state: machine_state.MachineState, name: str, now: float) ->
     for other in [other for other in short if other != name and not short[other].absent]:
         both = state.held[name], state.held[other]
         stays, leaves = sorted(both, key=order)
-        # The holding has the settings from the gang's last allocation. The reservation has the current ones.
+        # The placed gang has the settings from the gang's last allocation. The reservation has the current ones.
         if not leaves.may_move or short[leaves.gang.name].owner.waits_in_place:
             continue
         if any(_works(short[each.gang.name]) for each in both):
@@ -177,7 +177,7 @@ def _may_evict(state: machine_state.MachineState, demand: Demand, event: events.
 
 
 def _requeue(state: machine_state.MachineState, holding: holdings.Holding, demand: Demand, has_started: bool) -> bool:
-    """Queue a gang whose new pods get no devices, if that serves it better; return whether it does.
+    """Free and requeue a placed gang whose new pods get no devices, if that serves it better; return whether it did.
 
     A gang below its minimum size is evicted if it fits elsewhere as a whole. One whose pods have not used their devices
     just frees them. Any other keeps its allocation, including nodes that may come back.
@@ -243,6 +243,6 @@ def _run_on(
 
 
 def _got_its_id(holding: holdings.Holding, gang: gangs.Gang) -> bool:
-    """Return whether `gang` differs from the fully allocated gang in `holding` only by having gained a decision ID."""
+    """Return whether `gang` differs from the completely placed gang only by having gained a decision ID."""
     whole = len(holding.placement.grants) == gang.size
     return whole and bool(gang.decision_id) and holding.gang == replace(gang, decision_id="")

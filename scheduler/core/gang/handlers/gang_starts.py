@@ -1,4 +1,4 @@
-"""Gives a gang its devices for `commits`, and reserves nodes for the pods that running gangs still expect."""
+"""Allocates the devices of a gang that starts or changes, and reserves nodes for the pods that gangs still expect."""
 
 import functools
 import math
@@ -189,7 +189,7 @@ def recount_followers(state: machine_state.MachineState, gang: gangs.Gang) -> No
 
 
 def _placed_roles(state: machine_state.MachineState, gang: gangs.Gang, leader: snapshots.Grant) -> set[str]:
-    """Return the later roles of a gang that hold devices, except those that it has left behind in another domain."""
+    """Return the names of a gang's `later_roles` that are placed in the leader pod's required topology domain."""
     tree = state.scoring.topology.tree
     domains = tree.ancestor[tree.level_index(gang.constraint.required) or 0]
     later = (each for each in state.held if each.gang.follows(gang.name))
@@ -200,12 +200,14 @@ def _placed_roles(state: machine_state.MachineState, gang: gangs.Gang, leader: s
 def _grants_by_rank(
     state: machine_state.MachineState, gang: gangs.Gang, whole: gangs.Gang, grants: Sequence[snapshots.Grant]
 ) -> dict[int, snapshots.Grant]:
+    """Return the grants of a gang's leaders and of its placed followers, by their rank in `whole`, which has both."""
     return followed_gangs.existing_grants(
         gang, whole, grants, refilling.held_by_followers(state, gang), state.scoring.topology
     )
 
 
 def _of_leaders(state: machine_state.MachineState, gang: gangs.Gang) -> list[Reservation]:
+    """Return the node reservations that leader pods have made for `gang`, their followers."""
     return [each for each in state.reservations.of(Purpose.FOLLOWERS).values() if each.is_for(gang)]
 
 

@@ -73,7 +73,9 @@ def postpone(
         notice = notices.given[holding.gang.name] = Notice(why, began, until, effects.Claimant.of(gang))
         notices.restored.pop(holding.gang.name, None)
         waits |= not notice.is_over(holding.saved_at, now)
-    waits = waits or awaits_reading(state, (each.gang.name for each in victims))
+    if not waits and (stale := _idle_victims_with_stale_readings(state, (each.gang.name for each in victims))):
+        notices.unconfirmed.update(stale)
+        waits = True
     notices.growing.pop(gang.name, None)
     if waits:
         by_preemptor = notices.growing if gang.name in state.held else notices.postponed
@@ -82,15 +84,14 @@ def postpone(
     return waits
 
 
-def awaits_reading(state: machine_state.MachineState, victims: Iterable[str]) -> bool:
-    """Return whether an idle victim may have resumed work since its GPUs were last read, and request a reading if so."""
+def _idle_victims_with_stale_readings(state: machine_state.MachineState, victims: Iterable[str]) -> list[str]:
+    """Return the idle victims that may have resumed work since the activity of their GPUs was last measured."""
     idle = [each for name in victims if (each := state.held[name]).past_idle_limit and not each.ending]
-    stale = [each.gang.name for each in idle if each.activity_fresh_until < state.now and state.notices.gets_readings]
-    state.notices.unconfirmed.update(stale)
-    return bool(stale)
+    return [each.gang.name for each in idle if each.activity_fresh_until < state.now and state.notices.gets_readings]
 
 
 def _preempted_as(holding: holdings.Holding, reason: effects.Eviction) -> effects.Eviction:
+    """Return the idle or soft time limit as the reason for eviction if the gang is past one, and otherwise `reason`."""
     if holding.past_idle_limit:
         return effects.Eviction.IDLE
     return effects.Eviction.SOFT_LIMIT if holding.past_soft_or_idle_limit else reason
@@ -166,6 +167,7 @@ def postpone_next(state: machine_state.MachineState, without_notice: Sequence[ef
 
 
 def _waits_since(state: machine_state.MachineState, gang: gangs.Gang) -> float:
+    """Return since when a gang's preemption has been waiting for notice periods, or the current time if it has not."""
     earlier = state.notices.earlier.get(gang.name) or state.notices.growing.get(gang.name)
     return earlier.since if earlier else state.now
 
@@ -181,7 +183,10 @@ def _reserve_idle(
     victims: Sequence[victim_search.Running],
     grants: Sequence[snapshots.Grant],
 ) -> None:
-    """Reserve the nodes on which a preemptor needs more than its victims hold. On the others, more gangs may preempt."""
+    """Reserve the nodes on which a preemptor needs free capacity in addition to that of its victims.
+
+    Its other nodes are not reserved, so that further gangs may preempt there.
+    """
     lacking = Counter[int]()
     for grant in grants:
         lacking[grant.node] += grant.gpu_milli or 1
@@ -192,7 +197,7 @@ def _reserve_idle(
 
 
 def reopen(state: machine_state.MachineState) -> None:
-    """Set the postponed preemptions aside before a walk over the queue, which renews those that are still needed."""
+    """Set the postponed preemptions aside before a scheduling pass, which renews those that are still needed."""
     notices = state.notices
     notices.pass_at = math.inf
     if notices.postponed:
@@ -203,7 +208,7 @@ def reopen(state: machine_state.MachineState) -> None:
 
 
 def restore(state: machine_state.MachineState, event: events.NoticeRestored, now: float) -> None:
-    """Continue a notice of an earlier leader."""
+    """Continue a notice of eviction that an earlier leader gave to a running gang."""
     if event.name not in state.held or not (period_s := _period_s(state, state.held[event.name])):
         return
     notices, since = state.notices, now - event.ago_s
@@ -215,6 +220,7 @@ def restore(state: machine_state.MachineState, event: events.NoticeRestored, now
 
 
 def restore_eviction(state: machine_state.MachineState) -> None:
+    """Let any gang start on the devices of terminating pods for a while, since an earlier leader has evicted them."""
     state.notices.takes_ending_until = state.now + RESTORED_S
 
 
@@ -249,13 +255,14 @@ def after_event(state: machine_state.MachineState) -> None:
 
 
 def report_again(state: machine_state.MachineState, name: str) -> None:
-    """Emit the wait reason of a gang that begins or ceases to wait for a notice, even if it lacks the same as before."""
+    """Emit a queued gang's wait reason even if it is unchanged, because it begins or ceases to wait for a notice."""
     if (entry := state.queue.waiting.get(name)) is not None:
         entry.reported_reason, entry.furthest = None, -1
         state.report_why(name)
 
 
 def _update(state: machine_state.MachineState, holding: holdings.Holding, is_victim: bool) -> None:
+    """Give, keep or withdraw one running gang's notice of eviction, emit any change, and set the next timer."""
     notices, name, now = state.notices, holding.gang.name, state.now
     given, notice = notices.given.pop(name, None), _scheduled(state, holding)
     if notice and notice.since > now:
@@ -282,7 +289,7 @@ def _update(state: machine_state.MachineState, holding: holdings.Holding, is_vic
 
 
 def _stays_until(state: machine_state.MachineState, holding: holdings.Holding, given: Notice) -> float:
-    """Return when a notice is withdrawn that no gang is waiting for."""
+    """Return when to withdraw a notice of eviction for which no preemptor is waiting."""
     if given.by and not state.knows(given.by.gang):
         return given.since + PERIODS_FOR_RETRY * _period_s(state, holding)
     return state.notices.restored.get(holding.gang.name, -math.inf)

@@ -8,9 +8,9 @@ from scheduler.core.model import gangs
 
 
 def update(state: machine_state.MachineState) -> bool:
-    """Update the charges of all gangs, and return whether any has changed.
+    """Recompute the quota charge of every gang for the GPUs that its CPU and memory block; return whether any changed.
 
-    The caller must then call `count_tenants`, because the ledger has the former charges.
+    The caller must then call `rebuild_quota_ledger`, because the ledger has the former charges.
     """
     if not state.config.charge_blocked_gpus:
         return False

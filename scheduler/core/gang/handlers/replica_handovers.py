@@ -15,7 +15,7 @@ from scheduler.core.model import gangs
 
 
 def begin(state: machine_state.MachineState, names: Sequence[str], now: float) -> None:
-    """Record what some replicas have, before they are removed."""
+    """Record the nodes, quota and queue positions of replicas that are about to be removed, for their replacements."""
     ended = tuple(gang for name in names if (gang := vacant_devices.gang_of(state, name)))
     if not ended:
         return
@@ -78,7 +78,11 @@ def submit(
 
 
 def _rank(state: machine_state.MachineState, proposal: Proposal) -> tuple[bool, list[int], bool]:
-    """Free devices are there sooner, but that is worth no suspect node, no redundancy, and no other gang's start."""
+    """Return the sort key for a replacement's placements, of which the highest wins.
+
+    Healthy nodes count most, then the service's redundancy, then leaving nodes to waiting gangs. Free devices are
+    available sooner than those of terminating pods, but that only breaks ties.
+    """
     placement = followed_gangs.leaders(proposal.demand.gang, proposal.placement, state.scoring, state.tiers)
     is_healthy = state.faults.signals.keys().isdisjoint(state.capacity.nodes_of(placement.grants))
     return is_healthy, replicas.redundancy(state, placement), not replicas.rolls_onto_wanted_node(state, placement)

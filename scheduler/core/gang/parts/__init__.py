@@ -9,7 +9,7 @@ The owners of the machine's state, here and in `capacity` and `tenants`. Unless 
 - `DrainDebts`: reservations that have begun, and their debts. Lifetime: until it is paid and the next reservation
   begins.
 - `GangMemory`: a gang's back-off, estimate and budgets, and for whom it backfills. Lifetime: until the gang ends.
-- `GangEndings`: gangs that have begun to end, and the waits for them. Lifetime: 30 seconds; for workers without a
+- `GangEndings`: gangs that are about to end, and the waits for them. Lifetime: 30 seconds; for workers without a
   leader, until they end.
 - `ClusterCapacity`: free capacity, pods of other schedulers. Lifetime: as long as the node or pod.
 - `NodeHealth`: cordoned nodes, failed GPUs. Lifetime: until they recover.

@@ -5,7 +5,7 @@ deadline, except that gangs which need half of the cluster are tried first, so t
 
 The run time is declared or learned; see `RunTimes.own_s`. Without one, the delay grows with the GPU count, so small
 gangs go first and gangs of one size keep their order. All of this applies within one priority. For lower-priority
-gangs, see `priority_deadline`. Many waiting jobs of one template change the delay; see `sweeps`.
+gangs, see `deadline_against_lower_priorities`. Many waiting jobs of one template change the delay; see `sweeps`.
 """
 
 import math
@@ -46,7 +46,7 @@ go first.
 
 
 def left_s(expected_s: float | None, ran_s: float) -> float:
-    """Return a gang's expected remaining run time, at least 1 second, or `UNKNOWN_S` without an estimate."""
+    """Return a gang's expected remaining run time, at least 1 second, or `DEFAULT_RUN_TIME_S` without an estimate."""
     return max(1.0, UNKNOWN_S if expected_s is None else expected_s - ran_s)
 
 
@@ -83,7 +83,10 @@ def starves_at(
 
 
 def equivalent_s(gang: gangs.Gang) -> float:
-    """Return the expected run time, in whole seconds, that yields the same starvation deadline as having no estimate."""
+    """Return the run time, in whole seconds, that is assumed for the starvation deadline of a gang without an estimate.
+
+    It is one hour for each requested GPU, and at least one hour.
+    """
     if gang.serves:  # A replica has no run time to declare, and must not fall behind all jobs because of that.
         return UNKNOWN_S
     return float(round(UNKNOWN_S * max(1.0, quotas.requested_milli(gang) / quotas.WHOLE)))

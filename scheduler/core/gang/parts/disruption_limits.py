@@ -1,4 +1,4 @@
-"""The limits on preemption that do not end with one gang."""
+"""The limits on preemption and moves that outlive a single gang, such as PodDisruptionBudgets."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -10,7 +10,7 @@ from scheduler.core.model.node_constraints import NodeConstraints
 
 @dataclass(frozen=True, slots=True)
 class Competitor:
-    """Equal pods without the gate, which kube-scheduler binds as soon as a device plugin's devices become free.
+    """Identical pending pods without Muster's gate, which kube-scheduler binds once a plugin's devices are free.
 
     `workload` names the owner of one of them, for messages. Only pods of managed namespaces have `gang` and `tenant`.
     """
@@ -63,6 +63,7 @@ class DisruptionLimits:
     def set_movable(
         self, service: gangs.ServiceName, replicas: Sequence[tuple[str, NodeConstraints]], vacated: tuple[str, ...] = ()
     ) -> None:
+        """Replace the replicas of a service that may be moved, and the nodes that its replicas avoid after a move."""
         self.movable.pop(service, None)
         self.vacated.pop(service, None)
         if replicas:
@@ -77,12 +78,16 @@ class DisruptionLimits:
         self.allowed[budget] = pods
 
     def add_overrun(self, gang: gangs.Gang) -> None:
+        """Remember that a gang's workload was preempted past its soft time limit, dropping the oldest entry if full."""
         self.overran[run_limits.workload(gang)] = None
         if len(self.overran) > run_limits.REMEMBERED:
             del self.overran[next(iter(self.overran))]
 
     def set_paused(self, workload: str, preemptor: str) -> bool:
-        """Start a workload's pause, or end it if `preemptor` is ""; return whether one has ended."""
+        """Forbid a workload to preempt, because it was evicted as idle for `preemptor`. With "", allow it again.
+
+        Returns whether a pause has ended.
+        """
         if not preemptor:
             return self.paused.pop(workload, None) is not None
         self.paused[workload] = preemptor

@@ -1,7 +1,8 @@
-"""What the reservations of starving gangs have cost, and which of them have begun.
+"""Limits the GPU time that stays idle while nodes are drained for starving gangs.
 
-A reservation's debt grows by the free GPUs on its nodes, and falls by a share of the GPUs that its gang can use. No
-other reservation begins on those nodes until it is paid, so in the long run that share bounds the idle time.
+Each reservation has a debt in GPU-seconds. It grows by the free GPUs on the reserved nodes, and falls by a percentage
+of the GPUs that the gang can use. No other reservation begins on those nodes until the debt is paid off, so in the long
+run that percentage bounds the idle time.
 """
 
 import math
@@ -25,7 +26,7 @@ class Usable(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Drain:
-    """The record of one reservation. It outlasts the reservation until the debt is paid.
+    """The idle GPU time (debt) that one reservation has caused. The record is kept until the debt is paid off.
 
     Attributes
     ----------
@@ -36,7 +37,7 @@ class Drain:
     gpus : int
         The gang's `Usable.gpus`.
     backfill_until : float or None
-        The earliest start that was ever predicted. None once the gang has started or lost its prospect.
+        The earliest start that was ever predicted. None once the gang has started, or is no longer expected to.
     debt_gpu_s, at : float
         The debt, and the time at which it had that value.
     tenant : str
@@ -56,23 +57,26 @@ class Drain:
         return self.number, self.tenant
 
     def settled(self, idle_gpus: int, percent: float, now: float) -> Drain:
-        """Return the record at `now`, if that many GPUs have been idle for it since `at`."""
+        """Return a copy with the debt as of `now`, given that `idle_gpus` have been idle since `at`."""
         growth = idle_gpus - percent / 100 * self.gpus
         return replace(self, debt_gpu_s=max(0.0, self.debt_gpu_s + growth * max(0.0, now - self.at)), at=now)
 
     def paid_at(self, percent: float, gpus: int = 0) -> float:
-        """Return when the debt is paid. That is sooner for a gang that can use more `gpus` than this one."""
+        """Return when the debt of idle GPU time is paid off, at a rate of `percent` of the usable GPUs.
+
+        That is sooner for a gang that can use more `gpus` than the gang of this reservation.
+        """
         return self.at + self.debt_gpu_s / (percent / 100 * max(1, self.gpus, gpus))
 
     def shifted(self, by_s: float) -> Drain:
-        """Return the record on a clock that is `by_s` ahead."""
+        """Return a copy with `by_s` seconds added to its times, to convert them to another clock."""
         until = None if self.backfill_until is None else self.backfill_until + by_s
         return replace(self, backfill_until=until, at=self.at + by_s)
 
 
 @dataclass(slots=True, eq=False)
 class DrainDebts:
-    """The reservations that have begun or are not paid for, in the order in which they began."""
+    """The idle GPU time (debt) of each reservation that is active or not paid off, in the order in which they began."""
 
     _drains: dict[Key, Drain] = field(default_factory=dict)
 
@@ -83,24 +87,26 @@ class DrainDebts:
         return DrainDebts(dict(self._drains))
 
     def restore(self, known: Iterable[Drain]) -> None:
+        """Add the records that an earlier leader has saved. Existing records take precedence."""
         self._drains = {each.key: each for each in known} | self._drains
 
     def has_begun(self, number: int, tenant: str = "") -> bool:
+        """Return whether a gang's reservation of nodes or, with `tenant`, of quota has begun and not ended."""
         drain = self._drains.get((number, tenant))
         return drain is not None and drain.backfill_until is not None
 
     def turn(self, number: int) -> int:
-        """Return how many of the reservations began before that of a gang's nodes."""
+        """Return how many recorded reservations began before a gang's node reservation, or all if the gang has none."""
         return next((turn for turn, key in enumerate(self._drains) if key == (number, "")), len(self._drains))
 
     def quota_paid_at(self, tenant: str, percent: float) -> float:
-        """Return from when a reservation of a tenant's quota may begin."""
+        """Return when the idle time of a tenant's quota reservations is paid off, so that another one may begin."""
         return max(
             (each.paid_at(percent) for each in self if each.debt_gpu_s and each.tenant == tenant), default=-math.inf
         )
 
     def paid_at(self, usable: Usable, row: Mapping[str, int], percent: float) -> float:
-        """Return from when a reservation may begin for a gang that can use these nodes. `row` has each node's index."""
+        """Return when the idle time of the reservations on the `usable` nodes is paid off, and another may begin."""
         owed = (
             each
             for each in self
@@ -109,7 +115,10 @@ class DrainDebts:
         return max((each.paid_at(percent, usable.gpus) for each in owed), default=-math.inf)
 
     def reserve(self, new: Drain, percent: float) -> float:
-        """Begin a reservation, or continue it with new nodes and a new prediction; return the limit for backfill."""
+        """Begin a reservation, or continue it with more nodes and a new predicted start.
+
+        Returns the time by which backfilling gangs must end, which is the earliest start that was ever predicted.
+        """
         before = self._drains.get(new.key, new).settled(0, percent, new.at)
         until = min(time for time in (before.backfill_until, new.backfill_until) if time is not None)
         nodes = tuple(sorted({*before.nodes, *new.nodes}))
@@ -119,6 +128,7 @@ class DrainDebts:
         return until
 
     def charge(self, key: Key, idle_gpus: int, percent: float, now: float) -> None:
+        """Update a reservation's debt to `now`, given that `idle_gpus` have been idle since the last update."""
         self._drains[key] = self._drains[key].settled(idle_gpus, percent, now)
 
     def end(self, number: int, tenant: str) -> None:
@@ -127,7 +137,7 @@ class DrainDebts:
             self._drains[key] = replace(self._drains[key], backfill_until=None)
 
     def forget_paid(self, waiting: Container[int], percent: float, now: float) -> None:
-        """Drop the records without debt, except those that continue for the `waiting` gangs."""
+        """Drop the records without debt, except the active reservations of the `waiting` submission numbers."""
         self._drains = {
             each.key: each
             for each in self

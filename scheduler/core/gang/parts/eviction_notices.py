@@ -21,7 +21,7 @@ class Notice:
     by: effects.Claimant | None = None
 
     def is_over(self, saved_at: float, now: float) -> bool:
-        """Return whether a gang whose last checkpoint is from `saved_at` can be preempted now."""
+        """Return whether the notice period is over, or the gang has written a checkpoint since it began."""
         return now >= self.until or saved_at > self.since - PRECISION_S
 
 
@@ -47,15 +47,17 @@ class Postponed:
 
 @dataclass(slots=True, eq=False)
 class Notices:
-    """The state of `handlers.notice_periods`, which alone changes it, except for the methods here.
+    """The notices of eviction, and the preemptions that wait for them.
+
+    Apart from the methods here, only `handlers.notice_periods` changes this state.
 
     Attributes
     ----------
     given, announced : dict of gang name to Notice
         The notices in force, and as they were last emitted. The two are equal between events.
-    postponed, earlier : dict of gang name to Postponed
-        By preemptor. Each scheduling pass moves all to `earlier`, and decides them again.
-    growing : dict of gang name to Postponed
+    postponed, from_earlier_passes : dict of gang name to PostponedPreemption
+        By preemptor. Each scheduling pass moves all to `from_earlier_passes`, and decides them again.
+    growing : dict of gang name to PostponedPreemption
         The same for running gangs that preempt for more pods. They are not queued, and repeat their request instead.
     restored : dict of gang name to float
         Until when a notice of an earlier leader stays without a reason.
@@ -67,7 +69,7 @@ class Notices:
         Idle gangs whose eviction waits for a fresh `ActivityChanged`, which the driver of the machine has to send.
     gets_readings : bool
         False in a copy that predicts: nobody sends it such events.
-    takes_ending_until : float
+    may_use_terminating_until : float
         Until when any gang may start on the devices of terminating pods; see `events.EvictionRestored`.
     """
 
@@ -98,27 +100,27 @@ class Notices:
         )
 
     def victims(self) -> dict[str, victim_search.Running]:
-        """Return the victims of all queued preemptors, by name."""
+        """Return, by name, the running gangs that queued gangs will preempt once the notice periods are over."""
         return {victim.gang.name: victim for each in self.postponed.values() for victim in each.victims}
 
     def take_reading(self, name: str) -> bool:
-        """Note that a gang's activity was read again, and return whether an eviction has waited for that."""
+        """Record that a gang's GPU activity was measured again, and return whether an eviction was waiting for that."""
         was_awaited = name in self.unconfirmed
         self.unconfirmed.discard(name)
         return was_awaited
 
     def assume_idleness(self, now: float) -> None:
-        """Make a copy take it that idle gangs stay idle."""
+        """Stop waiting for fresh measurements before idle gangs are evicted. This is for copies that make forecasts."""
         self.gets_readings = False
         if self.unconfirmed:
             self.unconfirmed, self.pass_at = set(), now
 
     def check(self, name: str) -> None:
-        """Have one running gang checked at the end of this event."""
+        """Request a check, at the end of this event, of whether a running gang needs a notice of eviction."""
         self.unchecked.add(name)
 
     def check_all(self) -> None:
-        """Have all running gangs checked at the end of this event, because time limits or bookings have changed."""
+        """Request that check for all running gangs, because time limits or advance reservations have changed."""
         self.check_at = -math.inf
 
     def forget(self, name: str) -> None:

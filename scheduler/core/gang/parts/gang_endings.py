@@ -1,4 +1,4 @@
-"""The running gangs that have begun to end, and until when waiting gangs hold out for the rest of their devices."""
+"""The running gangs that are about to end, and how long queued gangs wait for the rest of their devices."""
 
 import math
 from dataclasses import dataclass, field
@@ -14,13 +14,15 @@ WAIT_S = 35.0
 
 @dataclass(slots=True, eq=False)
 class GangEndings:
-    """A new leader starts without this state, since a change of leader takes about as long as `WAIT_S`.
+    """Tracks the running gangs that are expected to end within seconds, and the queued gangs that wait for them.
+
+    A new leader starts without this state, since a change of leader takes about as long as `WAIT_S`.
 
     Attributes
     ----------
     _expected : dict of str to float
         Until when the end of each gang is expected. It is infinite for workers whose leader has ended.
-    _waits : dict of (ShapeKey, bool) to float
+    _waits : dict of (RequestGroupKey, bool) to float
         When the wait of identical gangs ends. They share it, or each would wait anew behind the one before. Gangs that
         fit already have another than those that would evict, so that the second does not use up the first.
     """
@@ -36,7 +38,7 @@ class GangEndings:
         self._expected[name] = max(now + EXPECTED_S, self._expected.get(name, now))
 
     def note_ended_gang(self, ended: holdings.Holding, held: holdings.Holdings) -> None:
-        """Record the end of a gang. The workers of a replica are deleted only once their leader is gone."""
+        """Record that a gang has ended. If it led a service's replica, its workers are expected to end next."""
         self._expected.pop(ended.gang.name, None)
         if ended.gang.serves:
             self._expected |= {each.gang.name: math.inf for each in held if ended.gang.name in each.gang.parents}
@@ -46,26 +48,30 @@ class GangEndings:
         return [held[name] for name in self._expected if self._is_expected(name, held, now)]
 
     def _is_expected(self, name: str, held: holdings.Holdings, now: float) -> bool:
+        """Return whether a gang is still placed and expected to end. Workers with a placed leader are not."""
         until = self._expected[name]
         if name not in held or until <= now:
             return False
         return until < math.inf or not any(parent in held for parent in held[name].gang.parents)
 
     def wait_until(self, shape: queues.Shape, fits: bool, now: float) -> float:
-        """Begin or continue the wait of some identical gangs, and return its end."""
+        """Let a request group wait for the gangs that are about to end, and return when its wait ends."""
         return self._waits.setdefault((shape.key, fits), now + WAIT_S)
 
     def end_wait(self, shape: queues.Shape, fits: bool) -> None:
-        """End a wait that has reached its aim, so that it does not cut the next one short."""
+        """End a request group's wait after it has succeeded, so that the next wait gets its full time."""
         if self._waits:
             self._waits.pop((shape.key, fits), None)
             self._waits.pop((shape.key, False), None)
 
     def next_change(self) -> float:
-        """Return when time alone may end a wait, or infinity."""
+        """Return when a wait or an expected termination next times out, or infinity if no gang is waiting."""
         return min([*self._waits.values(), *self._expected.values()]) if self._waits else math.inf
 
     def expire(self, held: holdings.Holdings, now: float) -> None:
-        """Forget what is over. This follows a scheduling pass, so that gangs whose wait has ended get their turn first."""
+        """Drop the waits and expected terminations that have timed out.
+
+        Call this after a scheduling pass, so that the gangs whose wait has ended are tried first.
+        """
         self._waits = {key: until for key, until in self._waits.items() if until > now}
         self._expected = {name: until for name, until in self._expected.items() if self._is_expected(name, held, now)}

@@ -1,4 +1,4 @@
-"""One record for each gang, with all that must outlast its moves between the queue, its devices and a back-off."""
+"""The scheduling history of each gang, which is kept whether the gang is queued, placed or in back-off."""
 
 import math
 from collections.abc import Collection, Iterator, Mapping
@@ -150,6 +150,7 @@ class GangMemory:
         self._set(name, "lasts_s", lasts_s)
 
     def set_deadline_percent(self, name: str, percent: int | None) -> None:
+        """Store the delay until a gang's starvation deadline, in percent of the usual delay, or clear it with None."""
         self._set(name, "deadline_percent", percent)
 
     # Back-off.
@@ -184,6 +185,7 @@ class GangMemory:
 
     @property
     def hidden(self) -> Mapping[str, Hidden]:
+        """By name, the running gangs that count against quota although their devices cannot be tracked yet."""
         return self._indexes["hidden"]
 
     def hidden_gang(self, name: str) -> gangs.Gang | None:
@@ -192,6 +194,7 @@ class GangMemory:
         return hidden.gang if hidden else None
 
     def hidden_holders(self, name: str) -> Collection[str]:
+        """Return the pods and claims through which the devices of an untracked running gang are counted."""
         hidden = self.hidden.get(name)
         return hidden.holders if hidden else ()
 
@@ -200,6 +203,7 @@ class GangMemory:
         return {holder for each in self.hidden.values() for holder in each.holders}
 
     def set_hidden(self, name: str, hidden: Hidden | None) -> None:
+        """Record that a running gang's devices cannot be tracked yet or, with None, clear that."""
         self._set(name, "hidden", hidden)
 
     # Preemption.
@@ -215,6 +219,7 @@ class GangMemory:
         return self._indexes["cover"]
 
     def set_budgets(self, name: str, broken: int, cover: shared_budgets.Cover) -> None:
+        """Record the PodDisruptionBudgets that select a gang's pods, and how many its eviction would violate."""
         self._set(name, "broken_budgets", max(0, broken))
         self._set(name, "cover", cover)
 
@@ -224,28 +229,35 @@ class GangMemory:
         return self._indexes["claimed_share"]
 
     def set_claimed_share(self, name: str) -> None:
+        """Record that a gang has preempted borrowers although it was beyond its own nominal quota."""
         self._set(name, "claimed_share", True)
 
     # Restarts.
 
     def set_restarts_on(self, name: str, nodes: node_constraints.NodeConstraints | None) -> None:
+        """Record the node constraints of a gang's recreated pods, or None if its job may not survive an eviction."""
         self._set(name, "restarts_on", nodes)
 
     @property
     def hosts(self) -> Mapping[str, tuple[str, ...]]:
+        """For each gang that has started on reserved nodes, the starving gangs for which those nodes are reserved."""
         return self._indexes["hosts"]
 
     def set_hosts(self, name: str, hosts: tuple[str, ...]) -> None:
+        """Record the starving gangs on whose reserved nodes a gang has started."""
         self._set(name, "hosts", hosts)
 
     def set_first_start(self, name: str, at: float) -> None:
+        """Record when a moved gang first started. Infinity clears the time."""
         self._set(name, "first_start", at)
 
     def count_eviction(self, name: str) -> None:
         self._set(name, "evictions", self.of(name).evictions + 1)
 
     def restore_evictions(self, name: str, count: int) -> None:
+        """Raise a gang's number of evictions to the `count` that an earlier leader has saved."""
         self._set(name, "evictions", max(self.of(name).evictions, count))
 
     def add_run(self, name: str, ran_s: float) -> None:
+        """Add to the total time that a resumable gang has run before its evictions."""
         self._set(name, "resumed_s", self.of(name).resumed_s + ran_s)

@@ -7,7 +7,9 @@ from scheduler.core.model import gangs
 
 @dataclass(frozen=True, slots=True)
 class Handover:
-    """No scheduling pass runs while one is open, so no other gang sees the devices free.
+    """The nodes, quota and queue positions that a service's ended replicas pass on to their replacements.
+
+    No scheduling pass runs while a handover is open, so no other gang sees the devices free.
 
     Attributes
     ----------
@@ -34,5 +36,6 @@ class Handover:
     was_moved: bool = False
 
     def is_for(self, gang: gangs.Gang) -> bool:
+        """Return whether `gang` is a replica of the service to which all the ended replicas belong."""
         service = gang.replica.service if gang.replica else None
         return service is not None and all(each.replica and each.replica.service == service for each in self.ended)

@@ -17,7 +17,7 @@ Floats = NDArray[np.float64]
 Ints = NDArray[np.int64]
 
 GONE = 8
-"""A table is compacted once it has more than one stale row for every `GONE` live rows."""
+"""A table is compacted once it has more than one stale row for every `LIVE_ROWS_PER_STALE_ROW` live rows."""
 
 Asks = tuple[str, str, float, int, bool]
 """Tenant, template, declared run time, GPU count and whether it has no end, which determine the estimate."""
@@ -27,8 +27,8 @@ Asks = tuple[str, str, float, int, bool]
 class Table:
     """An immutable table of running gangs, with the columns that are needed to estimate their end times.
 
-    `rows` maps each gang's allocation, by identity, to its row. `asks` has one example for each group of gangs with the
-    same run time estimate, and `alike` is each row's index into it.
+    `rows` maps each gang's allocation, by identity, to its row. `example_gangs` has one example for each group of gangs
+    with the same run time estimate, and `estimate_indexes` is each row's index into it.
     """
 
     rows: Mapping[holdings.Holding, int] = field(default_factory=dict)
@@ -58,7 +58,7 @@ class Table:
         )
 
     def only(self, held: Sequence[holdings.Holding], rows: Ints) -> Table:
-        """Return a compacted table with only the running gangs in `held`, whose current rows are `rows`."""
+        """Return a table with only the rows of `placed_gangs`, which are `rows` in this table."""
         numbers, alike = np.unique(self.alike[rows], return_inverse=True)
         every = list(self.asks.items())
         asks = dict(every[number] for number in numbers.tolist())
@@ -76,7 +76,7 @@ class Memory:
     table: Table = field(default_factory=Table)
 
     def read(self, held: Sequence[holdings.Holding]) -> tuple[Table, Ints]:
-        """Update the cached table to cover the running gangs in `held`, and return it with the row of each."""
+        """Update the cached table to include `placed_gangs`, and return it with the row of each."""
         table = self.table
         rows = table.find(held)
         new = np.flatnonzero(rows < 0)
@@ -90,4 +90,5 @@ class Memory:
 
 
 def _asks(gang: gangs.Gang) -> Asks:
+    """Return the fields that determine a gang's run time estimate, so that similar gangs can share one."""
     return gang.tenant, gang.template, gang.expected_s, gang.gpus, gang.serves or gang.resident

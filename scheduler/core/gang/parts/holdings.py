@@ -1,10 +1,11 @@
-"""The gangs that hold devices, whether reserved or running, indexed by name, node and expiry."""
+"""The placed gangs, which are running or about to start, indexed by name, node, tenant and timer."""
 
 import bisect
 import math
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import cluster_models, quota_cover, quotas
@@ -18,11 +19,11 @@ BELOW_ALL = 1 << 33
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Holding:
-    """A gang and the devices allocated to it.
+    """A placed gang: a gang and the devices allocated to it. It is running, or about to start.
 
     Attributes
     ----------
-    number : int
+    submission_number : int
         Its submission sequence number, used again if it is requeued.
     decision : int
         The sequence number of the decision that allocated the devices.
@@ -34,12 +35,12 @@ class Holding:
         How long it ran before `since`, on other devices or under another leader.
     saved_at : float
         The time of its last reported checkpoint.
-    ending, hangs, cooldown : bool
+    is_terminating, hangs, cooldown : bool
         See `events.GangEnding` and `events.GangHangs`.
     lacks_retries : bool
         See `events.GangLacksRetries`.
     activity, activity_fresh_until
-        What its GPUs do by `events.ActivityChanged`, and until when an eviction may rely on it.
+        Whether its GPUs are idle, from `events.ActivityChanged`, and until when an eviction may rely on that.
     idle_limit_s, idle_deadline, past_idle_limit
         While it is idle: its idle time limit, when that is reached, and whether it has been.
     protected, past_soft_or_idle_limit : bool
@@ -88,7 +89,7 @@ class Holding:
 
     @property
     def covered_from(self) -> float:
-        """The start that decides its turn for its tenant's quota. A move does not change it."""
+        """The start time that decides in which order its tenant's nominal quota covers the gang. A move keeps it."""
         return min(self.started_at, self.first_start)
 
     @property
@@ -98,7 +99,7 @@ class Holding:
 
     @property
     def user_protected(self) -> bool:
-        """Whether its user has exempted the gang from preemption. Between tenants, that ends with its cover."""
+        """Whether its user has exempted the gang from preemption. Other tenants may still reclaim what it borrows."""
         return (self.cooldown or not self.gang.preemptible) and not self.past_soft_or_idle_limit
 
     @property
@@ -128,7 +129,7 @@ class Holding:
 
     @property
     def can_shrink(self) -> bool:
-        """Whether the gang has started, and has more than `min_pods`. Leaders stay with the pods that follow them."""
+        """Whether the gang has started, and has more pods than its minimum. Leaders stay with their followers."""
         pods = len(self.placement.grants)
         if pods == 1 or pods <= self.min_pods or self.ending or self.expires < math.inf:
             return False
@@ -152,6 +153,7 @@ class Holding:
         )
 
     def ran_s(self, now: float) -> float:
+        """Return how long the gang has run, including `earlier_s`."""
         return self.earlier_s + now - self.since
 
     def unsaved_gpu_s(self, now: float) -> int:
@@ -190,7 +192,7 @@ class Holding:
 
 @dataclass(frozen=True, slots=True)
 class Preemptible:
-    """A summary of what can be preempted of one tenant.
+    """A summary of one tenant's placed gangs, which tells quickly whether any of them could be preempted.
 
     Attributes
     ----------
@@ -210,6 +212,7 @@ class Preemptible:
 
 
 def _summarize(held: Collection[Holding], on_models: Mapping[str, cluster_models.Held]) -> Preemptible:
+    """Summarize one tenant's placed gangs: their lowest priorities, and the fewest GPUs that each can lose."""
     losses: dict[str, list[tuple[int, str]]] = {}
     for each in (each for each in held if each.reclaimable):
         models = on_models.get(each.gang.name, ())
@@ -228,12 +231,19 @@ def _summarize(held: Collection[Holding], on_models: Mapping[str, cluster_models
     )
 
 
+class CachedCover(NamedTuple):
+    """Which of a tenant's gangs its nominal quota covers, and the inputs from which that was computed."""
+
+    inputs: object
+    assignment: quota_cover.Assignment
+
+
 @dataclass(slots=True, eq=False)
 class Holdings:
-    """All gangs that hold devices, in start order, with indexes by node, by tenant and by timer.
+    """All placed gangs, in start order, with indexes by node, by tenant and by timer.
 
     The per-node entries are replaced and never mutated, so that copies can share them. `removal_count` counts the calls of
-    `remove`. `resumable` has the milli-GPUs of the largest pod of each such gang.
+    `remove`. `resumable` has the milli-GPUs of the largest pod of each resumable gang.
     """
 
     _by_name: dict[str, Holding] = field(default_factory=dict)
@@ -244,7 +254,7 @@ class Holdings:
     removal_count: int = 0
     _by_tenant: dict[str, dict[str, Holding]] = field(default_factory=dict)
     _preemptible: dict[str, Preemptible] = field(default_factory=dict)
-    _covers: dict[str, tuple[object, quota_cover.Assignment]] = field(default_factory=dict)
+    _covers: dict[str, CachedCover] = field(default_factory=dict)
     resumable: dict[str, int] = field(default_factory=dict)
     _priorities: dict[str, int] = field(default_factory=dict)
 
@@ -279,7 +289,7 @@ class Holdings:
         return min(self._priorities.values(), default=math.inf)
 
     def tenants(self) -> Collection[str]:
-        """Return the tenants whose gangs hold devices."""
+        """Return the tenants that have placed gangs."""
         return self._by_tenant.keys()
 
     def of_tenant(self, tenant: str) -> Collection[Holding]:
@@ -287,7 +297,7 @@ class Holdings:
         return self._by_tenant.get(tenant, {}).values()
 
     def preemptible(self, tenant: str, on_models: Mapping[str, cluster_models.Held]) -> Preemptible:
-        """Summarize the gangs of one of `tenants`. The result is cached until one of them changes."""
+        """Summarize what can be preempted of a tenant that has placed gangs. It is cached until one changes."""
         if tenant not in self._preemptible:
             self._preemptible[tenant] = _summarize(self.of_tenant(tenant), on_models)
         return self._preemptible[tenant]
@@ -295,14 +305,18 @@ class Holdings:
     def cover(
         self, tenant: str, inputs: object, assign: Callable[[], quota_cover.Assignment]
     ) -> quota_cover.Assignment:
-        """Return the result of `assign`, which is cached until a gang of the tenant or the other `inputs` change."""
+        """Return which of a tenant's gangs its nominal quota covers, as computed by `assign`.
+
+        The result is cached until a gang of the tenant or the other `inputs` change.
+        """
         if tenant not in self._by_tenant:
             return assign()
-        if tenant not in self._covers or self._covers[tenant][0] != inputs:
-            self._covers[tenant] = inputs, assign()
-        return self._covers[tenant][1]
+        if tenant not in self._covers or self._covers[tenant].inputs != inputs:
+            self._covers[tenant] = CachedCover(inputs, assign())
+        return self._covers[tenant].assignment
 
     def _put(self, holding: Holding) -> None:
+        """Store a placed gang by name and tenant, and drop that tenant's caches. Other indexes are unchanged."""
         gang = holding.gang
         self._by_name[gang.name] = self._by_tenant.setdefault(gang.tenant, {})[gang.name] = holding
         self._preemptible.pop(gang.tenant, None)
@@ -352,6 +366,7 @@ class Holdings:
         return [self._by_name[name] for _, name in self._checks[:count]]
 
     def _set_timer(self, holding: Holding) -> None:
+        """Schedule a gang's next time limit check, and list the gang if it is past its soft or idle time limit."""
         if holding.check_at < math.inf:
             bisect.insort(self._checks, (holding.check_at, holding.gang.name))
         if holding.past_soft_or_idle_limit:
@@ -373,7 +388,7 @@ class Holdings:
         self._put(replace(self._by_name[name], saved_at=at))
 
     def set_division(self, name: str, division: divisions.Division) -> None:
-        """Record which pods a gang can lose. Its placement does not depend on that."""
+        """Record which of its pods a gang can lose without failing. Its placement does not depend on that."""
         before = self._by_name[name]
         if before.gang.division != division:
             self._put(replace(before, gang=replace(before.gang, division=division)))
@@ -435,7 +450,7 @@ class Holdings:
         self._enter(name, moved)
 
     def renumber(self, rows: Sequence[int], but: Container[str]) -> None:
-        """Translate the node indexes of all gangs except those in `but` to a new topology. `rows` maps old to new indexes."""
+        """Translate the node indexes of all gangs except `skipped_gangs` to a new topology. `rows` maps old to new."""
         by_node = self._by_node = {}
         for name, holding in self._by_name.items():
             grants, own = holding.placement.grants, {name: None}

@@ -11,6 +11,7 @@ MEMORY_S = 30 * 86_400.0
 
 @fleet_caches.per_fleet(1)
 def _gpu_nodes(fleet: topologies.Topology) -> int:
+    """Return the number of nodes that have GPUs or other accelerators."""
     return sum(bool(node.gpus or node.accelerators) for node in fleet.nodes)
 
 
@@ -82,10 +83,11 @@ class NodeFaults:
         return 3 * len(firing) > nodes or any(len(pool) > 2 and firing >= pool for pool in _pools(fleet))
 
     def widespread(self, fleet: topologies.Topology) -> set[str]:
+        """Return the health signals that fire on so many nodes that they are probably false alarms."""
         return {signal for signal in self._firing if self.is_widespread(signal, fleet)}
 
     def obeyed(self, node: str, fleet: topologies.Topology) -> list[str]:
-        """Return the signals of a node that are not widespread."""
+        """Return a node's health signals, except those on so many nodes that they are probably false alarms."""
         return [signal for signal in self.signals.get(node, ()) if not self.is_widespread(signal, fleet)]
 
     def failing(self, fleet: topologies.Topology) -> set[str]:
@@ -93,5 +95,5 @@ class NodeFaults:
         return {node for signal in self._firing.keys() - self.widespread(fleet) for node in self._firing[signal]}
 
     def recent(self, now: float) -> dict[str, float]:
-        """Return the times of the repairs that still count."""
+        """Return, by node, the times of the repairs within the last `REPAIR_MEMORY_S` seconds."""
         return {node: at for node, at in self.repaired_at.items() if now < at + MEMORY_S}

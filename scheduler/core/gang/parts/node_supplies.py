@@ -72,8 +72,9 @@ class NodeSupply:
 
     @property
     def bounded_models(self) -> tuple[str, ...] | None:
-        """The `fixed_models`, or None without an autoscaler."""
+        """The GPU models of which the autoscaler will add no nodes (`fixed_models`), or None without an autoscaler."""
         return self.fixed_models if self.autoscaled else None
 
     def is_full(self, group: NodeGroup) -> bool:
+        """Return whether a request for more nodes has failed for this group, or for a group that includes it."""
         return any(each.includes(group) and each.fits <= group.fits for each in self.full)

@@ -7,7 +7,7 @@ from scheduler.core.gang import effects
 
 
 class Waited(NamedTuple):
-    """The fields of `queues.Waiting` that a gang gets back if its start is withdrawn."""
+    """The fields of a gang's queue entry that are restored if its start is withdrawn."""
 
     since: float
     absent: bool
@@ -32,7 +32,7 @@ class Outbox:
         self.emitted.append(effect)
 
     def refilled(self) -> set[str]:
-        """Return the running gangs that this event has given other pods. Which pod has which rank is only known after it."""
+        """Return the running gangs that have got new pods during this event. Their ranks are only known after it."""
         return {each.gang.name for each in self.emitted if isinstance(each, effects.Refill) and not each.keeps}
 
     def has_shrunk(self, name: str) -> bool:
@@ -43,6 +43,7 @@ class Outbox:
         self.queued.append(name)
 
     def add_start(self, start: effects.Start, waited: Waited) -> None:
+        """Emit a `Start`, and remember how the gang has waited in case the start is withdrawn."""
         self.started[start.gang.name] = waited
         self.emit(start)
 

@@ -1,11 +1,12 @@
-"""The queue of waiting gangs, grouped into "shapes" of gangs with identical requests.
+"""The queue of waiting gangs. Gangs with identical requests form a request group.
 
-One rejection applies to all gangs of a shape, and the shape stays blocked until relevant capacity is freed. The cost of
-a scheduling pass therefore depends on the number of shapes, not of gangs.
+One rejection applies to all gangs of a request group, and the group stays blocked until relevant capacity is freed. The
+cost of a scheduling pass therefore depends on the number of request groups, not of gangs.
 """
 
 import heapq
 import math
+import operator
 import sys
 from bisect import bisect_left, insort
 from collections import Counter
@@ -36,7 +37,7 @@ class ShapeKey(NamedTuple):
 Key = tuple[int, float, int]
 """A queue position: negated priority, starvation deadline (0 outside mode ``quick``), and submission number.
 
-It decides which reservations exclude a gang.
+It decides which reservations exclude a gang. Queue entries and reservations have a property for each part that is read.
 """
 
 FRONT = -1e11
@@ -48,13 +49,25 @@ RECOVERING = 2 * FRONT
 Rank = tuple[int, bool, float, int]
 """The order in which gangs are tried: a `Key`, with False after the priority for those that are tried first."""
 
+RankedEntry = tuple[Rank, int, "Waiting"]
+"""An item of the queue's sorted lists and heaps: a rank, the `entry_id` that breaks ties, and the queue entry.
+
+This, `Key` and `Rank` are plain tuples, because a scheduling pass builds many, and named tuples are much slower to
+build.
+"""
+
+_entry_of: Callable[[RankedEntry], Waiting] = operator.itemgetter(2)
+_position_of: Callable[[RankedEntry], tuple[Rank, int]] = operator.itemgetter(0, 1)
 
 Equals = tuple["Shape", int, str]
-"""A shape, priority and tenant. Of the gangs that share them, a pass usually tries only the first."""
+"""A request group, priority and tenant. Of the gangs that share them, a pass usually tries only the first."""
 
 
 class Outlook(NamedTuple):
-    """The `blockers` of waiting gangs among the `staying` ones, and until when that answer is reused."""
+    """A cached list of the running gangs that block a request group indefinitely.
+
+    `blockers` are among the `staying` gangs, which have no expected end. The answer is reused up to the time `until`.
+    """
 
     staying: frozenset[str]
     blockers: tuple[str, ...]
@@ -67,17 +80,17 @@ class Waiting:
 
     Attributes
     ----------
-    turn : int
+    entry_id : int
         A unique entry number. A gang that is requeued at its former position gets a new one.
     reported_reason : Reason or None
         The last reported wait reason.
-    furthest : int
+    furthest_reported_stage : int
         The highest `refusal_changes.STAGE` reported so far.
     search_after : float
         The earliest time for the next defragmentation search.
     moves_sought : object
         The input of the last search among resumable gangs that has failed.
-    absent : bool
+    awaits_new_pods : bool
         The gang was evicted and has no new pods yet, so it may not preempt; see `QueueConfig.awaits_pods`.
     priority_deadline : float
         When lower-priority gangs must stop overtaking it. Infinite unless that is before `deadline`.
@@ -126,22 +139,39 @@ class Waiting:
     moves_sought: object = None
 
     @property
+    def negated_priority(self) -> int:
+        """The first part of `key`: the gang's priority, negated so that higher priorities sort first."""
+        negated_priority, _, _ = self.key
+        return negated_priority
+
+    @property
+    def sort_deadline(self) -> float:
+        """The second part of `key`: the starvation deadline, `FRONT`, `RECOVERING`, or 0 outside mode ``quick``."""
+        _, deadline, _ = self.key
+        return deadline
+
+    @property
     def at_front(self) -> bool:
-        """Whether its reservation has begun, so that it goes before all other gangs of its priority."""
-        return self.key[1] <= FRONT
+        """Whether it goes first within its priority, because its reservation has begun or it is recovering."""
+        return self.sort_deadline <= FRONT
 
     @property
     def is_recovering(self) -> bool:
-        """Whether it has lost nodes while it was running. It then stays `at_front` until it starts."""
-        return self.key[1] == RECOVERING
+        """Whether it lost nodes while it was running. It then stays at the front of its priority until it starts."""
+        return self.sort_deadline == RECOVERING
 
     @property
     def rank(self) -> Rank:
-        priority, deadline, number = self.key
-        return priority, not (self.is_large or deadline <= FRONT), deadline, number
+        """The sort key for the order in which gangs are tried.
+
+        It is `key`, except that large gangs and those at the front go first within their priority.
+        """
+        negated_priority, deadline, number = self.key
+        return negated_priority, not (self.is_large or deadline <= FRONT), deadline, number
 
     @property
     def equals(self) -> Equals:
+        """Its request group, priority and tenant. Gangs that share all three are interchangeable in a pass."""
         return self.shape, self.gang.priority, self.gang.tenant
 
     @property
@@ -159,17 +189,18 @@ class Waiting:
     @property
     def behind_equals(self) -> Key:
         """A queue key that sorts after all gangs of this priority, and before all lower priorities."""
-        return self.key[0], math.inf, sys.maxsize
+        return self.negated_priority, math.inf, sys.maxsize
 
     @property
     def priority_key(self) -> Rank:
         """The queue sort key that uses the time after which lower-priority gangs may no longer overtake this gang."""
-        return self.key[0], False, self.priority_deadline, self.number
+        return self.negated_priority, False, self.priority_deadline, self.number
 
     @property
     def number(self) -> int:
         """The gang's submission sequence number."""
-        return self.key[-1]
+        _, _, number = self.key
+        return number
 
 
 @dataclass(slots=True, eq=False)
@@ -178,11 +209,11 @@ class Shape:
 
     Attributes
     ----------
-    heap : list of (Rank, int, Waiting)
-        The entries. Those marked `gone` are removed lazily.
+    heap : list of RankedEntry
+        The entries. Those that have left the queue are removed lazily.
     refusal : Rejection or None
         The engine's last rejection, or None before the first.
-    asked : int
+    refusal_version : int
         The snapshot version on which `refusal` was computed.
     last_answer : tuple of (int, Rejection or None)
         The rejection for a later snapshot version. It is only reported, and affects no decision.
@@ -196,15 +227,15 @@ class Shape:
         The gangs' expected run time, rounded up. 0 outside mode ``quick``.
     least_milli : int
         The minimum quota that one gang needs, in milli-GPUs.
-    kept_nodes : frozenset of str
+    excluded_reserved_nodes : frozenset of str
         The reserved nodes that were excluded for `refusal`. They can change without a new snapshot version.
-    outlook : Outlook or None
+    cached_blockers : CachedBlockers or None
         The cached answer of `EndlessGangs.blockers`.
     reserve_after : float
         The earliest time for the next search for nodes to reserve, after one has failed.
     fits_alone : tuple of (bool, float)
         Whether a gang fits on the nodes that work and are not booked, and until when that answer is reused.
-    declined : Placement or None
+    declined_placement : Placement or None
         The placement that was last free, if the gang chose to wait for faster links instead.
     usable : int
         The cached answer of `node_pools.usable`, or 0.
@@ -213,7 +244,7 @@ class Shape:
     key: ShapeKey
     whole_gpus: int
     lasts_s: int = 0
-    heap: list[tuple[Rank, int, Waiting]] = field(default_factory=list)
+    heap: list[RankedEntry] = field(default_factory=list)
     count: int = 0
     refusal: reasons.Rejection | None = None
     asked: int = 0
@@ -235,9 +266,12 @@ class Shape:
 
     def head(self) -> Waiting | None:
         """Return the first gang in queue order among this group of gangs with identical requests, or None."""
-        while self.heap and self.heap[0][2].gone:
+        while self.heap:
+            _, _, entry = self.heap[0]
+            if not entry.gone:
+                return entry
             heapq.heappop(self.heap)
-        return self.heap[0][2] if self.heap else None
+        return None
 
     def block(self, refused: reasons.Rejection, version: int, kept_nodes: frozenset[str] = frozenset()) -> None:
         """Cache a rejection for this group of gangs with identical requests, and skip the group until capacity is freed."""
@@ -253,14 +287,14 @@ class Shape:
 
 @dataclass(slots=True, eq=False)
 class Line:
-    """The waiting gangs of one tenant and priority. Its bounds let a pass skip them all at once.
+    """A tenant's queue for one priority. Its summary fields let a scheduling pass skip all its gangs at once.
 
     Attributes
     ----------
-    order : list of (Rank, int, Waiting)
+    order : list of RankedEntry
         The entries in queue order.
-    shapes : dict of Shape to int
-        The number of its gangs in each shape.
+    request_groups : dict of RequestGroup to int
+        The number of its gangs in each request group.
     least_milli : int
         The lowest `Shape.least_milli`.
     kube_priority, guaranteed, serves
@@ -269,7 +303,7 @@ class Line:
 
     tenant: str
     priority: int
-    order: list[tuple[Rank, int, Waiting]] = field(default_factory=list)
+    order: list[RankedEntry] = field(default_factory=list)
     shapes: dict[Shape, int] = field(default_factory=dict)
     least_milli: int = sys.maxsize
     kube_priority: int = -sys.maxsize
@@ -285,6 +319,7 @@ class Line:
         self.serves |= entry.gang.serves
 
     def past_deadline(self, now: float) -> Iterator[Waiting]:
+        """Yield the entries that are past their starvation deadline, earliest deadline first."""
         return _past(self.order, now, math.inf)
 
     def remove(self, entry: Waiting) -> None:
@@ -296,26 +331,26 @@ class Line:
 
 
 Head = tuple[Rank, int, Shape]
-"""The rank and entry number of a shape's first gang, and the shape."""
+"""The rank and entry number of a request group's first gang, and the group."""
 
 
 @dataclass(slots=True, eq=False)
 class Queue:
-    """All waiting gangs in queue order, also grouped by identical requests. Such a group is called a shape.
+    """All waiting gangs in queue order, also grouped by identical requests into request groups.
 
     Attributes
     ----------
     by_tenant : bool
-        Whether gangs of different tenants always get different shapes.
+        Whether gangs of different tenants always get different request groups.
     added : int
         The number of entries ever added.
     of_tenant : Counter of str
         The number of waiting gangs of each tenant. Maintained only with `by_tenant`.
-    lines : dict of priority to dict of tenant to Line
+    tenant_queues : dict of priority to dict of tenant to TenantQueue
         Maintained only with `by_tenant`.
     by_run_time : bool
-        Whether gangs that an advance reservation may treat differently get different shapes.
-    equals : dict of Equals to list
+        Whether gangs that an advance reservation may treat differently get different request groups.
+    equivalence_classes : dict of EquivalenceClass to list
         Their entries in queue order.
     """
 
@@ -323,12 +358,12 @@ class Queue:
     waiting: dict[str, Waiting] = field(default_factory=dict)
     shapes: dict[ShapeKey, Shape] = field(default_factory=dict)
     added: int = 0
-    _order: list[tuple[Rank, int, Waiting]] = field(default_factory=list)
+    _order: list[RankedEntry] = field(default_factory=list)
     by_run_time: bool = False
     of_tenant: Counter[str] = field(default_factory=Counter)
-    _priority_order: list[tuple[Rank, int, Waiting]] = field(default_factory=list)
+    _priority_order: list[RankedEntry] = field(default_factory=list)
     lines: dict[int, dict[str, Line]] = field(default_factory=dict)
-    equals: dict[Equals, list[tuple[Rank, int, Waiting]]] = field(default_factory=dict, init=False)
+    equals: dict[Equals, list[RankedEntry]] = field(default_factory=dict, init=False)
     sweeps: Sweeps = field(default_factory=Sweeps, init=False)
 
     def copy(self) -> Queue:
@@ -336,12 +371,14 @@ class Queue:
         other = Queue(self.by_tenant, added=self.added, by_run_time=self.by_run_time)
         other.sweeps = self.sweeps.copy()
         other.shapes = {key: replace(shape, heap=[], count=0) for key, shape in self.shapes.items()}
-        for key, turn, entry in self._order:
+        for rank, turn, entry in self._order:
             own = replace(entry, shape=other.shapes[entry.shape.key])
             other.waiting[entry.gang.name] = own
-            other._order.append((key, turn, own))
+            other._order.append((rank, turn, own))
             other._join(own)
-        other._priority_order = [(key, turn, other.waiting[each.gang.name]) for key, turn, each in self._priority_order]
+        other._priority_order = [
+            (rank, turn, other.waiting[each.gang.name]) for rank, turn, each in self._priority_order
+        ]
         return other
 
     def add(
@@ -362,7 +399,8 @@ class Queue:
         if entry.is_recovering or (at_front, is_large) == (entry.at_front, entry.is_large):
             return
         before = entry.rank, entry.turn
-        entry.key, entry.is_large = (entry.key[0], FRONT if at_front else entry.deadline, entry.number), is_large
+        entry.key = entry.negated_priority, FRONT if at_front else entry.deadline, entry.number
+        entry.is_large = is_large
         entry.shape.heap.sort()  # A sorted list is a heap.
         lines = [self.lines[entry.gang.priority][entry.gang.tenant].order] if self.by_tenant else []
         for order in (self._order, entry.shape.heap, self.equals[entry.equals], *lines):
@@ -411,7 +449,7 @@ class Queue:
             shape.last_answer = shape.last_question = -1, None
 
     def forget_prospects(self) -> None:
-        """Drop what is cached about the future of the waiting gangs, after a change of nodes, GPUs or quotas."""
+        """Drop the cached predictions of whether waiting gangs can start, after nodes, GPUs or quotas have changed."""
         for shape in self.shapes.values():
             shape.outlook, shape.reserve_after, shape.fits_alone = None, -math.inf, (True, -math.inf)
 
@@ -422,7 +460,7 @@ class Queue:
             self._reshape()
 
     def update_gangs(self, updated: Callable[[gangs.Gang], gangs.Gang]) -> bool:
-        """Replace the gangs with equal ones that may have another quota cost; return whether any was replaced."""
+        """Replace each waiting gang with `updated(gang)`, whose quota charge may differ; return whether any did."""
         changed = False
         for entry in self.waiting.values():
             before, entry.gang = entry.gang, updated(entry.gang)
@@ -448,6 +486,7 @@ class Queue:
             shape.last_answer = shape.last_question = -1, None
 
     def _reshape(self) -> None:
+        """Assign all entries to request groups again, and rebuild the tenants' queues. Cached rejections are lost."""
         self.shapes, self.of_tenant, self.lines, self.equals = {}, Counter(), {}, {}
         found: dict[tuple[object, ...], Shape] = {}  # The former group stands for the requests, which are slow to hash.
         for _, _, entry in self._order:
@@ -469,41 +508,48 @@ class Queue:
         return heap
 
     def head(self) -> Waiting | None:
-        return self._order[0][2] if self._order else None
+        return _entry_of(self._order[0]) if self._order else None
 
     def last(self) -> Waiting | None:
-        return self._order[-1][2] if self._order else None
+        return _entry_of(self._order[-1]) if self._order else None
 
     def last_first(self) -> Iterator[Waiting]:
         return (entry for _, _, entry in reversed(self._order))
 
     def in_order(self, without: Container[Equals] = ()) -> Iterator[Waiting]:
-        """Yield the current entries in queue order. The queue and `without` may change meanwhile; new entries are skipped."""
+        """Yield the entries in queue order, except those of the `skipped_classes`.
+
+        The queue and `skipped_classes` may change during the iteration. Entries that are added meanwhile are not
+        yielded.
+        """
         latest, place, skipped = self.added, 0, 0
         while place < len(self._order):
-            key, turn, entry = self._order[place]
+            rank, turn, entry = self._order[place]
             if without and entry.equals in without:
-                skipped += 1  # A jump costs a search for each of `equals`, so short runs are stepped over.
-                place = place + 1 if skipped % len(self.equals) else self._next_place((key, turn), without)
+                skipped += 1  # A jump costs a search for each equivalence class, so short runs are stepped over.
+                place = place + 1 if skipped % len(self.equals) else self._next_place((rank, turn), without)
                 continue
             if turn <= latest:
                 yield entry
-            place = bisect_left(self._order, (key, turn + 1))
+            place = bisect_left(self._order, (rank, turn + 1))
 
     def of_line(self, gang: gangs.Gang) -> Iterator[Waiting]:
-        """Yield in order the waiting gangs with the priority of a waiting gang, and with its tenant if `by_tenant`."""
+        """Yield in order the entries with the priority of a waiting gang and, with `by_tenant`, its tenant."""
         order = self.lines[gang.priority][gang.tenant].order if self.by_tenant else self._order
         places = range(bisect_left(order, ((-gang.priority,),)), bisect_left(order, ((1 - gang.priority,),)))
-        return (order[place][2] for place in places)
+        return (_entry_of(order[place]) for place in places)
 
     def equals_behind(self, entry: Waiting) -> Iterator[Waiting]:
-        """Yield in order the gangs behind a waiting one that have its shape, priority and tenant."""
+        """Yield in order the entries behind `entry` that have its request group, priority and tenant."""
         order = self.equals[entry.equals]
-        return (order[place][2] for place in range(bisect_left(order, (entry.rank, entry.turn + 1)), len(order)))
+        return (
+            _entry_of(order[place]) for place in range(bisect_left(order, (entry.rank, entry.turn + 1)), len(order))
+        )
 
     def _next_place(self, start: tuple[Rank, int], without: Container[Equals]) -> int:
+        """Return the queue index of the first entry from `start` on that is in none of the `skipped_classes`."""
         others = (order for equals, order in self.equals.items() if equals not in without)
-        following = [order[at][:2] for order in others if (at := bisect_left(order, start)) < len(order)]
+        following = [_position_of(order[at]) for order in others if (at := bisect_left(order, start)) < len(order)]
         return bisect_left(self._order, min(following)) if following else len(self._order)
 
     def names(self) -> list[str]:
@@ -515,11 +561,11 @@ class Queue:
         return _past(self._order, now, math.inf)
 
     def past_priority_deadline(self, now: float, above: float) -> Iterator[Waiting]:
-        """Yield the gangs with a priority over `above` that may still be overtaken by equal, but not by lower, priorities."""
+        """Yield the gangs over `above_priority` that only gangs of equal priority may still overtake."""
         return (entry for entry in _past(self._priority_order, now, -above) if entry.is_between_deadlines(now))
 
     def has_late_gangs(self, now: float) -> bool:
-        """Return whether any gang is `past_deadline`, or past its deadline against lower priorities."""
+        """Return whether any gang is past its starvation deadline, or past its deadline against lower priorities."""
         return any(_past(self._order, now, math.inf)) or any(_past(self._priority_order, now, math.inf))
 
     def starves_above(self, now: float, priority: int) -> bool:
@@ -532,7 +578,7 @@ class Queue:
 
     def lowest_priority(self) -> float:
         """Return the lowest priority of a waiting gang; infinite if none waits."""
-        return self._order[-1][2].gang.priority if self._order else math.inf
+        return _entry_of(self._order[-1]).gang.priority if self._order else math.inf
 
     def deadline_of(self, entry: Waiting) -> float:
         """Return the time from which capacity is reserved for a waiting gang, so that it does not starve.
@@ -587,6 +633,7 @@ class Queue:
             lines[tenant].add(entry)
 
     def _leave_tenant(self, entry: Waiting) -> None:
+        """Remove an entry from its tenant's queue and count, and drop that queue if it is now empty."""
         tenant, lines = entry.gang.tenant, self.lines[entry.gang.priority]
         self.of_tenant[tenant] -= 1
         if not self.of_tenant[tenant]:
@@ -598,18 +645,31 @@ class Queue:
             del self.lines[entry.gang.priority]
 
 
-def _past(order: list[tuple[Rank, int, Waiting]], now: float, before: float) -> Iterator[Waiting]:
-    """Yield the gangs of a sorted list whose ranks have a deadline that has passed, and a negated priority below `before`.
+def _deadline_and_number(item: RankedEntry) -> tuple[float, int]:
+    """Return the deadline and submission number in an item's rank, which order it regardless of the gang's size."""
+    (_, _, deadline, number), _, _ = item
+    return deadline, number
+
+
+def _past(order: list[RankedEntry], now: float, before: float) -> Iterator[Waiting]:
+    """Yield the entries of a sorted list whose deadline has passed, and whose negated priority is below the limit.
 
     They come by priority and then by that deadline, whether or not they are tried first.
     """
     place = 0
-    while place < len(order) and (priority := order[place][0][0]) < before:
+    while place < len(order):
+        (priority, _, _, _), _, _ = order[place]
+        if priority >= before:
+            return
         others = bisect_left(order, ((priority, True),), place)
         first = range(place, bisect_left(order, ((priority, False, now, math.inf),), place, others))
         later = range(others, bisect_left(order, ((priority, True, now, math.inf),), others))
-        both = heapq.merge(first, later, key=lambda at: order[at][0][2:]) if first and later else first or later
-        yield from (order[at][2] for at in both)
+        both = (
+            heapq.merge(first, later, key=lambda at: _deadline_and_number(order[at]))
+            if first and later
+            else first or later
+        )
+        yield from (_entry_of(order[at]) for at in both)
         place = bisect_left(order, ((priority + 1,),), others)
 
 
@@ -642,4 +702,5 @@ def _reaches_more(pod: requests.PodRequest) -> bool:
 
 
 def _gpus(pod: requests.PodRequest) -> int:
+    """Return the number of whole GPUs that a pod requests, which is 0 for a share or a MIG partition."""
     return pod.gpus if pod.kind is requests.RequestKind.WHOLE else 0

@@ -39,8 +39,9 @@ Quota has no stage, because it blocks a gang regardless of free capacity.
 def is_news(reported: Reason | None, furthest: int, reason: Reason) -> bool:
     """Return whether a gang's wait reason should be reported: it now fails a later check, or switches to or from quota.
 
-    `reported` is the last reason reported since the gang was queued, and `furthest` the position of the latest check
-    reported, or -1. A switch between quota and capacity always counts, because a different person can fix it.
+    `reported` is the last reason reported since the gang was queued, and `furthest_reported_stage` the position of the
+    latest check reported, or -1. A switch between quota and capacity always counts, because a different person can fix
+    it.
     """
     if (reported is Reason.QUOTA) != (reason is Reason.QUOTA):
         return True

@@ -7,7 +7,7 @@ needed. Starving gangs, gangs within their nominal quota, the missing pods of a 
 and the calendar (`scheduler/core/gang/reservations/calendars.py`) all use it. Another kind is one `Purpose` and one row of
 `POLICIES`; also review `Reservations.has_opened`, `Reservations.may_favour` and the explanations of a wait. Starts,
 growth, moves, backfill, cache keys and explanations all ask `exclusions.against` which nodes a gang may not have.
-`scheduler/core/gang/reservations/endless_gangs.py` says whether a reservation has a prospect.
+`scheduler/core/gang/reservations/endless_gangs.py` says whether the owner of a reservation can be expected to start.
 """
 
 import enum
@@ -70,6 +70,7 @@ def _owners(found: Iterable[Reservation]) -> tuple[str, ...]:
 
 
 def _reserved_for_gang(found: Reservation) -> Cause:
+    """Return the cause that tells an excluded gang which nodes are reserved, and for whom."""
     return Cause.of("ReservedForGang", Source.NONE, gang=found.owner.name, nodes=tuple(sorted(found.nodes)))
 
 
@@ -107,7 +108,7 @@ class Reservation:
     owner : Gang
         The gang that it is for, with all requested pods.
     key : Key
-        That queue position: the owner's own, or `ahead_of_equals`.
+        That queue position: the owner's own, or `key_at_front_of_priority`.
     nodes : frozenset of str
         Empty while the pods fit nowhere.
     quota : int or None
@@ -135,8 +136,9 @@ class Reservation:
     beside : frozenset of str
         For `STARVING`, the gangs without an end that ran on the nodes when these were chosen, and leave enough of them.
     services_only : bool
-        For `NOMINAL`, whether the owner has no prospect. Jobs may then borrow, but services would be further blockers.
-    absent : bool
+        For `NOMINAL`, whether the owner is not expected to start. Jobs may then borrow, but services would be further
+        blockers.
+    awaits_new_pods : bool
         For `MISSING_PODS`, whether those pods have yet to be created.
     displaces : bool
         For `NOMINAL`, see `Ledger.displaces`.
@@ -166,12 +168,24 @@ class Reservation:
     predicted_at: float = -math.inf
 
     @property
+    def negated_priority(self) -> int:
+        """The priority of the reservation's queue position, negated so that higher priorities sort first."""
+        negated_priority, _, _ = self.key
+        return negated_priority
+
+    @property
+    def submission_number(self) -> int:
+        """The submission number of the reservation's queue position, or 0 if it is at the front of its priority."""
+        _, _, number = self.key
+        return number
+
+    @property
     def cause(self) -> Cause:
         """The cause that lists the reserved nodes in the owner's wait reason."""
         return Cause.of("NodesReserved", nodes=tuple(sorted(self.nodes)))
 
     def is_for(self, gang: gangs.Gang) -> bool:
-        """Return whether this reservation is held for `gang`, so that the gang may use it."""
+        """Return whether this reservation was made for `gang`, so that the gang may use it."""
         return POLICIES[self.purpose].is_for(self.owner, gang)
 
     def concerns(self, gang: gangs.Gang) -> bool:
@@ -185,8 +199,18 @@ class Reservation:
         return key > self.key and not backfills and not self.is_for(gang)
 
 
+class QuotaIndex(NamedTuple):
+    """The quota reservations under each node of the tenant tree, and the largest reserved quota in milli-GPUs."""
+
+    by_ancestor: dict[str, list[Reservation]]
+    largest_milli: int
+
+
 class Loan(NamedTuple):
-    """The terms on which a gang would borrow. `ends_at` comes from its hard time limit, since estimates bind nobody."""
+    """The terms on which a gang would borrow quota.
+
+    `ends_at` comes from its hard time limit, because nothing enforces an estimated run time.
+    """
 
     tenant: str
     guarantor: str
@@ -195,7 +219,10 @@ class Loan(NamedTuple):
     serves: bool = False
 
     def yields_to(self, owner: Reservation, tree: tenant_trees.Tree) -> bool:
-        """Return whether another tenant's owner has the better claim. Of two gangs, at most one has."""
+        """Return whether the gang for which another tenant's nominal quota is reserved goes before this borrower.
+
+        Of two gangs, at most one goes before the other.
+        """
         if self.guarantor == self.tenant:  # Only the small jobs that the gang displaces would borrow.
             return owner.guarantor == owner.owner.tenant and not owner.displaces
         return self.guarantor == tenant_trees.ROOT or self.guarantor in tree[owner.guarantor].path
@@ -241,7 +268,7 @@ class Reservations:
     """All node and quota reservations of a decision machine, by purpose and owner."""
 
     _by_purpose: dict[Purpose, dict[str, Reservation]] = field(default_factory=lambda: {each: {} for each in Purpose})
-    _quotas: tuple[dict[str, list[Reservation]], int] | None = field(default=None, compare=False, init=False)
+    _quotas: QuotaIndex | None = field(default=None, compare=False, init=False)
     _withheld: dict[Loan, Withheld] = field(default_factory=dict, compare=False, init=False)
 
     def __iter__(self) -> Iterator[Reservation]:
@@ -273,11 +300,12 @@ class Reservations:
         return self._by_purpose[purpose].pop(owner, None)
 
     def reset(self, purpose: Purpose, by_owner: Mapping[str, Reservation] | None = None) -> None:
-        """Replace all reservations for a purpose. What `of` has returned before does not change."""
+        """Replace all reservations for a purpose, by default with none. Earlier `with_purpose` results stay valid."""
         self._by_purpose[purpose] = dict(by_owner) if by_owner else {}
         self._changed(purpose)
 
     def _changed(self, purpose: Purpose) -> None:
+        """Drop the cached results that depend on the reservations for this purpose."""
         if purpose is Purpose.QUOTA:
             self._quotas = None
         elif purpose is Purpose.NOMINAL:
@@ -298,17 +326,17 @@ class Reservations:
         if not every:
             return []
         highest = bounds[-1][0] if (bounds := ledger.tree.bounds(tenant)) else tenant
-        near = self._quotas_by_node(ledger)[0].get(highest, ()) if highest else every
+        near = self._quotas_by_node(ledger).by_ancestor.get(highest, ()) if highest else every
         return [each for each in near if each.borrows or each.owner.tenant == tenant]
 
-    def _quotas_by_node(self, ledger: quotas.Ledger) -> tuple[dict[str, list[Reservation]], int]:
+    def _quotas_by_node(self, ledger: quotas.Ledger) -> QuotaIndex:
         """Return the quota reservations below each node of the tree of tenants, and the largest reserved quota."""
         if self._quotas is None:
             every = self._by_purpose[Purpose.QUOTA].values()
-            self._quotas = {}, max(each.quota or ledger.least(each.owner) for each in every)
+            self._quotas = QuotaIndex({}, max(each.quota or ledger.least(each.owner) for each in every))
             for each in every:
                 for node in ledger.tree[each.owner.tenant].path:
-                    self._quotas[0].setdefault(node, []).append(each)
+                    self._quotas.by_ancestor.setdefault(node, []).append(each)
         return self._quotas
 
     def expire(self, now: float) -> bool:
@@ -355,12 +383,14 @@ class Reservations:
             place = beside_starving(each) if beside_starving and each.purpose is Purpose.STARVING else key
             return each.excludes(gang, place, lasts_s, now)
 
+        negated_priority, _, _ = key
         found: list[Reservation] = []
         for by_owner in (each for purpose, each in self._by_purpose.items() if each and POLICIES[purpose].by_position):
             others = [each for each in by_owner.values() if each.nodes and excludes(each)]
             own = {node for each in by_owner.values() if each.is_for(gang) for node in each.nodes} if others else None
             found += (
-                replace(each, nodes=each.nodes - own) if own and each.key[0] == key[0] else each for each in others
+                replace(each, nodes=each.nodes - own) if own and each.negated_priority == negated_priority else each
+                for each in others
             )
         return found
 
@@ -379,7 +409,7 @@ class Reservations:
         return list(filter(excludes, self._by_purpose[Purpose.CALENDAR].values()))
 
     def nominal_against(self, loan: Loan, tree: tenant_trees.Tree) -> Withheld:
-        """Return what is not lent on these terms, because owners wait for it."""
+        """Return the nodes and quota that a gang may not borrow, because gangs within their quota wait for them."""
         every = self._by_purpose[Purpose.NOMINAL].values()
         if loan.ends_at < math.inf:  # Ends between the same two starts share their answer.
             starts = (each.needed_at for each in every if each.needed_at >= loan.ends_at)
@@ -441,5 +471,7 @@ class Reservations:
 
     def against_growth(self, gang: gangs.Gang, ends_at: float) -> list[Reservation]:
         """Return the reservations that a running gang, expected to finish at `ends_at`, may not use for optional pods."""
-        ahead = (each for each in self if POLICIES[each.purpose].stops_growth and each.key[0] <= -gang.priority)
+        ahead = (
+            each for each in self if POLICIES[each.purpose].stops_growth and each.negated_priority <= -gang.priority
+        )
         return [each for each in ahead if ends_at > each.needed_at and not gang.follows(each.owner.name)]

@@ -16,7 +16,7 @@ OF_POD = "Pod/"
 
 
 class Limits(NamedTuple):
-    """A gang's minimum runtime and its soft, hard and idle time limits, in seconds. An absent limit is infinite."""
+    """A gang's minimum runtime and its soft, hard and idle time limits, in seconds. An unset limit is infinite."""
 
     min_runtime_s: float
     soft_limit_s: float
@@ -69,7 +69,10 @@ def workload(gang: gangs.Gang) -> str:
 
 
 def paused_for(gang: gangs.Gang, paused: Mapping[str, str]) -> str:
-    """Return the preemptor of a workload that was evicted as idle, or "". Release 0.3.0 stored services by template."""
+    """Return the gang for which this gang's workload was evicted as idle, or "" if the workload may preempt.
+
+    Release 0.3.0 stored services by template, so that key is tried too.
+    """
     return (paused.get(workload(gang)) or paused.get(_by_template(gang), "")) if paused else ""
 
 

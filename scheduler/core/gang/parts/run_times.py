@@ -1,8 +1,8 @@
 """Estimates a gang's run time from the latest runs of similar gangs.
 
-A declared run time comes first, unless `prevails` says that the template's runs of the same size replace it. Otherwise
-the first available source is used: the tenant's gangs of the same template and size, that template at any size, the
-tenant's gangs of similar size, and the gangs of all tenants.
+A declared run time comes first, unless `history_overrides_declared_time` says that the template's runs of the same size
+replace it. Otherwise the first available source is used: the tenant's gangs of the same template and size, that
+template at any size, the tenant's gangs of similar size, and the gangs of all tenants.
 
 The queue goes by the mean of those runs, because a few long ones hold most of the GPU time. It uses the runs of other
 templates only if there are several tenants. Predicted ends go by the median.
@@ -147,6 +147,7 @@ class RunTimes:
         return runs if prevails(runs, gang) else (gang.expected_s,)
 
     def _first(self, among: Iterable[Kind]) -> Collection[int]:
+        """Return the run times of the first of these categories that has any."""
         return next(filter(None, map(self._runs.get, among)), ())
 
     def _latest(self, kind: Kind) -> deque[int]:
@@ -160,7 +161,7 @@ class RunTimes:
         return self._runs[kind]
 
     def _count_tenant(self, kind: Kind, change: int) -> None:
-        """Count a category that is added or dropped, if it holds a tenant's jobs of one size."""
+        """Update a tenant's number of categories after one was added or dropped. Those of a template do not count."""
         if kind.tenant and not kind.template:
             self._tenants[kind.tenant] += change
             if not self._tenants[kind.tenant]:
@@ -168,7 +169,10 @@ class RunTimes:
 
 
 def _is_unlike_others(gang: gangs.Gang) -> bool:
-    """A standalone pod may be a notebook, and a resident gang has no end, so other templates say nothing of them."""
+    """Return whether a gang is resident or a standalone pod, for which the runs of other templates predict nothing.
+
+    A standalone pod may be a notebook, and a resident gang has no end.
+    """
     return gang.resident or gang.template.startswith(run_limits.OF_POD)
 
 
@@ -200,7 +204,7 @@ def quantile(runs: Sequence[float], ran_s: float, share: float) -> float:
 
 
 def kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
-    """Return the histories that may predict a gang, the best first.
+    """Return the categories of run time history that may predict a gang's run time, the best first.
 
     A declaration is a better guide than other templates, and than the same template at another size.
     """
@@ -214,6 +218,7 @@ def own_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
 
 @lru_cache(maxsize=KINDS)
 def _own_kinds(tenant: str, gpus: int, template: str) -> tuple[Kind, ...]:
+    """Return a template's categories of run time history: at this GPU count, then at any size."""
     return Kind(tenant, gpus, template), Kind(tenant, ANY, template)
 
 
@@ -224,6 +229,7 @@ def other_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
 
 @lru_cache(maxsize=KINDS)
 def _other_kinds(tenant: str, digits: int) -> tuple[Kind, ...]:
+    """Return the categories for a GPU count of that many binary `digits`: of the tenant, of all, and of any size."""
     return Kind(tenant, digits), Kind("", digits), Kind("", ANY)
 
 

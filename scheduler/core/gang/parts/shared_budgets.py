@@ -20,7 +20,7 @@ class SharedBudgets:
         return min((self.allowed.get(budget, 0) for budget, _ in self.covers.get(gang, ())), default=0)
 
     def excess(self, leaving: Iterable[str], lost: Mapping[str, int] | None = None) -> int:
-        """Return by how many pods the eviction of the gangs in `leaving` would exceed the budgets, in total.
+        """Return by how many pods the eviction of `evicted_gangs` would exceed the disruption budgets, in total.
 
         `lost` has the numbers of pods for the gangs that lose only some.
         """
@@ -31,7 +31,7 @@ class SharedBudgets:
         return sum(max(0, pods - self.allowed.get(budget, pods)) for budget, pods in going.items())
 
     def breaking(self, leaving: Iterable[str]) -> set[str]:
-        """Spend the budgets on the gangs in `leaving`, in order, and return all other gangs whose eviction no longer fits."""
+        """Spend the budgets on `evicted_gangs`, in order, and return the other gangs that then exceed one."""
         left, going = dict(self.allowed), set()
         for gang in leaving:
             cover = self.covers.get(gang, ())

@@ -59,10 +59,12 @@ class Sweeps:
         if _is_exempt(gang) or not round_milli:
             return USUAL_PERCENT
         own = _key(gang)
-        percent = USUAL_PERCENT * self._waiting.get(own, (0, 0))[1] // round_milli
+        _, own_milli = self._waiting.get(own, (0, 0))
+        percent = USUAL_PERCENT * own_milli // round_milli
         for tenant, priority, template in self._numerous - {own}:
             competes = priority == gang.priority and (tenant == gang.tenant or not has_quotas)
-            if competes and self._waiting[tenant, priority, template][1] >= round_milli:
+            _, other_milli = self._waiting[tenant, priority, template]
+            if competes and other_milli >= round_milli:
                 return percent
         return max(USUAL_PERCENT, percent)
 
@@ -72,5 +74,5 @@ def _key(gang: gangs.Gang) -> Key:
 
 
 def _is_exempt(gang: gangs.Gang) -> bool:
-    """Return whether a gang is a service's replica, or has a turn that Kueue has decided."""
+    """Return whether sweeps do not affect a gang: it is a service's replica, or Kueue has decided its position."""
     return gang.serves or gang.keeps_order
