@@ -28,7 +28,7 @@ def are_possible(gang: gangs.Gang) -> bool:
 
 
 def opened(gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
-    """Return `gang` without the node exclusions that are caused only by the gangs named in `gone`."""
+    """Return `gang` without the node exclusions that are caused only by the `evicted_gangs`."""
 
     def open_in(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
         selector = tuple(_without(requirement, gone) for requirement in nodes.selector)
@@ -41,7 +41,7 @@ def opened(gang: gangs.Gang, gone: Collection[str]) -> gangs.Gang:
 
 
 def _without(requirement: node_constraints.Requirement, gone: Collection[str]) -> node_constraints.Requirement | None:
-    """Drop the values that a node requirement excludes only because of the gangs in `gone`; None if no value remains."""
+    """Drop the values that a node requirement excludes only because of `evicted_gangs`; None if no value remains."""
     if not requirement.kept_by:
         return requirement
     left = [
@@ -71,7 +71,7 @@ class LeavingGangs:
     fit: Callable[[gangs.Gang, snapshots.Snapshot, Collection[str]], Answer] | None = None
 
     def find(self, weaker: Victims) -> preemption.Preemption | None:
-        """Choose a minimal set of victims among `weaker`, of the lowest priorities that let the gang fit.
+        """Choose a minimal set of victims among `candidates`, of the lowest priorities that let the gang fit.
 
         Returns None if the candidates exclude the gang from no node, or if evicting all of them is not enough.
         """
@@ -83,7 +83,10 @@ class LeavingGangs:
         return self.fewest(able)
 
     def fewest(self, weaker: Victims) -> preemption.Preemption | None:
-        """Do the same whatever keeps the gang out. This knows every hard constraint, but does not find the least cost."""
+        """Choose a minimal set of victims that lets the gang fit, lowest priorities first; None if all are not enough.
+
+        This respects every hard constraint, whichever of them blocks the gang, but it does not find the cheapest set.
+        """
         able = sorted(weaker, key=lambda victim: (self.priority[victim.gang.name], victim.burden, victim.gang.name))
         answer = self._place(able)
         if answer is None:
@@ -98,7 +101,7 @@ class LeavingGangs:
         return preemption.Preemption(tuple(leaving), placement, sum(victim.price for victim in leaving))
 
     def _place(self, gone: Victims, there: placements.Placement | None = None) -> placements.Placement | None:
-        """Place the gang as if the victims in `gone` were evicted. With `there`, use exactly the nodes of that placement."""
+        """Place the gang as if `victims` were evicted, or return None. With `on_nodes_of`, use exactly those nodes."""
         if victim_search.quota(gone) < self.quota:
             return None
         names = {victim.gang.name for victim in gone if not victim.keeps}

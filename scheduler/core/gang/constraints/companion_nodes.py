@@ -36,13 +36,16 @@ class Assignment(NamedTuple):
 
 
 def beside(free: snapshots.Snapshot, companions: gangs.Companions, workers: Pods) -> Assignment | None:
-    """Return nodes for all companions, or None. The pods with devices (`workers`) are already subtracted from `free`."""
+    """Choose a node for each companion (a pod without devices) of a placed gang, or return None if they do not fit.
+
+    `workers` has the gang's pods with devices, which are already subtracted from `free`.
+    """
     searches = (_Search(free, companions, late, workers) for late in _late_roles(companions))
     return next((found for search in searches for found in search.complete(())), None)
 
 
 def alone(free: snapshots.Snapshot, companions: gangs.Companions) -> Iterator[Assignment]:
-    """Yield different nodes for the companions of a gang that is not placed yet, the most promising first."""
+    """Yield possible nodes for the companions (pods without devices) of an unplaced gang, the most promising first."""
     starts = []
     for late in _late_roles(companions):
         search = _Search(free, companions, late, ())
@@ -55,7 +58,10 @@ def alone(free: snapshots.Snapshot, companions: gangs.Companions) -> Iterator[As
 
 
 def _late_roles(companions: gangs.Companions) -> list[frozenset[str]]:
-    """Return the sets of late roles to try: those that have to be late, and then also those with a spread."""
+    """Return the sets of companion roles to try binding after the pods with devices.
+
+    The first set has the roles whose affinity requires that. The second adds the roles with a spread constraint.
+    """
     affine = [tie for tie in companions.ties if tie.kind == "near" and tie.role not in tie.others]
     every = {role.name for role in companions.roles}
 
@@ -70,12 +76,12 @@ def _late_roles(companions: gangs.Companions) -> list[frozenset[str]]:
 
 
 def amounts(request: requests.PodRequest) -> Counter[str]:
-    """Return what a pod without devices takes of its node."""
+    """Return the CPU, memory, pod slot and extended resources that a pod without devices uses, by resource name."""
     return +Counter({"cpu": request.cpu_milli, "memory": request.memory_mib, "pods": 1, **dict(request.resources)})
 
 
 def available(free: snapshots.Snapshot, resource: str) -> NDArray[np.int64]:
-    """Return a copy of each node's free amount of a resource that `amounts` names."""
+    """Return a copy of each node's free amount of a resource, named as in `requested_resource_amounts`."""
     usual = {"cpu": free.cpu_free, "memory": free.memory_free, "pods": free.pods_free}
     return np.array(usual[resource] if resource in usual else free.resource_free(resource), dtype=np.int64)
 
@@ -100,12 +106,16 @@ def counter(free: snapshots.Snapshot, tie: gangs.Tie, pods: Pods) -> topology_sp
     rule = tie.spread
     assert rule is not None
     eligible = domain_counts.eligible_nodes(free.topology, rule, rule.counted[0])
-    counted = values(free, tie.label, (pod for pod in pods if eligible[pod[1]]), tie.others)
+    counted = values(free, tie.label, ((role, node) for role, node in pods if eligible[node]), tie.others)
     return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).plus(counted)
 
 
 def allowed(free: snapshots.Snapshot, tie: gangs.Tie, bound: Pods, may_begin: bool = False) -> node_masks.Mask:
-    """Return the nodes that a rule allows for the next pod of its role. With `may_begin`, it needs no pod to join."""
+    """Return a mask of the nodes that an affinity, anti-affinity or spread rule allows for the next pod of its role.
+
+    `bound` has the pods that already have nodes. With `may_begin`, affinity allows any node while no matching pod is
+    bound.
+    """
     if tie.kind == "even":
         return ~having(free, tie.label, set(counter(free, tie, bound).full(tie.role in tie.others)))
     there = having(free, tie.label, values(free, tie.label, bound, tie.others))
@@ -115,7 +125,10 @@ def allowed(free: snapshots.Snapshot, tie: gangs.Tie, bound: Pods, may_begin: bo
 
 @dataclass(slots=True, eq=False)
 class _Search:
-    """A depth-first search that adds one companion at a time. Without `workers`, their nodes are still open."""
+    """A depth-first search that assigns a node to one companion (a pod without devices) at a time.
+
+    `workers` has the gang's pods with devices. It is empty if their nodes have not been chosen yet.
+    """
 
     free: snapshots.Snapshot
     companions: gangs.Companions
@@ -128,6 +141,7 @@ class _Search:
         self._needs = {role.name: amounts(role.request) for role in self.companions.roles}
 
     def complete(self, placed: Pods) -> Iterator[Assignment]:
+        """Yield each assignment of all companions that extends the pods in `placed`, until the step limit is used up."""
         early = sum(role.count for role in self.companions.roles if role.name not in self.late)
         if len(placed) == early and not self._admit_workers(placed):
             return
@@ -141,7 +155,7 @@ class _Search:
             yield from self.complete((*placed, pod))
 
     def next_pods(self, placed: Pods) -> Iterator[tuple[str, int]]:
-        """Yield the nodes to try for the role that can be bound next, and has the fewest."""
+        """Yield (role, node) pairs to try next. Of the roles that can be bound now, use the one with the fewest nodes."""
         done = Counter(role for role, _ in placed)
         left = [role for role in self.companions.roles if done[role.name] < role.count]
         left = [role for role in left if role.name not in self.late] or left
@@ -151,6 +165,7 @@ class _Search:
             yield from ((role, node) for node in self._in_order(role, mask, placed))
 
     def _usable(self, role: gangs.Role, placed: Pods) -> node_masks.Mask:
+        """Return a mask of the nodes that have capacity for one more pod of a role, and that its rules allow."""
         mask = node_masks.admitted(self.free.topology, role.request.nodes).both & self.free.up
         for resource, amount in self._needs[role.name].items():
             left = available(self.free, resource)
@@ -165,7 +180,7 @@ class _Search:
         return mask
 
     def _admit_workers(self, early: Pods) -> bool:
-        """Return whether the pods with devices can be bound after the early companions."""
+        """Return whether the rules of the pods with devices hold, given the companions that are bound before them."""
         for tie in self.companions.ties:
             if not (nodes := [node for role, node in self.workers if role == tie.role]):
                 continue
@@ -178,7 +193,7 @@ class _Search:
         return True
 
     def _in_order(self, role: str, mask: node_masks.Mask, placed: Pods) -> list[int]:
-        """Return a few nodes of each domain: first the best one of every domain, then the second best, and so on."""
+        """Return the nodes in `mask` to try for a role: the best one of every domain, then the second best, and so on."""
         free, gpus = self.free, self.free.gpu_free.sum(axis=1)
         ties = [tie for tie in self.companions.ties if role == tie.role or role in tie.others]
         costs = (self._cost(tie, placed, gpus) for tie in ties)

@@ -71,4 +71,5 @@ def eligible_nodes(
 
 
 def _shared(gang: gangs.Gang, rule: gangs.Balance) -> gangs.Balance | None:
+    """Return the gang's own spread or anti-affinity rule with the same level and group as `rule`, or None."""
     return next((other for other in gang.balances if (other.level, other.group) == (rule.level, rule.group)), None)

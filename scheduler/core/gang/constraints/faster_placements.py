@@ -34,7 +34,7 @@ More pods fill whole nodes, which the normal search does well. Pinning 500 pods 
 def trials(
     search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
-    """Yield ways to place a running gang's missing pods with more predicted bandwidth than `answer`, fastest first.
+    """Yield inputs that place a running gang's missing pods with more predicted bandwidth than `answer`, fastest first.
 
     Each is a snapshot with fewer free GPUs and a gang whose pods are assigned to nodes, which together force one
     placement. A role only uses nodes that it has in `answer`, and pods with spread constraints do not change nodes.
@@ -58,7 +58,7 @@ def trials(
 
 
 def is_faster(search: searches.Search, placement: placements.Placement, other: placements.Placement) -> bool:
-    """Return whether a placement has faster links than another, which is how a gang's first placement is ranked too."""
+    """Return whether `placement` has more link bandwidth than `other`. First placements are ranked by this too."""
     return _link_bandwidth(search, placement) > _link_bandwidth(search, other)
 
 
@@ -123,7 +123,7 @@ def _masks(
 
 
 def _best(shape: shapes.NodeShape, own: int, free: int, count: int, several: bool) -> int:
-    """Return the GPU bitmask `own` extended by the `count` GPUs of `free` that give the most bandwidth.
+    """Return the GPU bitmask `own_mask` extended by the `count` GPUs of `free_mask` that give the most bandwidth.
 
     On a node too large for lookup tables, the first free GPUs are taken.
     """

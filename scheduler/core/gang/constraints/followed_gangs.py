@@ -40,9 +40,10 @@ def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
 
 
 def with_survivors(gang: gangs.Gang, running: Iterable[gangs.Gang]) -> gangs.Gang:
-    """Record in a gang of leaders whether its followers are among the `running` gangs, and so are charged already.
+    """Return a gang of leader pods, marked with whether its followers are among the `running` gangs.
 
-    The workers of a service go with their leader, but those of a Job may outlive it.
+    Running followers are charged to the quota already. The workers of a service end with their leader, but those of a
+    Job may outlive it.
     """
     for role in () if gang.serves else gang.roles:
         if role.followers and role.followers.level:
@@ -166,7 +167,10 @@ def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
 
 
 def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
-    """Extend a gang by the roles of its later stages. See `gangs.Followers` for a cluster that is too small for both."""
+    """Return `gang` extended by the roles of its later stages, whose pods are created after the first stage is placed.
+
+    See `gangs.Followers` for a cluster that is too small for all stages together.
+    """
     later = gang.later_roles or tuple(
         gangs.Role(f"after {role.name}", role.followers.count, role.request)
         for role in gang.roles
@@ -181,7 +185,7 @@ def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
 
 
 def extended(gang: gangs.Gang, later: tuple[gangs.Role, ...]) -> gangs.Gang:
-    """Return a gang with further roles, to which its spread rules do not apply."""
+    """Return `gang` with the `later` roles added. The gang's spread rules do not apply to those roles."""
     own = tuple(role.name for role in gang.roles)
     balances = tuple(replace(rule, for_roles=rule.for_roles or own) for rule in gang.balances)
     return replace(gang, roles=gang.roles + later, min_member=0, balances=balances)
@@ -214,7 +218,7 @@ def leaders(
 
 
 def stays(gang: gangs.Gang, whole: gangs.Gang) -> tuple[int, ...]:
-    """For each pod of `whole`, the gang including followers, return its rank in `gang`, or -1 for a follower.
+    """For each pod of the gang `with_followers`, return its rank in `gang`, or -1 if the pod is a follower.
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
@@ -235,7 +239,7 @@ def existing_grants(
     """Map the ranks of `whole`, the gang including followers, to the grants that already exist.
 
     Followers are pods that a controller creates only after their leader pod is placed. Leaders get their `grants`.
-    Followers get grants from `held` that lie in their leader's domain.
+    Followers get those of the `follower_grants` that lie in their leader's domain.
     """
     by_rank, left, role, domain = {}, list(held), gang.roles[0], None
     roles = [role for _, role, _ in gang.ranks()]
@@ -253,13 +257,17 @@ def existing_grants(
 
 
 def _follows(role: gangs.Role, fleet: topologies.Topology) -> bool:
+    """Return whether a role has followers that must share a topology domain or a label value with their leader."""
     if role.followers is None or role.request.alternatives:
         return False
     return fleet.tree.level_index(role.followers.level) is not None or node_masks.is_label(fleet, role.followers.level)
 
 
 def _enlarged(gang: gangs.Gang, role: gangs.Role, fleet: topologies.Topology) -> gangs.Gang:
-    """Return `gang` with `_whole` in the place of a role. Over a plain label, rules take over its segments and spread."""
+    """Return `gang` with one role of leader pods enlarged by their followers.
+
+    If the followers' level is a plain node label, label rules replace the enlarged role's segments and spread.
+    """
     assert role.followers is not None
     whole, rules = _whole(role), gang.label_rules
     label, size, own = role.followers.level, role.followers.count + 1, (role.name,)
@@ -282,7 +290,7 @@ def _whole(role: gangs.Role) -> gangs.Role:
     """
     assert role.followers is not None
     level, size = role.followers.level, role.followers.count + 1
-    caps = tuple(cap for cap in role.request.caps if cap[0] != level)
+    caps = tuple((cap_level, pods) for cap_level, pods in role.request.caps if cap_level != level)
     places = tuple(replace(place, count=place.count * size) for place in role.places)
     return replace(
         role,

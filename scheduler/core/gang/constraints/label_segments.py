@@ -16,14 +16,17 @@ from scheduler.core.snapshot import node_masks, topologies
 
 
 def misplaced(fleet: topologies.Topology, rule: gangs.LabelRule, nodes: Sequence[int]) -> list[str]:
-    """Return the label values of the pods, given by node in rank order, that are not with their segment."""
+    """Return the node label value of each pod that has a different value than its segment.
+
+    A segment is a group of consecutive pods that must share one value. `nodes` has each pod's node, in rank order.
+    """
     values = _values(fleet, rule, nodes)
     wanted = rule.values or values[:: rule.size]
     return [value for index, value in enumerate(values) if value != wanted[index // rule.size]]
 
 
 def ordered(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> placements.Placement:
-    """Reorder the pods of each role with such segments, so that those with the same value are consecutive."""
+    """Reorder the pods of each role whose segments must share a node label value, so that equal values are adjacent."""
     for rule in (rule for rule in gang.label_rules if rule.kind == "segments"):
         order = list(range(len(answer.grants)))
         ranks = [rank for rank, role, _ in gang.ranks() if role.name in rule.roles and not role.places]
@@ -45,10 +48,10 @@ def distributions(
     fit: NDArray[np.integer],
     limits: Mapping[str, int],
 ) -> Iterator[Counter[int]]:
-    """Yield pod counts by node that make whole segments: first in the tightest values, then in those of `chosen`.
+    """Yield pod counts by node in which each segment of a role lies within one value of a node label.
 
-    `chosen` has the nodes that the engine gave the role's pods, `fit` how many of them each node can take, and `limits`
-    how many a value may take.
+    The first result uses the values with the least capacity. The second prefers the values of the `chosen` nodes, which
+    the engine gave to the role's pods. `fit` is how many pods each node can take, and `limits` how many each value may.
     """
     column = node_masks.compared(fleet, rule.label)
     rows = {value: np.flatnonzero((column.code == code) & (fit > 0)) for code, value in enumerate(column.values)}

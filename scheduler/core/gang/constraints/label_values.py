@@ -135,7 +135,9 @@ class _Way:
         if isinstance(answer, reasons.Rejection):
             return answer
         grants = (
-            replace(grant, resources=tuple(each for each in grant.resources if each[0] not in names.values()))
+            replace(
+                grant, resources=tuple((kind, count) for kind, count in grant.resources if kind not in names.values())
+            )
             for grant in answer.grants
         )
         return replace(answer, grants=tuple(grants))
@@ -186,6 +188,7 @@ class _Rules:
             yield self._limited(way, new, rule)
 
     def confined(self, way: _Way, rule: gangs.LabelRule, value: str) -> _Way:
+        """Return `attempt` with the rule's roles restricted to the nodes whose label has the given `value`."""
         return self._excluding(way, ~self._having(rule, {value}), rule.roles)
 
     def _pods(self, answer: placements.Placement) -> Pods:
@@ -251,12 +254,15 @@ class _Rules:
         return [value for *_, value in sorted((-liked[value], -milli[code], value) for code, value in enough)]
 
     def _segments_of(self, rule: gangs.LabelRule) -> gangs.LabelRule | None:
-        """Return the rule that divides the same role into segments over the same label, which may be `rule` itself."""
+        """Return the rule that divides the same role into segments by the same label (maybe `rule`), or None."""
         same = (each for each in self.gang.label_rules if (each.label, each.roles) == (rule.label, rule.roles))
         return next((each for each in same if each.kind == "segments"), None)
 
     def _in_segments(self, way: _Way, new: Pods, rule: gangs.LabelRule, search: searches.Search) -> Iterator[_Way]:
-        """Yield attempts that fix a role's pods on each node, and exclude its anti-affine roles from those values."""
+        """Yield attempts that fix a role's pod count on each node, so that each of its segments has one label value.
+
+        Roles that have anti-affinity to it are excluded from those values.
+        """
         [role] = (role for role in way.gang.roles if role.name in rule.roles)
         apart = [
             r for r in self.gang.label_rules if (r.label, r.kind) == (rule.label, "apart") and role.name in r.roles

@@ -22,7 +22,10 @@ TRIES = 24
 
 
 def place(search: searches.Search, gang: gangs.Gang, ask: label_values.Ask) -> label_values.Answer:
-    """Place the pods with devices where the companions fit beside them. `ask` applies all other constraints."""
+    """Place a gang's pods with devices so that its companions (pods without devices) fit too, or return a rejection.
+
+    `ask` places a gang under all other constraints.
+    """
     free, companions, bare = search.snapshot, gang.companions, replace(gang, companions=None)
     assert companions is not None
     first = ask(search, bare)
@@ -42,19 +45,25 @@ def place(search: searches.Search, gang: gangs.Gang, ask: label_values.Ask) -> l
 
 
 def leaves_nodes(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement) -> bool:
-    """Return whether a placement, which is not yet subtracted from `free`, is acceptable to the gang's companions."""
+    """Return whether the gang's companions (pods without devices) still fit after the placement `answer` is allocated.
+
+    It is also true if a companion role fits nowhere in any case, and so is left to its own scheduler.
+    """
     companions = gang.companions
     return companions is None or assign(free, gang, answer) is not None or bool(left_out(free, companions))
 
 
 def left_out(free: snapshots.Snapshot, companions: gangs.Companions) -> set[str]:
-    """Return the roles that are left to their scheduler, because not even one of their pods fits on any node."""
+    """Return the companion roles of which not even one pod fits on any node. They are left to their own scheduler."""
     single = (gangs.Companions((replace(role, count=1),)) for role in companions.roles if companions.separable)
     return {each.roles[0].name for each in single if not any(companion_nodes.alone(free, each))}
 
 
 def assign(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement) -> Assignment | None:
-    """Return the nodes of the companions beside a placement that is not yet subtracted from `free`, or None."""
+    """Choose nodes for the gang's companions (pods without devices), or return None if they do not fit.
+
+    `answer` places the pods with devices, and is not yet subtracted from `free`.
+    """
     assert gang.companions is not None
     return companion_nodes.beside(without(free, answer), gang.companions, pods_of(gang, answer))
 
@@ -64,7 +73,7 @@ def pods_of(gang: gangs.Gang, answer: placements.Placement) -> companion_nodes.P
 
 
 def without(free: snapshots.Snapshot, answer: placements.Placement) -> snapshots.Snapshot:
-    """Return a copy of `free` without what a placement takes besides devices."""
+    """Return a copy of `free` in which a placement's CPU, memory and other non-device resources are allocated."""
     left = free.copy()
     for each in answer.grants:
         left.hold(
@@ -94,7 +103,10 @@ def with_roles(
 def _around(
     free: snapshots.Snapshot, gang: gangs.Gang, companions: gangs.Companions, found: Assignment
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
-    """Yield the capacity that the companions leave, with the gang restricted to the nodes that their rules leave."""
+    """Yield (snapshot, gang) pairs for placing the pods with devices after the companions have got the nodes in `found`.
+
+    The snapshot has the capacity that remains, and the gang is restricted to the nodes that the pods' rules then allow.
+    """
     left, every, own = free.copy(), (*found.early, *found.late), [role.name for role in gang.roles]
     for grant in companion_nodes.grants(companions, every):
         left.hold(grant)

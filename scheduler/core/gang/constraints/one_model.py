@@ -1,7 +1,8 @@
-"""Keeps the pods of a role on one GPU model, since a gang that works in step runs at the pace of its slowest GPU.
+"""Keeps the pods of a role on one GPU model, because a synchronous gang runs at the speed of its slowest GPU.
 
 Roles that can use the same models count as one, like a master and its workers. Every search first runs unrestricted,
-and is repeated for each of the `ways` only if its result mixes models. That is rare, so the rule costs little.
+and is repeated for each of the `single_model_variants` only if its result mixes models. That is rare, so the rule costs
+little.
 """
 
 import itertools
@@ -45,7 +46,10 @@ class View(Protocol):
 
 
 def place(state: View, gang: gangs.Gang, attempt: Callable[[gangs.Gang], Answer]) -> Answer:
-    """Place a gang with `attempt`, and again if that mixes GPU models although one model has capacity."""
+    """Place a gang by calling `attempt`. If the result mixes GPU models, retry on each single model, fastest first.
+
+    The mixed placement is returned if no single model has enough capacity.
+    """
     answer = attempt(gang)
     if isinstance(answer, reasons.Rejection) or not unwanted(state, answer):
         return answer
@@ -65,15 +69,17 @@ def place_beside(state: View, gang: gangs.Gang, kept: Kept, attempt: Callable[[g
 
 
 def unwanted(state: View, placement: placements.Placement) -> tuple[str, ...]:
-    """Return the GPU models that a placement mixes, if its gang should have one."""
+    """Return the GPU models that a placement mixes within a role, or () if there is no mix or the gang accepts one."""
     return mixed(state.scoring, placement) if is_required(state.config, state.scoring.topology, placement.gang) else ()
 
 
 def waits_until(state: View, entry: queues.Waiting) -> float:
-    """Return until when a gang may wait for one GPU model: for a few times its run time, so that no notebook strands it.
+    """Return the time until which a waiting gang declines placements that mix GPU models.
 
-    Learned runs may be smoke tests, so without a declaration its size sets a minimum. That is lower for an owner, which
-    other tenants' jobs must not keep from its quota. The gang's deadline ends the wait.
+    The wait is a few times the gang's run time, so that a notebook without an end cannot block it for ever. Learned run
+    times may come from smoke tests, so the size of a gang that declares no run time sets a minimum wait. That minimum
+    is lower for a gang within its nominal quota, which other tenants' jobs must not delay. The gang's starvation
+    deadline always ends the wait.
     """
     gang = entry.gang
     if not is_required(state.config, state.scoring.topology, gang):
@@ -94,18 +100,21 @@ def refusal(state: View, entry: queues.Waiting, placement: placements.Placement)
 
 
 def is_wanted(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
-    """Return whether a gang prefers one model. A replica's start matters more than its speed."""
+    """Return whether a gang prefers a single GPU model. A service does not: a quick start matters more than its speed."""
     is_exempt = gang.mixes_models or gang.serves or not gang.communicates
     return config.waits_for_better and not is_exempt and len(model_prices.names(fleet)) > 1
 
 
 def is_required(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
-    """Return whether a gang waits for one model. An elastic gang, or one whose turn is fixed, takes what is free."""
+    """Return whether a gang waits for a single GPU model instead of starting on a mix.
+
+    An elastic gang, or one whose position in the queue is fixed, takes whatever is free.
+    """
     return gang.minimum == gang.size > 1 and not gang.keeps_order and is_wanted(config, fleet, gang)
 
 
 def mixed(score: scorings.Scoring, placement: placements.Placement) -> tuple[str, ...]:
-    """Return the models of the first role that has several, or () if none has."""
+    """Return the GPU models of the first role that a placement puts on several models, or () if there is no such role."""
     fleet, model = score.topology, _numbers(score.topology)
     if len({model[grant.node] for grant in placement.grants if grant.mask}) < 2:
         return ()
@@ -119,7 +128,7 @@ def mixed(score: scorings.Scoring, placement: placements.Placement) -> tuple[str
 def instead_of(
     config: queue_config.QueueConfig, score: scorings.Scoring, gang: gangs.Gang, nodes: Iterable[int]
 ) -> list[gangs.Gang]:
-    """Return the `ways` to try instead of reserving these nodes, or none if the gang would accept them."""
+    """Return the gang's `single_model_variants` if `nodes` have a mix of GPU models that it would decline, else []."""
     fleet = score.topology
     declines = is_required(config, fleet, gang) and len({*_numbers(fleet)[list(nodes)].tolist()} - {-1}) > 1
     return list(ways(score, gang)) if declines else []
@@ -148,16 +157,17 @@ def _beside(score: scorings.Scoring, gang: gangs.Gang, kept: Kept) -> gangs.Gang
 
 
 def fastest_first(score: scorings.Scoring) -> list[int]:
-    """Return the numbers of the cluster's models, by falling speed."""
+    """Return the indexes of the cluster's GPU models, fastest first."""
     speed = gpu_speeds.of_nodes(score.topology, score.policy.spec.run_time.speeds)
     models, nodes = np.unique(_numbers(score.topology), return_index=True)
     return [model for model in models[np.argsort(-speed[nodes], kind="stable")].tolist() if model >= 0]
 
 
 def _groups(score: scorings.Scoring, gang: gangs.Gang) -> dict[frozenset[int], list[str]]:
-    """Group the roles by the models that they can use. Those with alternative requests have asked for a mix.
+    """Group a gang's role names by the GPU models that the roles can use.
 
-    A single pod, such as a smaller master, joins the roles that can use only some of its models.
+    Roles with alternative requests are left out, because they have asked for a mix. A role with a single pod, such as a
+    smaller master, joins the roles that can use only some of its models.
     """
     empty, model = node_capacity.empty_fleet(score.topology), _numbers(score.topology)
     usable = {
@@ -174,12 +184,12 @@ def _groups(score: scorings.Scoring, gang: gangs.Gang) -> dict[frozenset[int], l
 
 @fleet_caches.per_fleet(WAYS)
 def _others(fleet: topologies.Topology, model: int) -> frozenset[str]:
-    """Return the nodes with other GPU models."""
+    """Return the names of the nodes whose GPUs are not of the model with the index `model`."""
     numbers = _numbers(fleet)
     return frozenset(fleet.nodes[row].name for row in np.flatnonzero((numbers != model) & (numbers >= 0)).tolist())
 
 
 @fleet_caches.per_fleet(1)
 def _numbers(fleet: topologies.Topology) -> NDArray[np.int64]:
-    """Return the number of each node's GPU model, or -1 if it has no GPUs."""
+    """Return the index of each node's GPU model, or -1 for a node without GPUs."""
     return np.where(fleet.gpus > 0, speed_prices.models(fleet)[0], -1)

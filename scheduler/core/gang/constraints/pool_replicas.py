@@ -178,7 +178,10 @@ def improve(
 def on_used_node(
     search: searches.Search, gang: gangs.Gang, answer: placements.Placement, place: Placer
 ) -> placements.Placement:
-    """If `answer` breaks up an idle node for one pod, return a placement on a used machine whose links are as good."""
+    """Move a single pod from an idle node to a partly used node of the same type, if its links are as good there.
+
+    Otherwise return `answer`. This keeps whole nodes free for larger requests.
+    """
     snapshot, fleet, row = search.snapshot, search.snapshot.topology, answer.grants[0].node
     if gang.size > 1 or not 0 < gang.gpus < fleet.gpus[row] or snapshot.free_mask[row] != fleet.all_gpus[row]:
         return answer
@@ -194,13 +197,17 @@ def on_used_node(
 
 
 def less_redundant(tree: trees.CompiledTree, nodes: Sequence[int], siblings: Sequence[Peer]) -> list[str]:
-    """Return the domains to which a replica on `nodes` cannot move without its service surviving fewer failures."""
+    """Return the domains to which a replica on `nodes` cannot move without making its service less redundant."""
     levels = _redundant(tree, _stage(siblings))
     return [*_closed(tree, levels >= levels[list(nodes)].min())]
 
 
 def redundancy(tree: trees.CompiledTree, placement: placements.Placement, peers: Sequence[Peer]) -> list[int]:
-    """Score which failures a service survives with one more replica at `placement`, after its rollout and now."""
+    """Score a service's redundancy with one more replica at `placement`: after its rollout, and now. Higher is better.
+
+    A score is the number of topology levels at which another replica runs outside the new replica's domain. The result
+    is empty for a gang that Muster does not spread.
+    """
     replica = placement.gang.replica
     if replica is None or not replica.spread:
         return []
@@ -270,7 +277,10 @@ def _others(peers: Iterable[Peer], replica: gangs.Replica) -> _Others:
 
 
 def _spread(search: searches.Search, gang: gangs.Gang, others: _Others, free: NDArray[np.bool_]) -> Ints:
-    """Score each node by the service's redundancy, then by closeness to partners, then by the shares of its domains."""
+    """Score each node for a new replica by the topology preferences. Higher is better.
+
+    The service's redundancy counts first, then closeness to the replicas that it works with, then an even spread.
+    """
     tree, none = search.tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
     begins_pair = len(others.rivals) == len(others.partners) and bool(gang.replica and gang.replica.stage != DECODE)
     near = _near(tree, others.rivals, others.partners, begins_pair) if others.partners else none
@@ -335,7 +345,7 @@ def _idle(snapshot: snapshots.Snapshot) -> NDArray[np.bool_]:
 
 
 def _spared(snapshot: snapshots.Snapshot, free: NDArray[np.bool_], spread: Ints) -> NDArray[np.bool_]:
-    """Return the idle nodes that a replica does not need, because it fits on a used node that is as good for `spread`."""
+    """Return a mask of the idle nodes that a replica does not need, because a used node has as good a `spread` score."""
     idle = _idle(snapshot)
     return np.asarray(idle & (spread <= spread[free & ~idle].max(initial=-1)))
 

@@ -103,9 +103,10 @@ def fill(
 
 
 def missing(fleet: topologies.Topology, gang: gangs.Gang, kept: Kept) -> gangs.Gang:
-    """Return the missing pods as a gang of their own, in the domains to which required levels tie them.
+    """Return a running gang's missing pods as a separate gang, restricted to the domains that required levels impose.
 
-    Their other ties to the kept pods are dropped. So it fits wherever `fill` succeeds, and maybe elsewhere too.
+    All other constraints between them and the running pods are dropped. So the result fits wherever
+    `place_missing_pods` succeeds, and maybe elsewhere too.
     """
     tree, new = fleet.tree, gangs.subset(gang, set(range(gang.size)) - kept.keys())
     roles = tuple(replace(role, segment=None) for role in new.roles)
@@ -247,7 +248,10 @@ def _place(
 def _on_rails(
     search: searches.Search, answer: placements.Placement, rails: int, running: Sequence[tuple[str, int]]
 ) -> placements.Placement:
-    """Place new pods again on the `rails`, which is the NIC mask of their role's running pods, if they then lose less."""
+    """Place new pods again on the NICs that their role's running pods use, and return the better of both placements.
+
+    `rails` is the bitmask of those NICs. The better placement is the one that loses less through poor NIC locality.
+    """
     if not rails or not any(grant.nic_mask & ~rails for grant in answer.grants):
         return answer
     fleet, narrowed = search.snapshot.topology, search.snapshot.copy()
@@ -261,7 +265,7 @@ def _on_rails(
 def _label_rules(
     fleet: topologies.Topology, gang: gangs.Gang, group: _Group, grants: Kept
 ) -> Iterator[gangs.LabelRule]:
-    """Yield the gang's label rules, with one on segments narrowed to the segment that the group is part of."""
+    """Yield the gang's label rules for a group of missing pods. A segment rule is narrowed to the group's own segment."""
     for rule in gang.label_rules:
         if rule.kind == "segments" and group.role.name in rule.roles:
             of_rank = {rank: index // rule.size for rank, role, index in gang.ranks() if role.name in rule.roles}
@@ -303,7 +307,7 @@ def _climb(fleet: topologies.Topology, gang: gangs.Gang, group: _Group, grants: 
 
 
 def _unbound(gang: gangs.Gang, group: _Group, grants: Kept) -> tuple[str, ...]:
-    """Return the levels at which a group's pods must share a domain, but are not tied to one by running pods."""
+    """Return the levels at which a group's pods must share a domain that no running pod determines yet."""
     return group.together, *(() if _nodes(gang, group.role, grants) else (group.role.constraint.required,))
 
 

@@ -82,7 +82,8 @@ def _unkept_rules(
     if counted := [rule for rule in gang.roles_apart if _lacks_domains(empty, gang, rule)]:
         return (counted[0],)
     # In a large cluster the proof would use up its attempts, as both roles move from domain to domain together.
-    if isinstance(_search(empty, gang, [], stays=True)[0], placements.Placement):
+    quick_answer, _ = _search(empty, gang, [], stays=True)
+    if isinstance(quick_answer, placements.Placement):
         return ()
     ways = [gang]
     for _ in range(TRIES):
@@ -125,7 +126,7 @@ def _lacks_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesA
 
 
 def _one_by_one(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
-    """Place each role independently, allowing overlap. The engine proves a misfit more easily for a single role."""
+    """Place each role independently, allowing overlap. The engine proves more easily that a single role does not fit."""
     placed = []
     for role in gang.roles:
         alone = gangs.Gang(gang.name, (role,), constraint=gang.constraint, within=gang.within)
@@ -143,9 +144,10 @@ def _refusal(rules: tuple[gangs.RolesApart, ...], level: str = "") -> reasons.Re
 def _search(
     search: searches.Search, gang: gangs.Gang, others: list[holdings.Holding], stays: bool
 ) -> tuple[placements.Placement | reasons.Rejection, bool]:
-    """Search for a placement that keeps anti-affine roles apart.
+    """Search for a placement that keeps anti-affine roles in different domains.
 
-    Returns the placement or the first rejection, and whether the search gave up with attempts left over.
+    Returns the placement or the first rejection, and whether the search stopped at its limit with untried variants
+    left. With `pins_first_role`, a conflict is first resolved by leaving the rule's first role where it is.
     """
     ways = [gang]
     refused: reasons.Rejection | None = None

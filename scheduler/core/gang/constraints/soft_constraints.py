@@ -52,20 +52,21 @@ def preferred(
         for narrower in dict.fromkeys(missed[-1:] + missed[:1]):
             best = _partly(search, narrower, best, held)
         return best
-    narrowed, best = best[0] != gang, parted(search, *best, held)
-    if not narrowed or not any(crowding := _crowding(fleet, gang, best[1], held)):
-        return best
+    best_gang, best_placement = best
+    spread_gang, spread_out = parted(search, best_gang, best_placement, held)
+    if best_gang == gang or not any(crowding := _crowding(fleet, gang, spread_out, held)):
+        return spread_gang, spread_out
     # There may be too few of the emptiest domains. Adding domains with matching pods then spreads the gang better.
     plain = replace(preferring, balances=())
     ways = (_as_many(search, narrower, answer, held) for narrower in avoiding(gang, plain, held, fleet))
-    wider = parted(search, *next(filter(None, ways), (gang, answer)), held)
-    return wider if _crowding(fleet, gang, wider[1], held) < crowding else best
+    wider_gang, wider = parted(search, *next(filter(None, ways), (gang, answer)), held)
+    return (wider_gang, wider) if _crowding(fleet, gang, wider, held) < crowding else (spread_gang, spread_out)
 
 
 def _as_many(
     search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
 ) -> Placed | None:
-    """Place `gang` and return it with its placement, or None unless that has as many pods as `answer`."""
+    """Place `gang` and return it with its placement, or None if that does not have as many pods as `answer`."""
     trial = separate_roles.place(search, gang, held)
     return (
         (gang, trial) if isinstance(trial, placements.Placement) and len(trial.grants) == len(answer.grants) else None
@@ -89,16 +90,16 @@ def _partly(search: searches.Search, narrower: gangs.Gang, placed: Placed, held:
     if low >= high or (around := _emptiest(search, gang, narrower, answer)) is None:
         return placed
     if not around[answer.grants[0].node]:
-        moved = _as_many(search, gangs.closed_to(gang, _names(fleet, ~around)), answer, held)
-        worse = closed_in(moved[1]) if moved else worse
+        _, moved = _as_many(search, gangs.closed_to(gang, _names(fleet, ~around)), answer, held) or placed
+        worse = closed_in(moved)
     count = high - 1  # If not even one node can be dropped, the first attempt shows it.
     while low < high:
         narrow = gang
         for name, nodes in closed.items():
             narrow = gangs.closed_to(narrow, nodes.difference(worse[:count]), name)
-        trial = _as_many(search, narrow, answer, held)
-        if trial and trial[1].is_as_well_linked(answer) and _level(search, trial[1]) >= _level(search, answer):
-            placed, high = trial, count
+        _, trial = _as_many(search, narrow, answer, held) or (narrow, None)
+        if trial is not None and trial.is_as_well_linked(answer) and _level(search, trial) >= _level(search, answer):
+            placed, high = (narrow, trial), count
         else:
             low = count + 1
         count = (low + high) // 2
@@ -317,6 +318,7 @@ def _some(steps: NDArray[np.int64]) -> NDArray[np.int64]:
 
 
 def _step(worse: Sequence[Names], step: int) -> Names:
+    """Return the node set at index `step`, the last one if there are fewer, or an empty set if there is none."""
     return worse[min(step, len(worse) - 1)] if worse else frozenset()
 
 

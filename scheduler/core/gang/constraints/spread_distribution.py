@@ -26,7 +26,7 @@ TRIES = 256
 
 @dataclass(frozen=True, slots=True)
 class Runs:
-    """Consecutive pods that share a domain: `size` of them in one domain of `level`."""
+    """A rule that each group of `size` consecutive pods (a segment) lies in one domain of `level`."""
 
     level: int
     size: int

@@ -288,5 +288,5 @@ def _summed(tree: trees.CompiledTree, level: int, shares: Sequence[tuple[int, in
 
 def _uncapped(role: gangs.Role, levels: Collection[str]) -> gangs.Role:
     """Return `role` without its per-domain pod caps at `levels`, which only approximate the spread constraints."""
-    caps = tuple(cap for cap in role.request.caps if cap[0] not in levels)
+    caps = tuple((level, pods) for level, pods in role.request.caps if level not in levels)
     return replace(role, request=replace(role.request, caps=caps))

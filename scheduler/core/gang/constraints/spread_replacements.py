@@ -145,6 +145,7 @@ def _units(gang: gangs.Gang, running: replacements.Kept, rank: int) -> Iterator[
 
 
 def _without(answer: placements.Placement, moved: Collection[int]) -> replacements.Kept:
+    """Return a placement's grants by rank, without the ranks in `moved`."""
     return {rank: grant for rank, grant in enumerate(answer.grants) if rank not in moved}
 
 
