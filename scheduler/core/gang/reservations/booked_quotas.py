@@ -1,4 +1,4 @@
-"""Compares the GPUs that tenants have booked with their quotas."""
+"""Compares the GPUs in tenants' advance reservations (bookings) with their quotas."""
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -22,9 +22,11 @@ def active(state: state_views.StateView) -> dict[str, int]:
 
 
 def problems(state: state_views.StateView, entry: Entry) -> Iterator[Cause]:
-    """Yield a cause if a tenant can never fill its booking, and one if that takes GPUs which others are guaranteed.
+    """Yield the quota problems of an advance reservation, as causes.
 
-    The tenant's other bookings count too, at the time when it has the most nodes.
+    One cause says that the tenant's limits never allow it to use all booked GPUs. The other says that the booking takes
+    GPUs from other tenants' nominal quotas. The tenant's other bookings count too, at the time when it has the most
+    nodes.
     """
     booking, tree = entry.booking, state.ledger.tree
     if booking is None or not (booking.tenant and state.ledger.quotas):
@@ -53,7 +55,7 @@ def _gpus(state: state_views.StateView, nodes: Iterable[str]) -> Counter[str]:
 
 
 def _usable(tree: Tree, tenant: str, by_model: Counter[str]) -> int:
-    """Return how many of some GPUs the limits allow a tenant and its descendants to use in an idle cluster."""
+    """Return how many of the GPUs in `by_model` a tenant and its descendants may use in an idle cluster."""
     use = accounts.Accounts(tree)
     leaves = [name for name, node in tree.nodes.items() if tenant in node.path and not node.has_children] or [tenant]
     for model, gpus in sorted(by_model.items()):

@@ -67,9 +67,9 @@ def _with_displaced(
     epoch_s: float,
     restored: Collection[str] = (),
 ) -> dict[str, Entry]:
-    """Book one reservation, and return the entries that change.
+    """Book the advance reservation `name`, and return all calendar entries that change.
 
-    Maintenance may take nodes from tenants that have booked a number of GPUs, if all of them get other nodes.
+    A maintenance window may take nodes from tenants that have booked a number of GPUs, if all of them get other nodes.
     """
 
     def book(own: str, beside: Mapping[str, Entry]) -> Entry:
@@ -97,6 +97,10 @@ def _with_displaced(
 def _booked(
     state: state_views.StateView, entry: Entry, others: list[Entry], epoch_s: float, restored: bool = False
 ) -> Entry:
+    """Choose nodes for an advance reservation, and return its calendar entry with the new booking.
+
+    If no nodes can be chosen, the entry keeps its previous booking and has the cause.
+    """
     wanted, had, today = entry.wanted, entry.booking, state.now + epoch_s
     if wanted.end <= today:
         return Entry(wanted, had and Booking(wanted.start, wanted.end, wanted.tenant, had.nodes))
@@ -127,7 +131,10 @@ def _conflicts(wanted: AdvanceReservation, other: Booking, today: float) -> bool
 def _busy(
     state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float, rows: Iterable[int]
 ) -> dict[int, Occupants]:
-    """Return those of some nodes that others will still use when a reservation starts."""
+    """Return what other tenants will still run on each of the nodes `rows` when an advance reservation starts.
+
+    Nodes that will be idle are left out.
+    """
     start, busy, running = wanted.start - epoch_s, {}, state.foreign.running_on_gpus()
     for row in rows:
         node = state.scoring.topology.nodes[row].name
@@ -143,7 +150,11 @@ def _busy(
 
 
 def problems(state: state_views.StateView, entry: Entry, epoch_s: float) -> Iterator[Cause]:
-    """Yield a cause if a tenant's booking has nodes that it cannot empty, and one if it evicts more than plain jobs."""
+    """Yield the problems that running pods pose for a tenant's advance reservation, as causes.
+
+    One cause lists the nodes with pods that Muster cannot evict. The other lists the nodes on which services or
+    protected gangs would be evicted.
+    """
     if entry.booking is None or not entry.booking.tenant:
         return
     fleet, booking = state.scoring.topology, entry.booking
@@ -156,6 +167,7 @@ def problems(state: state_views.StateView, entry: Entry, epoch_s: float) -> Iter
 
 
 def _ends_by(state: state_views.StateView, holding: holdings.Holding, time: float, now: float) -> bool:
+    """Return whether a placed gang's known run time or its time limit ends after `now`, and no later than `time`."""
     ends = (gang_times.known_run_s(state, holding.gang), gang_times.limits(state, holding.gang).limit_s)
     return any(now < holding.started_at + run_s <= time for run_s in ends)
 
@@ -179,7 +191,10 @@ def intruders(state: state_views.StateView, reserved: Reservation) -> Iterator[h
 
 
 def protection(state: state_views.StateView, holding: holdings.Holding) -> str:
-    """Return why a gang may not be evicted for a reservation, as a code; "" if it may. No user's setting counts."""
+    """Return a code for why a gang may not be evicted for an advance reservation, or "" if it may.
+
+    Protection that users have set does not count.
+    """
     if holding.reclaimable:
         return ""
     return "MinRuntime" if holding.protected else "Terminating"
@@ -238,7 +253,10 @@ def before_event(state: state_views.StateView) -> float:
 
 
 def after_event(state: machine_state.MachineState, event: events.Event, free_gpus: float) -> None:
-    """Follow up on an event before the scheduling pass, so that reservations get newly idle nodes before any gang does."""
+    """Update the advance reservations after an event. `free_gpus` is the result of `free_gpus_before_event`.
+
+    This runs before the scheduling pass, so that reservations get newly idle nodes before any gang does.
+    """
     if not state.calendar.entries:
         return
     if isinstance(event, LIFTS_PROTECTION):

@@ -1,4 +1,7 @@
-"""Finds out whether a waiting gang depends on gangs that have no end. Reserving anything for it would then be in vain."""
+"""Finds out whether a waiting gang is blocked by endless gangs: services, and jobs that are not expected to end.
+
+Reserving nodes or quota for such a waiting gang would be useless.
+"""
 
 import math
 from collections import Counter
@@ -26,7 +29,7 @@ def was_idle(state: state_views.StateView, gang: gangs.Gang) -> bool:
 
 
 def first_active(state: state_views.StateView, shape: queues.Shape) -> queues.Waiting | None:
-    """Return the first of some identical waiting gangs that was not evicted as idle."""
+    """Return the first queue entry of a request group whose workload was not evicted for being idle, or None."""
     head = shape.head()
     if head is None or not was_idle(state, head.gang):
         return head
@@ -34,16 +37,19 @@ def first_active(state: state_views.StateView, shape: queues.Shape) -> queues.Wa
 
 
 def outlasting(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:
-    """Return the running gangs that will still be there when a gang stops waiting for one GPU model."""
+    """Return the running gangs that will still run when a waiting gang stops waiting for a single GPU model.
+
+    Gangs that it can preempt are left out.
+    """
     return EndlessGangs(state, until=one_model.waits_until(state, entry)).staying(entry.gang)
 
 
 @dataclass(eq=False)
 class EndlessGangs:
-    """The running gangs without an end, valid while the state does not change.
+    """Queries about the running gangs that are not expected to end. An instance is valid while the state does not change.
 
-    Only a scheduling pass `remembers` its answers, because a question from outside must not affect decisions.
-    An end that is expected after `until` counts as none.
+    Only a scheduling pass sets `caches_results`, because a query from outside must not affect later decisions. A gang
+    that is expected to end after `until` also counts as endless.
     """
 
     state: state_views.StateView
@@ -52,20 +58,21 @@ class EndlessGangs:
 
     @cached_property
     def next_at(self) -> float:
-        """When the next running gang loses its end, if it still runs then."""
+        """The next time at which a running gang will have run so long that it counts as endless, or infinity."""
         times = (each.started_at + gang_times.endless_after_s(each.gang) for each in self.state.held)
         return min((time for time in times if time > self.state.now), default=math.inf)
 
     def staying(self, gang: gangs.Gang) -> frozenset[str]:
-        """Return the running gangs that have no end, and that a waiting gang cannot preempt."""
+        """Return the names of the running gangs that are not expected to end, and that `gang` cannot preempt."""
         names = self._hidden.union(each.gang.name for each in self._held)
         return names.difference(self._yielding(gang)) if gang.preempts and self._held else names
 
     def blockers(self, entry: queues.Waiting) -> tuple[str, ...]:
-        """Return gangs that would have to go for a waiting gang to start, but stay. Empty if it depends on none.
+        """Return the endless, non-preemptible gangs whose quota or nodes a waiting gang needs, or () if it needs none.
 
-        Unmanaged pods count too, since nothing is known of their ends. One that comes onto reserved nodes may be brief,
-        so it counts only once those are chosen again.
+        Unmanaged pods count too, since nothing is known about when they end. One that starts on reserved nodes may be
+        short-lived, so it counts only once those nodes are chosen again. With `caches_results`, the answer is stored in
+        the request group.
         """
         staying = self.staying(entry.gang)
         if not (entry.gang.keeps_order or entry.gang.name in self.state.reservations.of(Purpose.STARVING)):
@@ -81,7 +88,11 @@ class EndlessGangs:
         return known.blockers
 
     def blockers_of_reservation(self, entry: queues.Waiting) -> tuple[str, ...]:
-        """Return the `blockers` of a gang for which capacity would be reserved otherwise: a starving one, or an owner."""
+        """Return the endless gangs because of which nothing is reserved for a waiting gang, or ().
+
+        This applies only to a gang that would otherwise get a reservation: one past its starvation deadline, or one
+        within its nominal quota.
+        """
         state = self.state
         is_owner = bool(state.ledger.quotas) and state.ledger.entitled(entry.gang)
         wanted = is_owner or entry.first_deadline <= state.now
@@ -96,6 +107,7 @@ class EndlessGangs:
 
     @cached_property
     def _hidden(self) -> frozenset[str]:
+        """The names of the endless gangs among the running gangs whose devices cannot be tracked yet."""
         hidden = self.state.records.hidden.items()
         return frozenset(name for name, each in hidden if self._is_endless(each.gang, each.started_at))
 
@@ -105,7 +117,10 @@ class EndlessGangs:
 
     @cached_property
     def _lasting(self) -> eviction_contexts.EvictionContext:
-        """The cluster once all jobs have ended, and the other gangs are past their minimum runtimes and time limits."""
+        """The eviction context of a future in which only the endless gangs remain.
+
+        They are all past their minimum runtimes and time limits by then.
+        """
         state, held, ledger = self.state, holdings.Holdings(), self.state.ledger.idle()
         ledger.on_models, ledger.on_cards = state.ledger.on_models, state.ledger.on_cards
         hidden = {name: state.records.hidden[name] for name in sorted(self._hidden)}
@@ -127,10 +142,11 @@ class EndlessGangs:
         )
 
     def _yielding(self, gang: gangs.Gang) -> Iterator[str]:
-        """Yield the gangs without an end that `gang` will be able to preempt entirely.
+        """Yield the names of the endless gangs that the waiting `gang` will be able to preempt entirely.
 
-        Fair share is no prospect, since it may allow each of some victims and not all of them. Neither is a claim on
-        quota that the gang does not have yet, since other jobs of its tenant can keep taking that.
+        Preemption for fair share does not count, since it may allow each of some victims but not all of them together.
+        Neither does reclaiming quota that is not unused yet, since other jobs of the gang's tenant can keep taking that
+        quota.
         """
         state = self.state
         yield from evictable_backfill.backfillers(state, gang.name)
@@ -145,7 +161,7 @@ class EndlessGangs:
         yield from (each.gang.name for each, right in later if right.ground in grounds and not right.keeps)
 
     def _in_quota(self, gang: gangs.Gang, staying: frozenset[str]) -> list[str]:
-        """Return the staying gangs whose quota a gang needs, those of its own tenant first."""
+        """Return those of the `staying` gangs that must end before quota allows `gang`, those of its own tenant first."""
         ledger = self.state.ledger
         if ledger.allows(gang):
             return []
@@ -163,7 +179,7 @@ class EndlessGangs:
         yield from (each.gang for each in self.state.records.hidden.values())
 
     def _on_nodes(self, gang: gangs.Gang, staying: frozenset[str]) -> list[str]:
-        """Return the staying gangs whose capacity a gang needs, preferring the nodes that have few of them."""
+        """Return those of the `staying` gangs that must end before `gang` fits, preferring nodes with few of them."""
         state = self.state
         own = {other.name: grants for other, grants in node_choice.running(state) if other.name in staying}
         own |= {name: (grant,) for name in sorted(staying & self._unmanaged) if (grant := state.foreign.taken(name))}

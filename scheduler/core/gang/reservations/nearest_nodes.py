@@ -1,8 +1,8 @@
-"""Chooses for many waiting gangs at once the nodes that are nearest to being free for each.
+"""Chooses the nodes to reserve for many gangs that are waiting within their nominal quotas.
 
-Free capacity comes first, then what can be reclaimed, what borrowing tenants hold, and last what tenants hold within
-their quotas. Within each stage, nodes with the least work left come first. The choice counts pods instead of searching
-for placements, because it is repeated for all waiting owners whenever a gang ends.
+Capacity is considered in four stages: what is free, what can be reclaimed, what borrowing tenants use, and last what
+tenants use within their quotas. Within each stage, nodes with the least work left come first. The choice counts pods
+instead of searching for placements, because it is repeated for all those waiting gangs whenever a gang ends.
 """
 
 import itertools
@@ -65,15 +65,15 @@ class Slots(NamedTuple):
 
 
 class Ranking(NamedTuple):
-    """The prospects of gangs with identical requests.
+    """The candidate nodes, with their costs, for waiting gangs with identical requests.
 
     Attributes
     ----------
-    slots : list of (Role, Slots)
+    slots : list of (Role, PodSlots)
         The roles with GPUs, the largest first.
     best : Mask
-        The nodes that such a gang would get if no other one waited.
-    is_at_hand : bool
+        The nodes that such a gang would get if no other gang were waiting.
+    fits_on_free_or_reclaimable : bool
         Whether it fits on what is free or can be reclaimed.
     start : float
         The earliest time at which it is expected to fit anywhere, or -inf if that could be at any moment.
@@ -88,7 +88,10 @@ class Ranking(NamedTuple):
 
 @dataclass(eq=False)
 class NearestNodes:
-    """One round of choices, valid while the state does not change."""
+    """Chooses the nodes that will be free soonest for one waiting gang after another, so that they get different nodes.
+
+    An instance is valid while the state does not change.
+    """
 
     state: state_views.StateView
     _taken: Mask = field(init=False)
@@ -99,7 +102,10 @@ class NearestNodes:
         self._taken = np.zeros(len(self.state.scoring.topology.nodes), dtype=np.bool_)
 
     def rank(self, gang: gangs.Gang, staying: frozenset[str]) -> Ranking | None:
-        """Rank the nodes for a gang, or return None if it would not fit after all but the `staying` gangs have ended."""
+        """Rank the nodes by how soon a gang could have them.
+
+        Returns None if the gang would not fit even after all running gangs except the `staying` ones have ended.
+        """
         access = self.state.capacity.access(gang), staying
         alike = access, gang.roles, gang.constraint, gang.within, gang.alike, gang.label_rules, gang.roles_apart
         if alike not in self._rankings:
@@ -109,7 +115,7 @@ class NearestNodes:
         return self._rankings[alike]
 
     def rank_on_one_model(self, entry: queues.Waiting, gang: gangs.Gang, staying: frozenset[str]) -> Ranking | None:
-        """Like `rank`, but for the GPU model that the gang can have soonest, if it would decline a mix."""
+        """Rank the nodes for a gang. If it would decline a mix of GPU models, use the model that is free soonest."""
         if (first := self.rank(gang, staying)) is None:
             return None
         ways = one_model.instead_of(self.state.config, self.state.scoring, gang, np.flatnonzero(first.best))
@@ -118,7 +124,10 @@ class NearestNodes:
         return min(others, key=lambda each: (not each.is_at_hand, each.start), default=first)
 
     def take(self, ranking: Ranking, copies: int) -> frozenset[str]:
-        """Return the nodes for some identical gangs: the best ones, and further ones as far as others have those."""
+        """Choose nodes for `copies` identical gangs, mark them as taken for later choices, and return their names.
+
+        The result always has the best nodes. Where other gangs have taken those, it has further nodes too.
+        """
         chosen = np.zeros_like(self._taken)
         # Gangs that may spread over the cluster are counted together, so that they share nodes.
         for together in [1] * copies if ranking.gang.constraint.required else [copies]:
@@ -127,7 +136,10 @@ class NearestNodes:
         return self._names(chosen | ranking.best)
 
     def take_unlent(self, owners: Sequence[gangs.Gang], model: str, staying: frozenset[str]) -> frozenset[str]:
-        """Return further nodes, for the GPUs of a model that some owners have to leave free; see `unlent_nodes`."""
+        """Return additional nodes to reserve for the GPUs of a model that the waiting `owners` must leave free.
+
+        Those GPUs are idle quota that other tenants do not lend; see `unlent_nodes`.
+        """
         state = self.state
         lacking = max(unlent_nodes.free_but_unlent(state, each, model) for each in owners)
         able = unlent_nodes.with_model(state, model) & state.snapshot.up & ~self._taken
@@ -141,7 +153,7 @@ class NearestNodes:
         return self._names(chosen)
 
     def is_at_hand(self, gang: gangs.Gang, ranking: Ranking) -> bool:
-        """Return whether a gang fits on what is free or can be reclaimed, beside the GPUs that are not lent."""
+        """Return whether a gang fits on free and reclaimable capacity, without GPUs that others do not lend."""
         if not (ranking.is_at_hand and self.state.ledger.refusal_for_unlent(gang)):
             return ranking.is_at_hand
         trial = self.state.ledger.trial()
@@ -171,6 +183,7 @@ class NearestNodes:
         return Ranking(gang, slots, best, at_hand, -math.inf if at_hand else self._start(gang, free[FREE]))
 
     def _slots(self, role: gangs.Role, free: dict[int, snapshots.Snapshot]) -> Slots:
+        """Return how many more pods of a role each node can take in each stage, and at what cost."""
         ways = [self.state.scoring.demand(pod) for pod in (role.request, *role.request.alternatives)]
         before, parts = np.zeros(len(self._taken), dtype=np.int64), []
         for stage, snapshot in free.items():
@@ -206,7 +219,7 @@ class NearestNodes:
 
     @cached_property
     def _running(self) -> list[list[holdings.Holding]]:
-        """The running gangs by the stage in which their capacity counts."""
+        """The placed gangs, grouped by how easily their capacity can be had: reclaimable, borrowed, or within quota."""
         state = self.state
         stages: list[list[holdings.Holding]] = [[] for _ in STAGES]
         borrowing = set(filter(state.ledger.borrows, state.ledger.used))
@@ -219,6 +232,10 @@ class NearestNodes:
         return stages
 
     def _free_by_stage(self, gang: gangs.Gang, staying: frozenset[str]) -> dict[int, snapshots.Snapshot]:
+        """Return, for each stage, the capacity open to a gang once the gangs of that and earlier stages have ended.
+
+        The `staying` gangs never end.
+        """
         free, grants = {}, list[snapshots.Grant]()
         for stage, running in enumerate(self._running):
             grants += (grant for each in running if each.gang.name not in staying for grant in each.placement.grants)
@@ -228,7 +245,7 @@ class NearestNodes:
 
     @cached_property
     def _work(self) -> Ints:
-        """The GPU-seconds that are left on each node, by stage. An undeclared run is taken to be half over at most."""
+        """The GPU-seconds of work left on each node, by stage. An undeclared run counts as at most half done."""
         work = [[0.0] * len(self._taken) for _ in STAGES]
         for on_node, running in zip(work, self._running, strict=True):
             for holding in running:
@@ -239,13 +256,17 @@ class NearestNodes:
         return np.asarray(np.minimum(work, MOST_WORK), dtype=np.int64)
 
     def _start(self, gang: gangs.Gang, free: snapshots.Snapshot) -> float:
+        """Return when enough running gangs are expected to have ended for a gang to fit, or -inf if that is unknown."""
         state = self.state
         time = backfill.shadow(free, gang, self._ends, state.scoring, state.tiers).time if self._ends else math.inf
         return time if state.now < time < math.inf else -math.inf
 
     @cached_property
     def _ends(self) -> list[tuple[float, tuple[snapshots.Grant, ...]]]:
-        """When each running gang ends, which is now without a reliable estimate. Empty if no waiting gang can end sooner."""
+        """The expected end and the grants of each placed gang. Without a reliable estimate, a gang may end at any moment.
+
+        The list is empty if no waiting gang's time limit is short enough to backfill before any of these ends.
+        """
         state, ends = self.state, []
         heads = filter(None, (shape.head() for shape in state.queue.shapes.values()))
         distinct = {(each.gang.tenant, each.gang.time_limit_s): each.gang for each in heads}

@@ -4,6 +4,7 @@ import bisect
 import math
 from collections.abc import Container, Iterable, Iterator, Sequence, Set
 from dataclasses import replace
+from typing import NamedTuple
 
 from scheduler.core.gang import state_views
 from scheduler.core.gang.constraints import label_values, mixed_gangs, separate_roles
@@ -18,6 +19,16 @@ End = tuple[float, Sequence[snapshots.Grant]]
 
 TRIALS = 200
 """The maximum number of fit checks in one search for nodes."""
+
+
+class NodesAndStart(NamedTuple):
+    """The names of the nodes that were chosen for a gang, and when it is expected to start on them.
+
+    `nodes` is empty if the gang fits nowhere.
+    """
+
+    nodes: frozenset[str]
+    start: float
 
 
 def running(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
@@ -41,8 +52,9 @@ def free_later(
 ) -> snapshots.Snapshot:
     """Return the capacity open to a gang without the grants `freed`, the non-gang `pods` and all terminating pods.
 
-    Use it in every search that frees the grants of `running`. Those grants include the pods of hidden gangs, so such a
-    pod stays here until its gang's grants are freed, even if it is terminating. Otherwise it would be freed twice.
+    Use it in every search that frees the grants of `running_gangs_with_grants`. Those grants include the pods of hidden
+    gangs, so such a pod stays here until its gang's grants are freed, even if it is terminating. Otherwise it would be
+    freed twice.
     """
     gone = (state.foreign.ending | pods) - state.records.holders_of_all_hidden()
     return state.capacity.open_without(gang, gone, freed)
@@ -56,9 +68,7 @@ def free_after_gangs_end(
     return free_later(state, gang, freed, pods)
 
 
-def earliest(
-    search: searches.Search, gang: gangs.Gang, ends: Sequence[End], now: float
-) -> tuple[frozenset[str], float]:
+def earliest(search: searches.Search, gang: gangs.Gang, ends: Sequence[End], now: float) -> NodesAndStart:
     """Return the nodes on which a gang can start soonest, and that time; or no nodes and infinity."""
     ends = [(now, ()), *ends]  # It may fit already.
 
@@ -76,7 +86,9 @@ def earliest(
         ahead = backfill.shadow(search.snapshot, gang, ends, search.score, search.tiers)
         time = ahead.time
         answer = engine.place(ahead.at_start, gang, search.score, search.tiers) if time < math.inf else None
-    return (_names(search, answer), time) if isinstance(answer, placements.Placement) else (frozenset(), math.inf)
+    if not isinstance(answer, placements.Placement):
+        return NodesAndStart(frozenset(), math.inf)
+    return NodesAndStart(_names(search, answer), time)
 
 
 def least_used(

@@ -1,15 +1,17 @@
-"""Withholds from borrowers the nodes and quota that gangs need which wait within a nominal quota.
+"""Reserves nodes and quota for the gangs that are waiting within a nominal quota, so that borrowers cannot take them.
 
-Such a gang is called an owner here. The reservations are computed from the state alone, so a new leader has the same.
-`Reservations.nominal_against` says which borrowers they exclude. A reservation only excludes gangs whose guarantor is
-higher in the tree of tenants than its owner's, so no two gangs can wait for each other.
+Such a gang is called an owner here, and the tenant whose nominal quota has room for it is its guarantor. The
+reservations are computed from the state alone, so a new leader computes the same ones. `Reservations.nominal_against`
+says which borrowers they exclude. A reservation only excludes gangs whose guarantor is higher in the tree of tenants
+than its owner's, so no two gangs can wait for each other.
 
-An owner that depends on gangs without an end withholds only from services, and after the owners that have a prospect.
+If an owner is blocked by endless gangs, its reservation excludes only services, and is chosen after all others.
 """
 
 import math
 from collections.abc import Iterator
 from dataclasses import replace
+from typing import NamedTuple
 
 from scheduler.core.gang import machine_state, state_views
 from scheduler.core.gang.constraints import followed_gangs
@@ -25,8 +27,15 @@ from scheduler.core.model import gangs
 from scheduler.core.placement import placements
 
 
+class _Owner(NamedTuple):
+    """A gang that is waiting within a nominal quota, and the tenant that has this quota."""
+
+    guarantor: str
+    entry: queues.Waiting
+
+
 def update(state: machine_state.MachineState) -> bool:
-    """Replace the reservations with those that are needed now; return whether a rejected gang may be tried again."""
+    """Recompute the reservations for gangs within nominal quota; return whether a rejected gang may be tried again."""
     before, opened = state.reservations.of(Purpose.NOMINAL), False
     now = {each.owner.name: each for each in _needed(state)}
     if now == before:
@@ -45,7 +54,10 @@ def update(state: machine_state.MachineState) -> bool:
 
 
 def depend_on_queued(state: machine_state.MachineState) -> bool:
-    """Return whether a gang that the current event has queued can change the reservations: as an owner, or to backfill."""
+    """Return whether a gang that the current event has queued can change the reservations for gangs within nominal quota.
+
+    It can if it is within a nominal quota itself, or if it has a time limit and so may backfill.
+    """
     queued = filter(None, map(state.queue.waiting.get, state.outbox.queued)) if state.ledger.quotas else ()
     return any(
         _may_be_owner(state, each) or (each.shape.count == 1 and gang_times.limits(state, each.gang).limit_s < math.inf)
@@ -54,7 +66,7 @@ def depend_on_queued(state: machine_state.MachineState) -> bool:
 
 
 def _may_be_owner(state: state_views.StateView, entry: queues.Waiting) -> bool:
-    """Return whether a gang is within a nominal quota that the owners ahead of it in its tenant do not fill."""
+    """Return whether a waiting gang fits in a nominal quota, after what its tenant's earlier gangs have reserved."""
     gang, ledger = entry.gang, state.ledger.trial()
     for each in state.reservations.of(Purpose.NOMINAL).values():
         if each.guarantor == gang.tenant and each.key < entry.key and not (ledger.tree.by_model or each.services_only):
@@ -70,7 +82,11 @@ def are_changed_by(state: state_views.StateView, placement: placements.Placement
 
 
 def _needed(state: state_views.StateView) -> list[Reservation]:
-    """Return the owners' reservations, with nodes for the unlent GPUs, which borrowers would otherwise leave to them."""
+    """Return the reservations for all gangs that are waiting within a nominal quota.
+
+    They include further nodes for the idle GPUs that other tenants do not lend. Otherwise borrowers would fill the rest
+    of the cluster, and leave only those unusable GPUs.
+    """
     if not (owners := _owners(state)):
         return []
     nearest, endless = nearest_nodes.NearestNodes(state), endless_gangs.EndlessGangs(state, remembers=True)
@@ -86,14 +102,14 @@ def _needed(state: state_views.StateView) -> list[Reservation]:
 
 def _for_owners(
     state: state_views.StateView,
-    owners: list[tuple[str, queues.Waiting]],
+    owners: list[_Owner],
     nearest: nearest_nodes.NearestNodes,
     endless: endless_gangs.EndlessGangs,
 ) -> Iterator[Reservation]:
-    """Yield a reservation for each group of identical owners, for as many of them as the nominal quotas hold."""
+    """Yield one reservation for each request group in `owners`, for as many of its gangs as the nominal quota holds."""
     ledger = state.ledger.copy()
     blocked = {entry for _, entry in owners if endless.blockers(entry)}
-    for guarantor, entry in sorted(owners, key=lambda each: each[1] in blocked):
+    for guarantor, entry in sorted(owners, key=lambda each: each.entry in blocked):
         if ledger.guarantor(entry.gang) != guarantor or not _can_get_quota(state, entry):
             continue
         least = ledger.restricted(quotas.minimum(entry.gang), own=True)
@@ -103,7 +119,7 @@ def _for_owners(
         staying = frozenset() if entry in blocked else endless.staying(entry.gang)
         if (ranking := nearest.rank_on_one_model(entry, whole, staying)) is None:
             continue
-        shared = [key for key in ledger.tree.bounds(least.tenant) if key[0] not in (least.tenant, FILE)]
+        shared = [(name, model) for name, model in ledger.tree.bounds(least.tenant) if name not in (least.tenant, FILE)]
         before, copies = {key: ledger.use.load_of(key) for key in shared}, 0
         displaces = ledger.displaces(least)
         while copies < entry.shape.count and (
@@ -131,8 +147,11 @@ def _for_owners(
         )
 
 
-def _owners(state: state_views.StateView) -> list[tuple[str, queues.Waiting]]:
-    """Return the owners with their guarantors. Those lower in the tree come first, since a parent's quota includes theirs."""
+def _owners(state: state_views.StateView) -> list[_Owner]:
+    """Return the first gang of each request group that is waiting within a nominal quota, with the tenant of that quota.
+
+    Quotas lower in the tenant tree come first, since a parent's quota includes them.
+    """
     ledger, found = state.ledger, []
     spare = {tenant for tenant in state.queue.of_tenant if ledger.use.has_unused_nominal(tenant)}
     for entry in (
@@ -149,26 +168,29 @@ def _owners(state: state_views.StateView) -> list[tuple[str, queues.Waiting]]:
     ):
         gang = entry.gang
         if (guarantor := ledger.guarantor(gang)) != ROOT and ledger.least(gang) and not _has_used_claim(state, gang):
-            found.append((guarantor, entry))
+            found.append(_Owner(guarantor, entry))
     return sorted(
         found,
         key=lambda each: (
-            ledger.tree[each[1].gang.tenant].path.index(each[0]),
-            ledger.displaces(each[1].gang),
-            each[1].key,
+            ledger.tree[each.entry.gang.tenant].path.index(each.guarantor),
+            ledger.displaces(each.entry.gang),
+            each.entry.key,
         ),
     )
 
 
 def _has_used_claim(state: state_views.StateView, gang: gangs.Gang) -> bool:
-    """Return whether a gang has used its one claim by `Standing.displaces_higher`, so that it waits like a borrower."""
+    """Return whether a gang has used its one chance to displace higher-priority gangs, and so now waits like a borrower.
+
+    See `Standing.displaces_higher`.
+    """
     if gang.name not in state.records.claimed_share or not state.ledger.displaces(gang):
         return False
     return standings.Standing(gang, state.eviction_context(state.now)).displaces_higher
 
 
 def _can_get_quota(state: state_views.StateView, entry: queues.Waiting) -> bool:
-    """Return whether a gang has quota once others stop borrowing, and it is not reserved for a starving gang."""
+    """Return whether a gang has quota now or once others stop borrowing, and no starving gang has reserved it."""
     gang, ledger = entry.gang, state.ledger
     able = ledger.allows(gang) or (ledger.reaches(gang) and ledger.scope(gang).node != gang.tenant)
     return able and exclusions.starving_quota_against(state, entry) is None

@@ -36,12 +36,15 @@ def backfill_limit(state: state_views.StateView, reserved: Reservation) -> float
 
 
 def _admitted_steps(left_s: float) -> int:
-    """Return how many of the rounded run times, which are powers of two, fit in a time."""
+    """Return how many of the rounded run times (1 s, 2 s, 4 s and so on) are no longer than `left_s`."""
     return int(max(0.0, round(left_s, 3))).bit_length()
 
 
 def _earliest_start(state: state_views.StateView, reserved: Reservation) -> float:
-    """Return when the earlier jobs are expected to leave the starving gang enough GPUs, or -inf if they do already."""
+    """Return when the jobs that a starving gang must wait for are expected to have freed enough of its reserved GPUs.
+
+    The result is -inf if they leave enough GPUs already.
+    """
     fleet = state.scoring.topology
     rows = {fleet.row[node] for node in reserved.nodes if node in fleet.row}
     spare = sum(int(fleet.gpus[row]) for row in rows) - state.queue.waiting[reserved.owner.name].shape.whole_gpus
@@ -52,7 +55,10 @@ def _earliest_start(state: state_views.StateView, reserved: Reservation) -> floa
 
 
 def _earlier_jobs(state: state_views.StateView, reserved: Reservation, rows: set[int]) -> Iterator[tuple[float, int]]:
-    """Yield the expected end of each job that may move the limit, with its whole GPUs on the reserved nodes."""
+    """Yield the expected end, and the whole GPUs on the reserved nodes, of each job that a starving gang must wait for.
+
+    These are the jobs that started before its predicted start, or that may overtake it.
+    """
     backfillers = evictable_backfill.backfillers(state, reserved.owner.name)
     for job in {each for row in rows for each in state.held.on_node(row)}:
         is_earlier = job.started_at < reserved.predicted_at or _may_overtake(state, job.gang, reserved.owner)

@@ -1,4 +1,4 @@
-"""Reserves nodes for the gangs that are past their starvation deadline, lack capacity and have a prospect.
+"""Reserves nodes for starving gangs: those that are past their starvation deadline, lack capacity, and can get it.
 
 Each gets a reservation unless it can use a node that is reserved for one ahead of it. So equal nodes have one
 reservation at a time, and node pools do not wait for each other.
@@ -82,6 +82,7 @@ def _reserve_next(
 def _is_outranked(
     state: machine_state.MachineState, entry: queues.Waiting, endless: endless_gangs.EndlessGangs
 ) -> bool:
+    """Record it if only jobs that have overtaken a gang run on its reserved nodes; return whether that has recurred."""
     if (reserved := state.reservations.of(Purpose.STARVING).get(entry.gang.name)) is None:
         return False
     row, staying = state.scoring.topology.row, endless.staying(entry.gang)
@@ -92,12 +93,12 @@ def _is_outranked(
 
 
 def after_loss(state: machine_state.MachineState) -> None:
-    """Release the reserved nodes if they have lost so many devices that they no longer suffice."""
+    """After devices were lost, release each starving gang's reservation whose nodes can no longer hold the gang."""
     state.queue.forget_prospects()
     for reserved in state.reservations.starving:
         if entry := state.queue.waiting.get(reserved.owner.name):
             there = gangs.closed_to(_whole(state, entry), state.scoring.topology.row.keys() - reserved.nodes)
-            if not _choose(state, there, endless_gangs.EndlessGangs(state).staying(entry.gang), state.now)[0]:
+            if not _choose(state, there, endless_gangs.EndlessGangs(state).staying(entry.gang), state.now).nodes:
                 _release(state, [reserved])
 
 
@@ -132,7 +133,7 @@ def _reserve(
 
 
 def release_ended(state: machine_state.MachineState) -> bool:
-    """Cancel the reservations whose gangs no longer wait, or whose nodes or quota are taken for good.
+    """Release the reservations of starving gangs that no longer wait, or whose nodes or quota endless gangs have taken.
 
     Returns whether there were any.
     """
@@ -172,7 +173,10 @@ def is_current(state: state_views.StateView, now: float) -> bool:
 def _uninterruptible(
     state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs
 ) -> list[Reservation]:
-    """Return the reservations that keep their turn outside mode ``quick``: valid ones that no higher priority needs."""
+    """Return the existing reservations that stay ahead of all new ones: valid ones that no higher priority competes for.
+
+    In mode ``quick`` there are none.
+    """
     owners = () if state.config.rules.by_deadline else state.reservations.of(Purpose.STARVING)
     entries = filter(None, map(state.queue.waiting.get, owners))
     kept = (entry for entry in entries if not _yields(state, entry, now, endless))
@@ -222,7 +226,7 @@ def _valid(
 def _is_taken_for_good(
     state: state_views.StateView, reserved: Reservation, endless: endless_gangs.EndlessGangs
 ) -> bool:
-    """Return whether something without an end has come onto the reserved nodes since they were chosen."""
+    """Return whether an endless gang has started on the reserved nodes, or they are withheld indefinitely."""
     staying = _staying_on(state, reserved.nodes, endless.staying(reserved.owner))
     return not (staying <= reserved.beside and reserved.nodes.isdisjoint(_never_lent(state, reserved.owner)))
 
@@ -234,7 +238,10 @@ def _staying_on(state: state_views.StateView, nodes: frozenset[str], staying: fr
 
 
 def _never_lent(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
-    """Return the nodes that are withheld from a service for owners that may wait forever."""
+    """Return the nodes that a service may not use, because they are reserved for gangs within a nominal quota.
+
+    Only the reservations of gangs that may wait for ever count. The result is empty if `gang` is not a service.
+    """
     against = exclusions.against(state, gang, AHEAD_OF_ALL) if gang.serves else exclusions.NOTHING
     return {node for each in against.reservations if each.services_only for node in each.nodes}
 
@@ -242,10 +249,10 @@ def _never_lent(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
 def _starving(
     state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs, ahead: Sequence[Reservation]
 ) -> Iterator[queues.Waiting]:
-    """Yield the gangs that may reserve nodes beside those `ahead`, in order, and only the first of identical ones.
+    """Yield the starving gangs that may reserve nodes in addition to the reservations `ahead`, in order.
 
-    A reservation that has begun yields to higher priorities and to the owners of other tenants, but not to a change of
-    fair shares.
+    Only the first of identical gangs is yielded. A reservation that has begun gives way to higher priorities and to
+    other tenants' gangs within nominal quota, but not to a change of fair shares.
     """
     shapes = node_pools.shapes_outside(state, ahead)
     if not shapes:
@@ -258,7 +265,7 @@ def _starving(
         return entry.gang.priority > lowest[nodes]
 
     def is_able(entry: queues.Waiting) -> bool:
-        gang, same = entry.gang, (entry.shape, entry.key[0])
+        gang, same = entry.gang, (entry.shape, entry.negated_priority)
         if same in seen or endless_gangs.was_idle(state, gang):
             return False
         seen.add(same)
@@ -266,14 +273,19 @@ def _starving(
         return applies and _would_gain(state, entry, now, endless)
 
     def standing(entry: queues.Waiting) -> queues.Key:
-        return queue_order.standing(state, entry.gang, (entry.key[0], 0, 0))
+        return queue_order.standing(state, entry.gang, (entry.negated_priority, 0, 0))
 
     front = (each for each in state.queue.at_front() if each.shape in shapes)
     begun = list(filter(is_able, sorted(front, key=lambda each: (standing(each), state.drains.turn(each.number)))))
     for entry in heapq.merge(begun, _in_turn(state, now, shapes), key=standing):
         rivals = (each for each in begun if now >= each.shape.reserve_after and node_pools.compete(state, each, entry))
         own = next(
-            (each for each in rivals if (each.gang.tenant, each.key[0]) == (entry.gang.tenant, entry.key[0])), None
+            (
+                each
+                for each in rivals
+                if (each.gang.tenant, each.negated_priority) == (entry.gang.tenant, entry.negated_priority)
+            ),
+            None,
         )
         if own is entry or (own is None and is_able(entry) and not _overtakes_again(state, entry, now, endless, ahead)):
             yield entry
@@ -295,15 +307,16 @@ def _overtakes_again(
     endless: endless_gangs.EndlessGangs,
     ahead: Sequence[Reservation],
 ) -> bool:
-    """Return whether a new reservation would block an earlier gang that only waits for those of later gangs by now.
+    """Return whether a new reservation would block an earlier starving gang that later gangs have already overtaken.
 
-    Two pools might otherwise never be without a reservation together, and a gang that needs both would never get one.
+    Otherwise two node pools might never be unreserved at the same time, and a gang that needs both would never get a
+    reservation.
     """
     if not ahead or entry.gang.name in state.reservations.of(Purpose.STARVING):
         return False
 
     def position(each: queues.Waiting) -> queues.Key:
-        return queue_order.standing(state, each.gang, (each.key[0], each.deadline, each.number))
+        return queue_order.standing(state, each.gang, (each.negated_priority, each.deadline, each.number))
 
     def was_overtaken(other: queues.Waiting) -> bool:
         found = (each for each in node_pools.reservations_in(state, other) if each in ahead)
@@ -316,7 +329,7 @@ def _overtakes_again(
 
 
 def _in_turn(state: state_views.StateView, now: float, shapes: Container[queues.Shape]) -> Iterator[queues.Waiting]:
-    """Return the gangs of some shapes that may no longer be overtaken, in the order in which they get reservations.
+    """Return the gangs of some request groups that may no longer be overtaken, in their order for reservations.
 
     Within a priority, the gangs that are protected only against lower priorities come last.
     """
@@ -330,7 +343,7 @@ def _in_turn(state: state_views.StateView, now: float, shapes: Container[queues.
         return queue_order.in_turn(state, (entry for entry in wanted(every) if entry.deadline <= now))
     if not state.ledger.tree.has_tenant_objects:
         both = queue.past_deadline(now), queue.past_priority_deadline(now, lowest)
-        return queue_order.in_turn(state, wanted(heapq.merge(*both, key=lambda entry: entry.key[0])))
+        return queue_order.in_turn(state, wanted(heapq.merge(*both, key=lambda entry: entry.negated_priority)))
 
     def position(entry: queues.Waiting) -> tuple[float, ...]:
         return (1, *entry.priority_key, entry.turn) if entry.is_between_deadlines(now) else (0, *entry.key, entry.turn)
@@ -397,21 +410,26 @@ def _whole(state: state_views.StateView, entry: queues.Waiting) -> gangs.Gang:
 
 def _choose_on_one_model(
     state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], now: float
-) -> tuple[frozenset[str], float]:
+) -> node_choice.NodesAndStart:
+    """Choose the nodes to reserve for a gang, and return them with its expected start.
+
+    If the gang would decline the mix of GPU models on those nodes, use the one model on which it can start soonest.
+    """
     first = _choose(state, gang, staying, now)
-    rows = (state.scoring.topology.row[node] for node in first[0])
+    rows = (state.scoring.topology.row[node] for node in first.nodes)
     ways = one_model.instead_of(state.config, state.scoring, gang, rows)
     staying = endless_gangs.outlasting(state, state.queue.waiting[gang.name]) if ways else staying
     others = (_choose(state, way, staying, now) for way in ways)
-    return min((each for each in others if each[0]), key=lambda each: each[1], default=first)
+    return min((each for each in others if each.nodes), key=lambda each: each.start, default=first)
 
 
 def _choose(
     state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], now: float
-) -> tuple[frozenset[str], float]:
-    """Choose nodes that do not depend on the `staying` gangs; return them with the expected start, or -inf if unknown.
+) -> node_choice.NodesAndStart:
+    """Choose the nodes to reserve for a gang, and return them with its expected start, or -inf if that is unknown.
 
-    The GPUs of the gang's backfillers, and of the unmanaged pods that it can preempt, count as free.
+    The `staying` gangs are assumed never to end. The GPUs of the gang's backfillers, and of the unmanaged pods that it
+    can preempt, count as free. No nodes are returned if the gang would never fit.
     """
     backfillers = evictable_backfill.backfillers(state, gang.name)
     lent = [grant for name in sorted(backfillers) for grant in state.held[name].placement.grants]
@@ -424,9 +442,9 @@ def _choose(
             if state.foreign.ending or lent or victims
             else state.search
         )
-        ending = (each for each in node_choice.running(state) if each[0].name not in staying)
+        ending = ((other, grants) for other, grants in node_choice.running(state) if other.name not in staying)
         if (nodes := node_choice.least_used(search, gang, ending)) or not state.config.rules.by_deadline:
-            return nodes, -math.inf
+            return node_choice.NodesAndStart(nodes, -math.inf)
     # A gang that neither has an end nor stays is terminating, or can be preempted.
     of_gangs = [
         (next(time for time in (end, each.check_at, now + REST_S) if time < math.inf), each.placement.grants)
@@ -442,5 +460,6 @@ def _choose(
     nodes, start = node_choice.earliest(state.search, gang, [*of_gangs, *of_hidden], now)
     if not nodes and (awaited := state.foreign.awaited_by(gang, but=victims)):
         last = max([now, *(end for end, _ in of_gangs)]) + REST_S
-        return node_choice.earliest(state.search, gang, [*of_gangs, (last, awaited)], now)[0], now + REST_S
-    return nodes, start
+        later = node_choice.earliest(state.search, gang, [*of_gangs, (last, awaited)], now)
+        return node_choice.NodesAndStart(later.nodes, now + REST_S)
+    return node_choice.NodesAndStart(nodes, start)

@@ -45,7 +45,7 @@ def update(state: machine_state.MachineState) -> None:
 
 
 def give_up_overtaken(state: machine_state.MachineState) -> None:
-    """End the reservations whose quota goes to one higher-priority job of the tenant after another."""
+    """End each quota reservation whose quota is taken by one higher-priority job of the same tenant after another."""
     for name, reserved in state.reservations.of(Purpose.QUOTA).items():
         entry, tenant = state.queue.waiting.get(name), reserved.owner.tenant
         if entry and state.drains.has_begun(entry.number, tenant) and not _is_within_quota(state, entry):
@@ -87,13 +87,16 @@ def needed(state: state_views.StateView, remembers: bool = False) -> dict[str, R
 
 
 def _lacks_cover(state: state_views.StateView, shape: queues.Shape) -> bool:
-    """Return whether the gangs of a shape are waiting because they cannot restart, and would have to borrow."""
+    """Return whether the gangs of a request group exceed their quota, and avoid borrowing because they cannot restart."""
     entry = shape.head()
     return entry is not None and entry.gang.avoids_borrowing and not state.ledger.is_within_limits(entry.gang)
 
 
 def _fits_alone(state: state_views.StateView, entry: queues.Waiting, remembers: bool) -> bool:
-    """Return whether a waiting gang would fit on the nodes that work and are not booked, if no other gang ran."""
+    """Return whether a waiting gang would fit on the healthy, unbooked nodes if no other gang ran.
+
+    With `caches_results`, the answer is stored in the request group for `endless_gangs.CACHE_TTL_S`.
+    """
     fits, until = entry.shape.fits_alone
     if until <= state.now:
         fleet, booked = state.scoring.topology, exclusions.against(state, entry.gang).nodes
@@ -169,6 +172,7 @@ def _reservation(state: state_views.StateView, entry: queues.Waiting, ends: Ends
 
 
 def _ends(state: state_views.StateView, node: str) -> list[tuple[float, gangs.Gang]]:
+    """Return the expected end of each placed gang of the tenant `node` and of its descendants, earliest first."""
     tenants = {each for each in state.held.tenants() if node in (*state.ledger.tree[each].path, tenant_trees.ROOT)}
     ends = [(gang_times.expected_end(state, each), each) for each in state.held if each.gang.tenant in tenants]
     return [(end, each.counted()) for end, each in sorted(ends, key=lambda each: (each[0], each[1].decision))]

@@ -20,7 +20,10 @@ class Prospect(enum.Enum):
 
 
 def of(state: state_views.StateView, name: str) -> Prospect:
-    """Return the prospect of the gang `name`. One that is not queued has none."""
+    """Return whether the waiting gang `name` is certain, uncertain or unable to start on the present nodes.
+
+    A gang that is not in the queue gets `Prospect.NONE`.
+    """
     if (entry := state.queue.waiting.get(name)) is None:
         return Prospect.NONE
     gang, staying = entry.gang, endless_gangs.EndlessGangs(state).staying(entry.gang)
@@ -43,4 +46,4 @@ def is_held_back(state: state_views.StateView, name: str) -> bool:
 def _fits(state: state_views.StateView, gang: gangs.Gang, free: snapshots.Snapshot) -> bool:
     if gang.minimum == gang.size:
         gang = followed_gangs.with_followers(gang, state.scoring.topology)
-    return bool(node_choice.earliest(state.search.on(free), gang, (), 0.0)[0])
+    return bool(node_choice.earliest(state.search.on(free), gang, (), 0.0).nodes)

@@ -1,8 +1,9 @@
-"""Widens the nodes that are reserved for a gang by the GPUs that other tenants do not lend.
+"""Adds nodes to a gang's reservation to make up for the idle GPUs that other tenants do not lend (unlent GPUs).
 
-Unlent GPUs are a count, and any free ones serve. If only the gang's own nodes were drained, those would serve, other
-gangs would fill the rest of the cluster, and the gang would never start. So further nodes stand for the unlent GPUs, as
-if the cluster did not have them. `NearestNodes.take_unlent` does the same for owners.
+A lending limit only keeps a number of GPUs free, no matter which. If only the gang's own nodes were reserved, their
+free GPUs would count as the unlent ones, other gangs would fill the rest of the cluster, and the gang would never
+start. So further nodes are reserved for the unlent GPUs, as if the cluster did not have them.
+`NearestNodes.choose_nodes_for_unlent_gpus` does the same for gangs within a nominal quota.
 """
 
 import math
@@ -22,7 +23,10 @@ from scheduler.core.snapshot import node_masks, snapshots
 def widened(
     state: state_views.StateView, gang: gangs.Gang, nodes: frozenset[str], start: float, staying: frozenset[str]
 ) -> tuple[frozenset[str], float]:
-    """Return the nodes and the expected start of a gang that would start on `nodes` at `start` if all GPUs were lent."""
+    """Extend a gang's reserved `nodes` by enough nodes for the idle GPUs that other tenants do not lend.
+
+    Returns all those nodes and the gang's expected start, which may be later than `start`.
+    """
     if not state.ledger.tree.withheld_models:
         return nodes, start
     fleet, ledger = state.scoring.topology, state.ledger
@@ -50,17 +54,24 @@ def widened(
 def for_missing_pods(
     state: state_views.StateView, gang: gangs.Gang, kept: replacements.Kept, nodes: frozenset[str]
 ) -> frozenset[str]:
-    """Widen the free `nodes` that hold a running gang's missing pods, or return none if those need unlent GPUs."""
+    """Extend the free `nodes` for a running gang's missing pods by nodes for GPUs that other tenants do not lend.
+
+    Returns no nodes if quota does not allow the missing pods.
+    """
     if not (nodes and state.ledger.tree.withheld_models):
         return nodes
     if not state.ledger.allows(gang, state.held[gang.name].counted()):
         return frozenset()
     missing, running = replacements.missing(state.scoring.topology, gang, kept), (each.gang.name for each in state.held)
-    return widened(state, missing, nodes, -math.inf, frozenset(running))[0]
+    extended, _ = widened(state, missing, nodes, -math.inf, frozenset(running))
+    return extended
 
 
 def free_but_unlent(state: state_views.StateView, gang: gangs.Gang, model: str = ANY) -> int:
-    """Return how many free milli-GPUs a gang has to leave. Those of nodes that are down count as unlent first."""
+    """Return how many free milli-GPUs a gang must leave unused, because other tenants do not lend them.
+
+    Free GPUs on nodes that are down count as those first.
+    """
     if model not in state.ledger.tree.withheld_models:
         return 0
     down = int(state.snapshot.gpu_free[~state.snapshot.up & with_model(state, model)].sum())
@@ -68,7 +79,10 @@ def free_but_unlent(state: state_views.StateView, gang: gangs.Gang, model: str =
 
 
 def least_useful(state: state_views.StateView, request: gangs.Gang) -> list[snapshots.Grant]:
-    """Choose free GPUs to stand for the unlent ones: first those that hold no pod of a request, then the scattered ones."""
+    """Choose which free GPUs to set aside as the ones that other tenants do not lend.
+
+    GPUs that cannot hold a pod of `request` are chosen first, and then those on the nodes with the fewest free GPUs.
+    """
     free, grants = state.snapshot, list[snapshots.Grant]()
     masks, usable = free.free_mask * free.up, node_masks.of_any_pod(free.topology, request).both
     pod_gpus = max(1, quotas.largest_requested_milli(request) // quotas.WHOLE)
@@ -86,7 +100,10 @@ def least_useful(state: state_views.StateView, request: gangs.Gang) -> list[snap
 
 
 def allowed_at(state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str]) -> float:
-    """Estimate when enough gangs will have ended that a gang needs no unlent GPUs; now if that is unknown."""
+    """Estimate when enough gangs will have ended for `gang` to start without the GPUs that other tenants do not lend.
+
+    Returns the current time if that is unknown.
+    """
     trial, time = state.ledger.trial(), state.now
     for end, each in sorted(zip(gang_times.expected_ends(state), state.held, strict=True), key=lambda each: each[0]):
         if end == math.inf or trial.allows(gang):
@@ -100,13 +117,16 @@ def allowed_at(state: state_views.StateView, gang: gangs.Gang, staying: frozense
 def _free_milli(
     state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], at: float
 ) -> NDArray[np.int64]:
-    """Return what each node is expected to have free at some time, but for what its owner would not lend."""
+    """Return the milli-GPUs that each node is expected to have free at time `at`.
+
+    GPUs whose tenant would not lend them after its gang ends are not counted.
+    """
     free: NDArray[np.int64] = state.snapshot.gpu_free.sum(axis=1, dtype=np.int64)
     tree, use = state.ledger.tree, state.ledger.use
     keeping = {
         tenant
         for tenant in state.held.tenants()
-        if any(use.of(name) <= tree[name].limit().withheld for name in tree.sides(gang.tenant, tenant)[1])
+        if any(use.of(name) <= tree[name].limit().withheld for name in tree.sides(gang.tenant, tenant).other)
     }
     for end, each in zip(gang_times.expected_ends(state), state.held, strict=True):
         if end <= at and each.gang.name not in staying and each.gang.tenant not in keeping:
