@@ -91,30 +91,32 @@ class Accounts:
             self.blocked[name, model] = self.blocked.get((name, model), 0) + milli
 
     def counts_devices(self, name: str) -> bool:
-        """Return whether a limit stands for the cluster's devices rather than a tenant's quota.
+        """Return whether the limit of the tree node `name` stands for the cluster's devices rather than a tenant's quota.
 
         Blocked GPUs do not count against such a limit, because smaller pods may still be able to use them.
         """
         return name == FILE or (name == ROOT and self.tree.has_tenant_objects)
 
     def counted_load(self, name: str, model: str) -> int:
-        """Return the milli-GPUs that count against a limit."""
+        """Return the milli-GPUs of a model that count against the limit of the tenant `name`."""
         key = name, model
         return self.load_of(key) - (self.blocked.get(key, 0) if self.counts_devices(name) else 0)
 
     def set_aside(self, key: tuple[str, str], milli: int) -> None:
-        """Count GPUs against the limit of one (tenant, model), and not against those above or below it."""
+        """Count `milli` against the limit of one (tenant, model) pair only, not its ancestors or descendants."""
         self.load[key], self.used[key] = self.load_of(key) + milli, self.of(*key) + milli
-        self._borrowed.pop(key[0], None)
+        tenant, _ = key
+        self._borrowed.pop(tenant, None)
 
     def load_of(self, key: tuple[str, str]) -> int:
+        """Return the milli-GPUs used by a (tenant, model) pair, plus the idle quota that descendants do not lend."""
         load = self.load.get(key)
         return self.tree.idle_load.get(key, 0) if load is None else load
 
     def excess(self, tenant: str, model: str, milli: int, blocked: int = 0) -> Excess:
-        """Return by how much `milli` more milli-GPUs would exceed the limits of a tenant or its ancestors, or `NONE`.
+        """Return by how much `milli` more would exceed the limits of a tenant or its ancestors, or `NO_EXCESS`.
 
-        `blocked` is the part of them that is not requested.
+        `blocked` is the part of `milli` that the pods do not request, but only block with their CPU or memory.
         """
         tree, leaf, found, more = self.tree, self.tree[tenant], NONE, milli
         if leaf.has_children and milli > 0:
@@ -138,7 +140,7 @@ class Accounts:
         return found
 
     def unlent(self, tenant: str, model: str, milli: int) -> int:
-        """Return the idle milli-GPUs that are not lent, once a tenant uses `milli` more."""
+        """Return the idle milli-GPUs that lending limits withhold, once a tenant uses `milli` more."""
         after = self.trial()
         after.add(tenant, model, milli)
         return after.load_of((ROOT, model)) - after.of(ROOT, model)
@@ -154,6 +156,7 @@ class Accounts:
         )
 
     def _borrowed_by_booking(self, model: str) -> int:
+        """Return the milli-GPUs that tenants use above their nominal quotas, but within advance reservations."""
         beyond = {name: self.of(name, model) - self.tree[name].limit(model).nominal for name in self.booked}
         return sum(max(0, min(milli, beyond[name])) for name, milli in self.booked.items())
 

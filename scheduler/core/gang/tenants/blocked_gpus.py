@@ -48,7 +48,10 @@ Rule = Callable[[requests.PodRequest], Blocked | None]
 def charged(
     gang: gangs.Gang, fleet: topologies.Topology | None, earlier: queue_config.EarlierCharge | None = None
 ) -> gangs.Gang:
-    """Return a gang with its charges on a cluster, or without any for None. It is the same object if none has changed."""
+    """Return `gang` with each request's `blocked_milli` set to the GPUs that its CPU and memory block on `fleet`.
+
+    If `fleet` is None, those charges are removed. The result is the same object if no charge has changed.
+    """
     if fleet is None and not any(map(_may_have_charge, gang.roles)):
         return gang
     roles = tuple(
@@ -90,9 +93,10 @@ def _charged_pod(pod: requests.PodRequest, rule: Rule) -> requests.PodRequest:
 def of(
     pod: requests.PodRequest, fleet: topologies.Topology, earlier: queue_config.EarlierCharge | None = None
 ) -> Blocked | None:
-    """Return what a pod blocks, by today's rule or an `earlier` one, or None if that is no more than it requests.
+    """Return the GPUs that a pod's CPU or memory request blocks on a typical node, or None if it requests as many GPUs.
 
-    A pod without GPUs is not charged, and neither is one that fits on no node.
+    `earlier` selects the rule of an earlier release. A pod without GPUs is not charged, and neither is one that fits on
+    no node.
     """
     own = quotas.devices_milli(1, pod)
     if earlier == "requested" or _is_within_every_share(pod, own, fleet):
@@ -102,7 +106,11 @@ def of(
 
 @fleet_caches.per_fleet(REMEMBERED)
 def _among_nodes(fleet: topologies.Topology, pod: requests.PodRequest, takes_least: bool) -> Blocked | None:
-    """Return the median or the least of what a pod blocks. Each node may have its own size, by a few MiB."""
+    """Return the median of the GPUs that a pod blocks on its suitable nodes, or with `takes_least` the minimum.
+
+    The result is None if that is no more than the pod requests. Each node may have its own size, differing by a few
+    MiB.
+    """
     own = quotas.devices_milli(1, pod)
     sizes = _node_sizes(fleet, pod.gpus > 0, pod.gpu_models, pod.accelerators, pod.nodes)
     costs = sorted((found, count * size.gpu_milli) for size, count in sizes if (found := _on_node(pod, own, size)))
@@ -114,7 +122,10 @@ def _among_nodes(fleet: topologies.Topology, pod: requests.PodRequest, takes_lea
 
 
 def where_it_runs(pod: requests.PodRequest, fleet: topologies.Topology, row: int) -> Blocked | None:
-    """Return what a pod blocks on its node, or None if that is no more than it requests. It may be charged less."""
+    """Return the GPUs that a pod's CPU or memory request blocks on the node `row`, or None if it requests as many GPUs.
+
+    The pod's quota charge may be lower.
+    """
     own = quotas.devices_milli(1, pod)
     if _is_within_every_share(pod, own, fleet):
         return None
@@ -124,12 +135,13 @@ def where_it_runs(pod: requests.PodRequest, fleet: topologies.Topology, row: int
 
 
 def _is_within_every_share(pod: requests.PodRequest, own: int, fleet: topologies.Topology) -> bool:
+    """Return whether a pod requests no more CPU and memory per GPU than every node has, and so blocks no further GPUs."""
     cpu_share, memory_share = _smallest_shares(fleet)
     return not own or (pod.cpu_milli <= own * cpu_share and pod.memory_mib <= own * memory_share)
 
 
 def _on_node(pod: requests.PodRequest, own: int, node: NodeSize) -> Blocked | None:
-    """Return what a pod with `own` milli-GPUs blocks on a node, or None if it does not fit there."""
+    """Return the GPUs that a pod's CPU or memory request blocks on a node of this size; None if it does not fit."""
     if own > node.gpu_milli or pod.cpu_milli > node.cpu_milli or pod.memory_mib > node.memory_mib:
         return None
     by_cpu = pod.cpu_milli * node.memory_mib > pod.memory_mib * node.cpu_milli

@@ -1,6 +1,7 @@
-"""What a gang's counted cards cost in quotas that name their product, in thousandths of a card.
+"""Computes the quota cost of counted cards, in thousandths of a card.
 
-These are the cards beside a node's GPUs; see `accelerator_cards`. They cost nothing in the quota for all models.
+Counted cards are accelerators that a node has in addition to its GPUs, such as FPGAs; see `accelerator_cards`. They
+count only against quotas that name their product, and not against the quota for all models.
 """
 
 from collections import Counter
@@ -16,7 +17,7 @@ UNCHARGED = cluster_models.NO_MODEL
 
 
 def by_alternative(models: cluster_models.ClusterModels, role: gangs.Role) -> list[dict[str, int]]:
-    """Return what all pods of a role need of each product, for each alternative of its request."""
+    """Return the milli-cards of each product that all pods of a role need, for each alternative of its request."""
     return [
         {kind: role.count * count * WHOLE for kind, count in way.accelerators if kind in models.cards}
         for way in (role.request, *role.request.alternatives)
@@ -24,7 +25,7 @@ def by_alternative(models: cluster_models.ClusterModels, role: gangs.Role) -> li
 
 
 def most(models: cluster_models.ClusterModels, roles: Iterable[gangs.Role]) -> Counter[str]:
-    """Return the most that some roles may need of each product, whichever alternatives they get."""
+    """Return the most milli-cards of each product that some roles may need, whichever alternatives they get."""
     total = Counter[str]()
     for role in roles if models.cards else ():
         largest = Counter[str]()
@@ -35,12 +36,12 @@ def most(models: cluster_models.ClusterModels, roles: Iterable[gangs.Role]) -> C
 
 
 def in_all(models: cluster_models.ClusterModels, gang: gangs.Gang) -> int:
-    """Return what a gang needs of all products together."""
+    """Return the most milli-cards that a gang may need, summed over all products."""
     return sum(max(sum(way.values()) for way in by_alternative(models, role)) for role in gang.roles)
 
 
 def held(models: cluster_models.ClusterModels, grants: Iterable[snapshots.Grant]) -> cluster_models.Held:
-    """Return the counted cards in `grants`, by product."""
+    """Return the milli-cards of the counted cards (accelerators other than the node's GPUs) in `grants`, by product."""
     milli = Counter[str]()
     for grant in grants if models.cards else ():
         milli.update({kind: count * WHOLE for kind, count in grant.accelerators if kind in models.cards})
@@ -50,9 +51,10 @@ def held(models: cluster_models.ClusterModels, grants: Iterable[snapshots.Grant]
 def charged(
     models: cluster_models.ClusterModels, gang: gangs.Gang, cards: cluster_models.Held, prepaid: Counter[str]
 ) -> cluster_models.Held:
-    """Return the proportions in which `in_all` is charged to products, for a gang that holds `cards`.
+    """Return the proportions in which a running gang's `max_total_card_milli` is charged to the card products.
 
-    `prepaid` is what the gang's charge for GPUs includes of each product, beyond the whole devices that it holds.
+    `cards` has the cards that it holds. `prepaid` is what its charge for GPUs already includes of each product, beyond
+    the whole devices that it holds.
     """
     least = sum(min(sum(way.values()) for way in by_alternative(models, role)) for role in gang.roles)
     total, due = sum(milli for _, milli in cards), Counter(dict(cards)) - prepaid
@@ -61,7 +63,7 @@ def charged(
 
 
 def requirements(tree: tenant_trees.Tree, role: gangs.Role) -> list[frozenset[str]]:
-    """Return sets of GPU models and products. The role needs quota for one member of each set."""
+    """Return sets of GPU models and card products. The role needs quota for one member of each set."""
     gpus = tree.models.usable(role.request)
     ways = [frozenset(way) for way in by_alternative(tree.models, role)]
     always = frozenset.intersection(*ways)

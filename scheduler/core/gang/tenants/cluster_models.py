@@ -54,7 +54,7 @@ class ClusterModels:
         return dict(Counter(self.gpus) + Counter(self.cards)) if self.cards else self.gpus
 
     def is_only_counted(self, model: str) -> bool:
-        """Return whether all devices of a product are counted cards."""
+        """Return whether a product occurs only as a counted card, such as an FPGA, and never as a node's GPU."""
         return model in self.cards and model not in self.gpus
 
     def named(self, name: str) -> str | None:
@@ -73,10 +73,11 @@ class ClusterModels:
         return frozenset().union(*(self._usable_by(each) for each in (pod, *pod.alternatives) if each.gpus))
 
     def _usable_by(self, pod: requests.PodRequest) -> frozenset[str]:
-        key = pod.gpu_models, replace(pod.nodes, closed=()) if pod.nodes.closed else pod.nodes
+        nodes = replace(pod.nodes, closed=()) if pod.nodes.closed else pod.nodes
+        key = pod.gpu_models, nodes
         found = self._usable.get(key)
         if found is None and self.fleet is not None:
-            shapes = np.unique(self.fleet.shape[node_masks.admitted(self.fleet, key[1]).lasting]).tolist()
+            shapes = np.unique(self.fleet.shape[node_masks.admitted(self.fleet, nodes).lasting]).tolist()
             there = frozenset(gpu.model.name for shape in shapes for gpu in self.fleet.shapes[shape].machine.gpus)
             if len(self._usable) >= REMEMBERED:
                 self._usable.clear()

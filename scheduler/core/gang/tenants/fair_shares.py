@@ -113,9 +113,10 @@ class Shares:
     def as_if(
         self, use: accounts.Accounts, name: str, now: float, model: str = ANY, milli: int = 0
     ) -> tuple[float, float]:
-        """Return a tenant's borrowing divided by its weight, without and with its history.
+        """Return the share that a tenant would have with `milli` more milli-GPUs of `model` than it uses in `use`.
 
-        The usage is hypothetical: that of `use`, and `milli` more milli-GPUs of `model`.
+        A share is the tenant's borrowing divided by its weight. The first result leaves out past borrowing, and the
+        second includes it.
         """
         borrowed, weight = use.borrowed_with(name, model, milli), use.tree[name].weight
         return borrowed / weight, (borrowed + round(self.average(use, name, now))) / weight
@@ -136,16 +137,16 @@ class Shares:
     ) -> Iterator[T]:
         """Merge per-tenant iterators of waiting gangs in fair-share order, re-ranking a tenant whenever a gang of it starts.
 
-        Each value of `lines` also has the queue key of its first gang, which breaks ties.
+        Each value of `gangs_by_tenant` also has the queue key of the tenant's first gang, which breaks ties.
         """
         below: dict[str, dict[str, tuple[Position, Iterator[T]]]] = {}
         heap: list[tuple[Rank, Position, int, str, Iterator[T]]] = []
-        for tenant, line in lines.items():
+        for tenant, (position, waiting) in lines.items():
             path = use.tree[tenant].path
             if len(path) > depth:
-                below.setdefault(path[-depth], {})[tenant] = line
+                below.setdefault(path[-depth], {})[tenant] = position, waiting
             else:
-                heap.append((self.rank(use, tenant, now), line[0], len(heap), tenant, line[1]))
+                heap.append((self.rank(use, tenant, now), position, len(heap), tenant, waiting))
         for name, own in below.items():
             first = min(key for key, _ in own.values())
             heap.append((self.rank(use, name, now), first, len(heap), name, self.in_turn(use, own, now, depth + 1)))
@@ -189,5 +190,5 @@ def halved(times: float) -> float:
 
 
 def _decayed(past: Past, average: float, half_life_s: float, now: float) -> float:
-    """Return one of the averages of `past` at a later time, as it approaches what the tenant borrows."""
+    """Return a moving average of `past` at time `now`, as it approaches the tenant's current borrowing."""
     return past.borrowed + (average - past.borrowed) * halved(max(0.0, now - past.at) / half_life_s)

@@ -30,7 +30,10 @@ def of(use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, m
 
 
 def of_unlent(use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, ever: bool) -> list[Cause]:
-    """Return what the GPUs that others do not lend have to do with a shortage: they are all of it, or a part."""
+    """Return the cause that explains a shortage by the idle GPUs that other tenants do not lend, or [] if there are none.
+
+    Those GPUs may explain all of the shortage, or only a part of it.
+    """
     tenants, unlent = use.withholders(tenant, found.model), use.unlent(tenant, found.model, need)
     if not tenants:
         return []

@@ -1,7 +1,8 @@
-"""The rule that says which gangs a tenant's nominal quota covers. The others borrow.
+"""Decides which of a tenant's gangs its nominal quota covers. The other gangs are borrowing, and can be reclaimed.
 
-Gangs get the quota in the order of their `Rank`, and then of their starts. One that does not fit in the rest takes the
-cover from small jobs, which borrow instead. Only facts of the cluster's objects count, so every leader finds the same.
+Gangs get the quota in the order of their `Rank`, and then of their starts. A gang that does not fit in the remaining
+quota can displace small jobs, which then count as borrowing. Only facts from the cluster's objects count, so every
+leader gets the same result.
 """
 
 from collections.abc import Container, Hashable, Iterable, Mapping, Sequence
@@ -14,47 +15,60 @@ from scheduler.core.model import gangs
 Amounts = Mapping[str, int]
 """Milli-GPUs by GPU model, with their total under `ANY`."""
 
-Rank = tuple[int, bool, bool, float]
-"""Sorts a tenant's gangs by priority, then services before jobs, then `first_replicas`, and then older services."""
-
 FIXED, PROTECTED, ORDINARY, YIELDING = range(4)
 """Tiers that count before the `Rank`: gangs that cannot borrow or be evicted, those that users protect, most gangs, and
 those that terminate or are past a soft or idle time limit."""
 
 
+class Rank(NamedTuple):
+    """Sorts a tenant's gangs by priority, then services before jobs, then first replicas, and then older services."""
+
+    negated_priority: int
+    is_job: bool
+    is_not_first_replica: bool
+    service_created: float
+
+
 def rank(gang: gangs.Gang, is_first: bool = False) -> Rank:
-    """Return a gang's rank. `is_first` is whether it belongs to the `first_replicas`, and means nothing for a job."""
+    """Return the key that orders a tenant's gangs for its nominal quota. The lowest key is covered first.
+
+    `is_first` is whether the gang is the first replica of its service. It is ignored for a job.
+    """
     replica = gang.replica if gang.serves else None
-    return -gang.cover_priority, not gang.serves, not (is_first and gang.serves), replica.created if replica else 0.0
+    created = replica.created if replica else 0.0
+    return Rank(-gang.cover_priority, not gang.serves, not (is_first and gang.serves), created)
 
 
 def service_of(gang: gangs.Gang) -> Hashable:
-    """Return what is equal for replicas that can do each other's work, or None for a job."""
+    """Return a key that is equal for replicas that can do each other's work, or None for a job."""
     if not gang.serves:
         return None
     return (gang.replica.service, gang.replica.pool, gang.replica.stage) if gang.replica else gang.template or gang.name
 
 
 def may_claim_from(gang: gangs.Gang, running: gangs.Gang, firsts: Container[str]) -> bool:
-    """Return whether a waiting gang may count on the quota that a gang of its tenant uses.
+    """Return whether a waiting gang outranks a `running` gang of its tenant, and so may count on that gang's quota.
 
-    Lowering the waiting gang ends that claim, or another tenant's borrower would be evicted instead.
+    Lowering the waiting gang's priority ends this claim. Otherwise another tenant's borrower would be evicted instead.
     """
     own, theirs = (rank(each, each.name in firsts) for each in (gang, running))
-    return (-gang.priority, *own[1:]) < theirs
+    return own._replace(negated_priority=-gang.priority) < theirs
 
 
 def can_borrow_instead(gang: gangs.Gang) -> bool:
-    """Return whether a gang leaves its cover to a much larger one. A gang that a reclaim would end for good does not."""
+    """Return whether a gang may be turned into a borrower, so that the nominal quota covers a much larger gang instead.
+
+    A gang that could not restart after being reclaimed may not.
+    """
     return gang.preemptible and gang.movable and not (gang.serves or gang.guaranteed)
 
 
 class Demand(NamedTuple):
-    """What some of a gang's pods need of the quota. Demands sort in the order in which they are covered.
+    """The nominal quota that some of a gang's pods need. Demands sort in the order in which they are covered.
 
     A gang has one for its minimum, and one that `is_optional` for each other size at which it works. `start` has the
     time, and the submission number for gangs that have started together. `pod_milli` is for its largest pod. `rank` is
-    that of a further replica until `assign` has seen all demands.
+    that of a further replica until `assign_nominal_quota` has seen all demands.
     """
 
     tier: int
@@ -79,25 +93,30 @@ class Assignment(NamedTuple):
 
 
 def most_displaced(need: int) -> int:
-    """Return how many milli-GPUs of small jobs may lose their cover to a gang that needs `need`.
+    """Return how many milli-GPUs of small jobs may become borrowers, so that the quota covers a gang's `need`.
 
-    The tenant then gains at least twice the cover that they lose. A closer trade does harm: jobs that have started
-    within the quota become borrowers, and the loan is scattered over nodes, where an owner cannot use it.
+    The tenant then gains at least twice the cover that those jobs lose. A closer trade does harm: jobs that have
+    started within the quota become borrowers, and the borrowed GPUs are scattered over nodes, where their lender cannot
+    use them.
     """
     return need // 3
 
 
 def may_cover(need: int, unused: int) -> bool:
-    """Return False if no gang of `need` milli-GPUs or more gets cover while `unused` of the quota are left."""
+    """Return whether the nominal quota might cover a gang of at least `need` milli-GPUs while `unused` are left.
+
+    This is a quick check that allows for displacing small jobs. Only False is certain.
+    """
     return need - most_displaced(need) <= unused
 
 
 def displaced[T](jobs: Sequence[tuple[T, int, bool]], lacking: int, need: int, pod_milli: int) -> tuple[T, ...]:
-    """Return small jobs that free the `lacking` part of a gang's `need`, or none. No job of the result can be spared.
+    """Choose small jobs to become borrowers, to free the `lacking` part of a gang's `need`; () if none suffice.
 
-    `jobs` has each with its milli-GPUs and whether it outranks the gang, the last in the order of the cover first.
-    One that does would preempt the gang if it found nothing to borrow. So it gives way only if the jobs need less than
-    one of the gang's pods, and can borrow what such pods leave over.
+    No job of the result is unnecessary. `jobs` has each job with its milli-GPUs and whether it outranks the gang,
+    starting with the job that is covered last. A job that outranks the gang would preempt it if it found nothing to
+    borrow. So such a job is displaced only if the jobs need less than one of the gang's pods, and can borrow what such
+    pods leave over.
 
     >>> displaced([("new", 1, False), ("large", 30, False), ("old", 4, True)], lacking=3, need=48, pod_milli=8)
     ('old',)
@@ -108,7 +127,7 @@ def displaced[T](jobs: Sequence[tuple[T, int, bool]], lacking: int, need: int, p
 
 
 def _adding_up[T](jobs: Iterable[tuple[T, int]], least: int, most: int) -> tuple[T, ...]:
-    """Return the smallest set whose sum is between two bounds, from the shortest prefix of `jobs` that has one."""
+    """Return the set with the least sum between `least` and `most`, from the shortest possible prefix of `jobs`."""
     by_sum: dict[int, tuple[T, ...]] = {0: ()}
     for job, milli in jobs if least <= most else ():
         by_sum = {total + milli: (*some, job) for total, some in by_sum.items() if total + milli <= most} | by_sum
@@ -118,9 +137,9 @@ def _adding_up[T](jobs: Iterable[tuple[T, int]], least: int, most: int) -> tuple
 
 
 def first_replicas(demands: Iterable[Demand]) -> set[str]:
-    """Return the gangs without which a service, or a stage of a pool, would be down.
+    """Return the name of the first replica of each service or pool stage, without which it would be down.
 
-    Of each, that is the replica which is covered first. A leader's workers go with it.
+    The first replica is the one that the quota covers first. A leader's workers are included with it.
     """
     replicas = sorted(each for each in demands if each.service is not None)
     names = {each.name for each in replicas}
@@ -130,14 +149,14 @@ def first_replicas(demands: Iterable[Demand]) -> set[str]:
 
 
 def _as_first(demand: Demand) -> Demand:
-    priority, is_job, _, created = demand.rank
-    return demand._replace(rank=(priority, is_job, False, created))
+    return demand._replace(rank=demand.rank._replace(is_not_first_replica=False))
 
 
 def assign(demands: Iterable[Demand], nominal: Amounts, *, any_gives_way: bool = False) -> dict[str, int]:
-    """Return the number of covered pods of each gang that has any. `nominal` has the GPU models that a quota limits.
+    """Assign a tenant's nominal quota to its gangs, and return the number of covered pods of each gang that has any.
 
-    With `any_gives_way`, services and protected gangs are displaced like jobs of a higher priority.
+    `nominal` has the GPU models that a quota limits. With `may_displace_any_gang`, services and protected gangs are
+    displaced like jobs of a higher priority.
     """
     cover = _Cover(dict(nominal), any_gives_way)
     every = list(demands)
@@ -148,9 +167,10 @@ def assign(demands: Iterable[Demand], nominal: Amounts, *, any_gives_way: bool =
 
 
 def without_unearned_cover(demands: Sequence[Demand], unchecked: Container[str], nominal: Amounts) -> list[Demand]:
-    """Make ordinary demands of those `unchecked` gangs that do not fit in the quota beside the gangs that started earlier.
+    """Return `demands` with those `unchecked` gangs that started as borrowers moved from the tier `FIXED` to `ORDINARY`.
 
-    They were borrowers when they started. So they cost no other gang its cover, and the others keep theirs.
+    A gang started as a borrower if it does not fit in the quota together with the gangs that started earlier. It must
+    not take the cover from any other gang.
     """
     in_turn = _Cover(dict(nominal), any_gives_way=False)
     for demand in sorted((each for each in demands if not each.is_optional), key=lambda each: each.start):
@@ -164,12 +184,17 @@ def without_unearned_cover(demands: Sequence[Demand], unchecked: Container[str],
 
 @dataclass(slots=True)
 class _Cover:
+    """Hands out a tenant's nominal quota to one demand after another. `left` has the remaining milli-GPUs by model."""
+
     left: dict[str, int]
     any_gives_way: bool
     covered: dict[str, Demand] = field(default_factory=dict)
 
     def offer(self, demand: Demand) -> None:
-        """Cover a demand if the rule allows it, in place of a smaller one of the same gang."""
+        """Cover a demand if the remaining quota suffices, or if small jobs can be displaced for it.
+
+        It replaces a smaller covered demand of the same gang.
+        """
         had = self.covered.get(demand.name)
         if had is not None and had.pods >= demand.pods:
             return
@@ -187,6 +212,7 @@ class _Cover:
         self.covered[demand.name] = demand
 
     def _displaced_by(self, demand: Demand, lacking: Amounts) -> tuple[Demand, ...]:
+        """Return the covered small jobs that would become borrowers to free the `lacking` quota for `demand`, or ()."""
         need, milli = demand.amounts[ANY], max(lacking.values())
         if demand.is_optional or demand.tier == YIELDING or milli > most_displaced(need):
             return ()

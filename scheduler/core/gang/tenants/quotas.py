@@ -43,7 +43,10 @@ def gpu_milli(gang: gangs.Gang) -> int:
 
 
 def least_milli(gang: gangs.Gang) -> int:
-    """Return the quota cost of a gang's `minimum`, without building that gang if it is elastic."""
+    """Return the quota cost in milli-GPUs of the pods that a gang needs to start; see `smallest_startable_gang`.
+
+    For an elastic gang, this avoids building that smaller gang.
+    """
     if gang.min_member and gang.min_member < gang.size:
         return sum(
             pods_milli(count, role.request) for role, count in zip(gang.roles, refusals.smallest(gang), strict=True)
@@ -66,6 +69,7 @@ def pods_milli(count: int, pod: requests.PodRequest) -> int:
 
 
 def _of(count: int, pod: requests.PodRequest) -> int:
+    """Return the quota cost in milli-GPUs of `count` pods with this request, ignoring its alternatives."""
     return count * pod.blocked_milli or devices_milli(count, pod)
 
 
@@ -75,7 +79,7 @@ def requested_milli(gang: gangs.Gang) -> int:
 
 
 def blocked_part(gang: gangs.Gang, milli: int) -> int:
-    """Return how much of `milli`, which is a gang's quota cost or a part of it, is for GPUs that the gang only blocks."""
+    """Return how much of `milli`, a gang's quota cost or a part of it, is for GPUs that its CPU or memory only blocks."""
     for role in gang.roles:
         if role.request.blocked_milli or role.request.alternatives:
             whole = gpu_milli(gang)
@@ -97,7 +101,7 @@ def largest_requested_milli(gang: gangs.Gang) -> int:
 def devices_milli(count: int, pod: requests.PodRequest) -> int:
     """Return the milli-GPUs of the devices that some equal pods request, without their alternatives."""
     if pod.accelerators:
-        slices = (each for each in pod.accelerators if plugin_resources.is_resource_name(each[0]))
+        slices = ((kind, number) for kind, number in pod.accelerators if plugin_resources.is_resource_name(kind))
         gpus = sum(number * plugin_resources.part_of_gpu(resource) for resource, number in slices)
         return int(count * WHOLE * gpus) + devices_milli(count, replace(pod, accelerators=()))
     if not pod.mig:
@@ -118,7 +122,7 @@ class Ledger:
     guaranteed : dict of tenant to int
         The part of `used` that guaranteed gangs hold.
     confined : dict of tenant to int
-        The part of `used` that is held by the gangs which the ledger `confines`.
+        The part of `used` for the gangs that cannot restart; see `must_stay_within_nominal_quota`.
     on_models : dict of gang name to Held
         Each running gang's usage by GPU model. Maintained only with Tenant objects.
     on_cards : dict of gang name to Held
@@ -210,13 +214,17 @@ class Ledger:
         return dict(_divided(milli, self.on_models.get(name, ())))
 
     def _held(self, gang: gangs.Gang) -> list[tuple[str, int]]:
+        """Return the milli-GPUs that a running gang is charged for each GPU model and card product."""
         held = _divided(self.need(gang), self.on_models.get(gang.name, ()))
         if gang.name not in self.on_cards:
             return held
         return list((Counter(dict(held)) + Counter(self.cards(gang))).items())
 
     def cards(self, gang: gangs.Gang) -> Mapping[str, int]:
-        """Return what a gang, or a part of one, is charged for counted cards. A waiting gang may get any alternative."""
+        """Return the milli-cards that a gang, or a part of one, is charged for non-GPU accelerator cards, by product.
+
+        A waiting gang is charged for the most that any of its alternatives needs.
+        """
         if gang.name not in self.on_models:
             return card_quotas.most(self.tree.models, gang.roles)
         held = self.on_cards.get(gang.name)
@@ -224,7 +232,7 @@ class Ledger:
         return {product: milli for product, milli in parts if product != card_quotas.UNCHARGED}
 
     def record_devices(self, gang: gangs.Gang, gpus: cluster_models.Held, grants: Iterable[snapshots.Grant]) -> None:
-        """Record the GPU models and the counted cards of a gang, before `book` charges for them."""
+        """Record which GPU models and non-GPU cards a gang has got, before `record_start_or_end` charges for them."""
         self.on_models[gang.name] = gpus
         if cards := card_quotas.held(self.tree.models, grants):
             # A pod that could have had whole cards is charged for GPUs, even if it got counted ones.
@@ -232,7 +240,7 @@ class Ledger:
             self.on_cards[gang.name] = card_quotas.charged(self.tree.models, gang, cards, prepaid)
 
     def release(self, gang: gangs.Gang, now: float) -> None:
-        """Book the end of a running gang, and forget its devices."""
+        """Record the end of a running gang: subtract its usage, update the fair-share history, and forget its devices."""
         self.book(gang, -1, now, self.on_models.get(gang.name, ()))
         self.on_models.pop(gang.name, None)
         self.on_cards.pop(gang.name, None)
@@ -266,6 +274,7 @@ class Ledger:
             self.use.booked = milli
 
     def _count(self, gang: gangs.Gang, sign: int, held: cluster_models.Held) -> None:
+        """Add (+1) or subtract (-1) a gang in every usage table. The fair-share history is not updated."""
         need = self.need(gang)
         self.used[gang.tenant] = self.used.get(gang.tenant, 0) + sign * need
         if gang.guaranteed:
@@ -280,7 +289,7 @@ class Ledger:
         for product, milli in self.cards(gang).items() if self.tree.models.cards else ():
             self.use.add(gang.tenant, product, sign * milli)
         if self.reclaims and self.quotas and quota_cover.can_borrow_instead(gang):
-            for model in (ANY, held[0][0]) if self.tree.by_model and len(held) == 1 else (ANY,):
+            for model in (ANY, *dict(held)) if self.tree.by_model and len(held) == 1 else (ANY,):
                 sizes = dict(self.job_sizes.get((gang.tenant, model), {}))
                 if count := sizes.pop((gang.cover_priority, need), 0) + sign:
                     sizes[gang.cover_priority, need] = count
@@ -311,25 +320,26 @@ class Ledger:
         return [{model: needs[model] for model in sorted(usable)} for usable, _ in roles if usable]
 
     def confines(self, gang: gangs.Gang) -> bool:
-        """Return whether a gang that cannot restart must stay within a nominal quota, so that no reclaim can end it.
+        """Return whether a gang must stay within its nominal quota, because it could not restart after a reclaim.
 
-        Such a gang is covered before all others. Unlike a guaranteed gang, it can be preempted within its tenant, and it
-        borrows if the quota could never hold it.
+        Such a gang is called confined, and the quota covers it before all others. Unlike a guaranteed gang, it can be
+        preempted within its tenant, and it borrows if the quota could never hold it.
         """
         return gang.avoids_borrowing and self.reclaims and gang.tenant in self.quotas and not self.exceeds_own(gang)
 
     def takes_cover_from(self, gang: gangs.Gang, other: gangs.Gang) -> bool:
-        """Return whether a confined or guaranteed gang may start by making another gang of its tenant a borrower.
+        """Return whether a `gang` that may not borrow can start by making the `other` gang of its tenant a borrower.
 
-        A confined gang does that only to jobs that restart and do not outrank it. A service would become less available,
-        and a job of a higher priority would preempt it after a reclaim.
+        A guaranteed gang does that to any gang that may borrow. A gang that cannot restart does it only to jobs that
+        can restart and do not outrank it. A service would become less available, and a job of a higher priority would
+        preempt the gang after a reclaim.
         """
         if gang.guaranteed:
             return not (other.guaranteed or self.confines(other))
         return quota_cover.can_borrow_instead(other) and other.cover_priority <= gang.priority
 
     def used_ahead_of(self, gang: gangs.Gang, model: str = ANY) -> int:
-        """Return the milli-GPUs of the gangs of its tenant that a gang may not take the cover from."""
+        """Return the milli-GPUs that its tenant uses for the gangs that `gang` cannot turn into borrowers."""
         tenant = gang.tenant
         if gang.guaranteed:
             return (
@@ -340,7 +350,7 @@ class Ledger:
         return self.use.of(tenant, model) - jobs
 
     def beyond_cover(self, gang: gangs.Gang, model: str, need: int) -> int:
-        """Return how many of `need` more milli-GPUs a gang would have to borrow although it may not."""
+        """Return the part of `need` that would exceed the nominal quota, for a gang that may not borrow; else 0."""
         if need <= 0 or not (gang.guaranteed or gang.avoids_borrowing):
             return 0
         node = self.tree[gang.tenant]
@@ -353,6 +363,7 @@ class Ledger:
         return max(0, self.used_ahead_of(gang, model) + need - node.limit(model).nominal) if applies else 0
 
     def _excess_on(self, gang: gangs.Gang, model: str, need: int) -> accounts.Excess:
+        """Return which limit a gang would exceed with `need` more milli-GPUs of one GPU model, and by how much."""
         found = self.use.excess(gang.tenant, model, need, blocked_part(gang, need))
         beyond = self.beyond_cover(gang, model, need)
         return accounts.Excess(max(beyond, found.milli), gang.tenant, model) if beyond else found
@@ -373,7 +384,10 @@ class Ledger:
         return min(found, key=distance) if all(each.milli for each in found) else accounts.NONE
 
     def excess(self, gang: gangs.Gang, had: gangs.Gang | None = None) -> accounts.Excess:
-        """Return which quota limit a gang would exceed, and by how much, by starting or by growing from `had`."""
+        """Return which quota limit a gang would exceed, and by how much, if it started or grew.
+
+        For a growing gang, `already_charged` has the pods that are running.
+        """
         need = self._more(gang, had)
         found = self._excess_on(gang, ANY, need)
         if not self.tree.by_model or (need <= 0 and not card_quotas.most(self.tree.models, gang.roles)):
@@ -389,7 +403,7 @@ class Ledger:
     def models(self, gang: gangs.Gang, own: bool = False) -> set[str]:
         """Return the GPU models for which a waiting gang has quota, or for a role with none, the model closest to having it.
 
-        With `own`, a role that can avoid borrowing contributes only the models within nominal quota.
+        With `prefer_nominal`, a role that can avoid borrowing contributes only the models within nominal quota.
         """
         found = set[str]()
         for needs in self._by_role(gang):
@@ -403,7 +417,7 @@ class Ledger:
         return self._only(gang, self.models(gang, own)) if self.tree.by_model else gang
 
     def restricted_running(self, gang: gangs.Gang, had: gangs.Gang) -> gangs.Gang:
-        """Return a growing gang restricted to the GPU models with enough quota for its increase over `had`."""
+        """Return a growing gang restricted to the GPU models with quota for its increase over `already_charged`."""
         has = dict(self._held(had))
         needs = {model: need - has.get(model, 0) for each in self._by_role(gang) for model, need in each.items()}
         return self._only(gang, {model for model in needs if not self._excess_on(gang, model, needs[model]).milli})
@@ -435,7 +449,7 @@ class Ledger:
     def trimmed_to_quota(self, gang: gangs.Gang, own: bool = False) -> gangs.Gang:
         """Trim a gang to the size and the GPU models that its quota allows now, but not below its minimum size.
 
-        With `own`, pods above the minimum may not borrow. This is used when the gang preempts others.
+        With `within_nominal`, pods above the minimum may not borrow. This is used when the gang preempts others.
         """
         if not self.quotas or gang.minimum == gang.size:
             return self.restricted(gang, own)
@@ -451,7 +465,7 @@ class Ledger:
         return self.restricted(gang if allowed == len(sizes) else gangs.first(gang, sizes[max(0, allowed - 1)]), own)
 
     def allows(self, gang: gangs.Gang, had: gangs.Gang | None = None) -> bool:
-        """Return whether quota allows a gang to start, or to grow from its already charged part `had`.
+        """Return whether quota allows a gang to start, or to grow from its part that is `already_charged`.
 
         A tenant from the quota file can always use its nominal quota. It can borrow up to its limit while all tenants
         of the file stay within the sum of their nominal quotas. A Tenant object must stay within its own limit and
@@ -464,7 +478,10 @@ class Ledger:
         )
 
     def is_within_limits(self, gang: gangs.Gang, had: gangs.Gang | None = None) -> bool:
-        """Return what `allows` would if the cluster were large enough."""
+        """Return whether a gang stays within the limits of its tenant and its ancestors.
+
+        Unlike `has_quota_for`, this ignores whether the cluster has enough GPUs that other tenants lend.
+        """
         if not self.quotas:
             return True
         is_beyond = gang.guaranteed and self.beyond_guarantee(gang, self._more(gang, had))
@@ -472,7 +489,10 @@ class Ledger:
         return not is_beyond and (not found.milli or self._is_of_cluster(found))
 
     def _is_of_cluster(self, found: accounts.Excess) -> bool:
-        """Without Tenant objects the tree has no root, and its name is that of the nameless tenant."""
+        """Return whether the exceeded limit is the cluster's lendable capacity, rather than a tenant's quota.
+
+        Without Tenant objects the tree has no root, and the root's name is that of the nameless tenant.
+        """
         return self.tree.has_tenant_objects and found.node == tenant_trees.ROOT
 
     def refusal_for_unlent(self, gang: gangs.Gang) -> reasons.Rejection | None:
@@ -493,7 +513,7 @@ class Ledger:
         return most
 
     def refusal(self, gang: gangs.Gang, had: gangs.Gang | None = None) -> reasons.Rejection | None:
-        """Return the rejection for starting a gang, or for growing it from `had`; None if the ledger `allows` it."""
+        """Return the quota rejection for starting a gang, or growing it from `already_charged`; None if allowed."""
         if self.allows(gang, had):
             return None
         need = self._more(gang, had)
@@ -526,13 +546,14 @@ class Ledger:
         return _rejection(gang, missing, permanent, Cause.of("Guaranteed", used=held, nominal=nominal, need=need))
 
     def _would_borrow(self, gang: gangs.Gang, model: str, need: int) -> Cause:
+        """Build the cause for a gang that would have to borrow, but is guaranteed or cannot restart."""
         used, nominal = self.used_ahead_of(gang, model), self.tree[gang.tenant].limit(model).nominal // WHOLE
         if gang.guaranteed:
             return Cause.of("Guaranteed", used=used, nominal=nominal, need=need)
         return Cause.of("CannotRestart", tenant=gang.tenant, model=model, used=used, nominal=nominal, need=need)
 
     def _more(self, gang: gangs.Gang, had: gangs.Gang | None) -> int:
-        """Return the milli-GPUs that a gang needs to start at its minimum size, or to grow from `had`."""
+        """Return the milli-GPUs that a gang needs to start at its minimum size, or to grow from `already_charged`."""
         return self.least(gang) if had is None else self.need(gang) - self.need(had)
 
     def _quota(self, tenant: str) -> queue_config.Quota:
@@ -555,7 +576,10 @@ class Ledger:
         return all(any(self.use.is_within(name, *each) for each in needs.items()) for needs in by_role)
 
     def has_cover_for(self, gang: gangs.Gang, model: str, need: int) -> bool:
-        """Return whether a new gang fits in its tenant's unused nominal quota, at least if small jobs borrow instead."""
+        """Return whether the nominal quota of a new gang's tenant would cover `need` milli-GPUs of a model.
+
+        It does if enough of it is unused, or if small running jobs can count as borrowers instead.
+        """
         use, tenant, node = self.use, gang.tenant, self.tree[gang.tenant]
         if use.is_own(tenant, model, need):
             return True
@@ -575,7 +599,10 @@ class Ledger:
         return bool(quota_cover.displaced(jobs, need - unused, need, largest_pod_milli(gang)))
 
     def guarantor(self, gang: gangs.Gang) -> str:
-        """Return the gang's tenant if it is `entitled`, else the lowest ancestor whose unused quota holds it, or `ROOT`."""
+        """Return the tenant or its lowest ancestor whose unused nominal quota holds a waiting gang, else `ROOT`.
+
+        The gang's own tenant also counts if small running jobs can become borrowers instead.
+        """
         if self.entitled(gang):
             return gang.tenant
         use, tree, need = self.use, self.use.tree, least_milli(gang)
@@ -587,14 +614,17 @@ class Ledger:
         return tenant_trees.ROOT
 
     def lends_to(self, owner: gangs.Gang, other: gangs.Gang) -> bool:
-        """Return whether `owner` waits within a nominal quota that the waiting gang `other` would have to borrow."""
+        """Return whether `owner` is waiting within a nominal quota that the waiting gang `other` would have to borrow."""
         own, theirs = self.tree.sides(owner.tenant, other.tenant)
         if self.displaces(other):
             return bool(own) and self.is_within_unused(owner)
         return self.guarantor(owner) in own and self.guarantor(other) not in theirs
 
     def entitled(self, gang: gangs.Gang) -> bool:
-        """Return whether its tenant's quota has cover for a waiting gang's minimum size, without any preemption."""
+        """Return whether its tenant's nominal quota would cover a waiting gang's minimum size, without any preemption.
+
+        Small running jobs of the tenant may have to count as borrowers instead.
+        """
         if gang.tenant not in self.quotas:
             return False
         by_role = self._by_role(minimum(gang)) if self.use.tree.by_model else []
@@ -619,17 +649,23 @@ class Ledger:
         return any(0 < need <= node.limit(each).withheld - self.use.of(gang.tenant, each) for each in models)
 
     def displaces(self, gang: gangs.Gang) -> bool:
-        """Return whether a gang is `entitled` only if small jobs borrow. They get nothing that another owner waits for."""
+        """Return whether the nominal quota covers a waiting gang only if small running jobs become borrowers instead.
+
+        Such a gang gets nothing that another tenant is waiting for within its nominal quota.
+        """
         return self.entitled(gang) and not self.is_within_unused(gang)
 
     def lacks_less_than_a_pod(self, gang: gangs.Gang) -> bool:
-        """Return whether a waiting gang exceeds the unused quota for all models only by what small gangs could hold."""
+        """Return whether a waiting gang exceeds its tenant's unused nominal quota, but by less than its largest pod.
+
+        The excess must also be small enough that displacing small jobs could make up for it.
+        """
         need = least_milli(gang)
         lacking = self.use.of(gang.tenant) + need - self.tree[gang.tenant].limit().nominal
         return 0 < lacking <= quota_cover.most_displaced(need) and lacking < largest_pod_milli(gang)
 
     def may_be_entitled(self, tenant: str, milli: int) -> bool:
-        """Return False if no gang that needs at least `milli` is `entitled`."""
+        """Return whether a tenant's nominal quota might cover a gang of at least `milli`. Only False is certain."""
         use = self.use
         if use.tree.by_model:
             return any(use.is_own(tenant, model, min(milli, 1)) for model in (ANY, *use.tree[tenant].stated))
@@ -641,7 +677,10 @@ class Ledger:
         return found._replace(node=gang.tenant) if not found.milli or found.node == tenant_trees.FILE else found
 
     def beyond_pool(self, gang: gangs.Gang) -> int:
-        """Return what other tenants must free for a gang that only the sum of the quota file's quotas blocks, else 0."""
+        """Return the milli-GPUs that other tenants must free for a gang that only the quota file's total blocks, else 0.
+
+        That total is the sum of the nominal quotas of all tenants in the file.
+        """
         pool = tenant_trees.FILE
         if pool not in self.tree.nodes or self.excess(gang).node != pool:
             return 0
@@ -652,13 +691,19 @@ class Ledger:
         return self.use.borrows(tenant) if self.quotas else self.used.get(tenant, 0) > 0
 
     def has_placeholders(self, tenant: str, priority: float) -> bool:
-        """Return whether a tenant's gangs of some priority only fill idle GPUs: it is negative, and no quota names them."""
+        """Return whether a tenant's gangs of this priority are placeholders, which only fill idle GPUs.
+
+        They are if the priority is negative and the tenant has neither a quota nor a Tenant object.
+        """
         return (
             priority < 0 and self.tree.has_tenant_objects and not (tenant in self.quotas or self.tree[tenant].is_object)
         )
 
     def is_placeholder_for(self, running: gangs.Gang, gang: gangs.Gang) -> bool:
-        """Return whether `gang` may preempt another tenant's gang by priority alone. That one has no right to return."""
+        """Return whether `running` is a placeholder gang of another tenant, which `gang` may preempt by priority alone.
+
+        A placeholder only fills idle GPUs, and has no right to get them back.
+        """
         priority = running.victim_priority
         return (
             self.has_placeholders(running.tenant, priority)
@@ -723,7 +768,7 @@ class Ledger:
             return False
         if not self.tree.has_tenant_objects:
             return self.borrows(tenant)
-        side = (tenant,) if from_tenant is None else self.tree.sides(from_tenant, tenant)[1]
+        side = (tenant,) if from_tenant is None else self.tree.sides(from_tenant, tenant).other
         side = side[1:] if self.tree[tenant].has_children else side
         gpus = [model for model, _ in self.on_models.get(running.name, ())]
         held = [*gpus, *dict(self.on_cards.get(running.name, ()))]  # The quota for all models gives no claim on cards.
@@ -748,7 +793,7 @@ def minimum(gang: gangs.Gang) -> gangs.Gang:
 
 
 def _divided(milli: int, held: cluster_models.Held) -> list[tuple[str, int]]:
-    """Split `milli` across GPU models in proportion to the amounts in `held`."""
+    """Split `milli` across GPU models in proportion to the amounts in `milli_by_model`."""
     total = sum(part for _, part in held)
     return [(model, milli * part // total) for model, part in held]
 

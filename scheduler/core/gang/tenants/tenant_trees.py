@@ -40,6 +40,13 @@ OPEN = Limit()
 SHUT = Limit(ceiling=0)
 
 
+class Sides(NamedTuple):
+    """The paths from two tenants up to their lowest common ancestor, which is not included."""
+
+    one: tuple[str, ...]
+    other: tuple[str, ...]
+
+
 @dataclass(frozen=True, slots=True)
 class Node:
     """A tenant in the resolved quota tree.
@@ -79,6 +86,7 @@ class Node:
         return self.path[1] if len(self.path) > 1 else ROOT
 
     def limit(self, model: str = ANY) -> Limit:
+        """Return the tenant's nominal quota, ceiling and unlent amount for a GPU model, or for all models together."""
         return self.limits.get(model, OPEN)
 
 
@@ -135,19 +143,19 @@ class Tree:
         return [(name, model) for name in self[tenant].path for model in self[name].bounded]
 
     def is_same_for(self, tenants: Iterable[str], other: Tree) -> bool:
-        """Return whether two trees of Tenant objects differ only in tenants without quota, apart from these and their parents."""
+        """Return whether two trees of Tenant objects agree on `tenants`, their ancestors, and all with a quota."""
         limited = (
             name for tree in (self, other) for name, node in tree.nodes.items() if {*node.limits.values()} - {OPEN}
         )
         names = {*limited, *(name for tenant in tenants for name in self[tenant].path)}
         return self.has_tenant_objects and other.has_tenant_objects and all(self[name] == other[name] for name in names)
 
-    def sides(self, one: str, other: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    def sides(self, one: str, other: str) -> Sides:
         """Return the paths of two tenants below their lowest common ancestor."""
         left, right = self[one].path, self[other].path
         while left and right and left[-1] == right[-1]:
             left, right = left[:-1], right[:-1]
-        return left, right
+        return Sides(left, right)
 
     def quotas(self) -> dict[str, queue_config.Quota]:
         """Return each tenant's quota across all GPU models. A tenant without a ceiling may borrow the rest of the cluster."""
@@ -245,6 +253,10 @@ class _Builder:
         self.problems[name] = (*self.problems.get(name, ()), problem)
 
     def _model(self, tenant: str, name: str) -> str | None:
+        """Return the cluster's GPU model of this name. If there is none, return None and record a problem for the tenant.
+
+        With an autoscaler, a known product is no problem, because its nodes may be added later.
+        """
         model = self.models.named(name)
         if model is None and not (self.autoscaled and gpu_products.model(name)):
             self._report(tenant, Cause.of("UnknownGpuModel", model=name, known=tuple(self.models.every)))
@@ -283,8 +295,11 @@ class _Builder:
             stated = frozenset(limits).union(self.models.gpus.keys() - self.models.cards.keys())
             limits = dict.fromkeys(self.models.gpus, SHUT) | limits
             of_gpus = [limit for model, limit in limits.items() if not self.models.is_only_counted(model)]
-            nominal, ceiling, withheld = (sum(each[part] for each in of_gpus) for part in range(3))
-            limits[ANY] = Limit(nominal, min(ceiling, UNLIMITED), withheld)
+            limits[ANY] = Limit(
+                nominal=sum(each.nominal for each in of_gpus),
+                ceiling=min(sum(each.ceiling for each in of_gpus), UNLIMITED),
+                withheld=sum(each.withheld for each in of_gpus),
+            )
         else:
             stated = frozenset({ANY, *limits})
         self.nodes[name] = replace(self.nodes[name], limits=limits, stated=stated)
@@ -348,6 +363,7 @@ def _lowered(node: Node, model: str, nominal: int, keeps_total: bool) -> Node:
 
 
 def _idle_load(nodes: Mapping[str, Node]) -> dict[tuple[str, str], int]:
+    """Return the milli-GPUs that each tenant's descendants do not lend even when nothing runs, by (tenant, model)."""
     load: dict[tuple[str, str], int] = {}
     for name, node in sorted(nodes.items(), key=lambda each: -len(each[1].path)):
         for model, limit in node.limits.items() if name != ROOT else ():
