@@ -1,4 +1,4 @@
-"""Finds the running gangs whose end gives a gang both its quota and its capacity."""
+"""Finds the running gangs that must end before a waiting gang has both quota and capacity."""
 
 import bisect
 import math
@@ -22,7 +22,7 @@ TRIALS = 200
 
 
 class Holder(NamedTuple):
-    """A running gang as it is charged, with what its end frees, and when that was expected at its start."""
+    """A running gang as its quota is charged, the grants that its end frees, and its known end time."""
 
     gang: gangs.Gang
     grants: tuple[snapshots.Grant, ...]
@@ -41,7 +41,11 @@ class Blockers(NamedTuple):
 
 
 def behind(state: state_views.StateView, gang: gangs.Gang, refusal: reasons.Rejection | None) -> Blockers | None:
-    """Return a gang's blockers: its victims if they have notice, else those in the domain that its rejection names."""
+    """Return the running gangs that must end for a rejected gang to start, or None.
+
+    If its preemption victims have been given notice, the gangs are chosen among those. Otherwise the domain that the
+    rejection names is searched first, and then the whole cluster.
+    """
     postponed = state.notices.postponed.get(gang.name)
     if postponed and (found := find(state, gang, {each.gang.name for each in postponed.victims})):
         return found
@@ -58,7 +62,7 @@ def known_end(state: state_views.StateView, holding: holdings.Holding) -> float:
 
 
 def find(state: state_views.StateView, gang: gangs.Gang, among: Container[str] | None = None) -> Blockers | None:
-    """Return gangs whose end lets `gang` fit, of which none can be spared. None if no end is needed, or none helps.
+    """Return a minimal set of running gangs that must end for `gang` to fit; None if it fits already or no set helps.
 
     Gangs of a lower priority are preferred, then those whose known run time ends first, and then small ones.
     """
@@ -93,7 +97,7 @@ class Check:
         return exclusions.against(self.state, self.gang, entry.key if entry else None).nodes
 
     def without(self, gone: Sequence[Holder]) -> Blockers | None:
-        """Return `gone` with the gang's placement if their end suffices, else None."""
+        """Return `ended_gangs` and the gang's placement if it has quota and capacity without them, else None."""
         state, ledger, names = self.state, self.state.ledger.trial(), {each.gang.name for each in gone}
         for each in gone if ledger.quotas else ():
             ledger.charge(each.gang, -1)
@@ -123,7 +127,10 @@ def _holders(state: state_views.StateView, among: Container[str] | None) -> Iter
 
 
 def _fewest(check: Check, found: Blockers) -> Blockers:
-    """Spare as many gangs as possible, at first all those on other nodes, and then in ever smaller groups."""
+    """Remove as many gangs as possible from `found` while the waiting gang still fits.
+
+    All gangs on other nodes are tried first, and then ever smaller groups.
+    """
     nodes, every = set(found.placement.nodes), found.holders
     groups = (
         [each for each in every if nodes.isdisjoint(grant.node for grant in each.grants) is is_elsewhere]

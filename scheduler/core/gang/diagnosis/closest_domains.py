@@ -35,7 +35,10 @@ class _Outlook(NamedTuple):
 
 
 def with_prospect(probe: probes.Probe, refusal: Rejection) -> Rejection:
-    """Name another domain if the engine's never becomes free, or if known run times free the other one earlier."""
+    """Return the rejection with a better domain named as the closest to fitting, if there is one.
+
+    Another domain is better if the one that the engine named never becomes free, or if known run times free it earlier.
+    """
     named = trees.vertices(probe.fleet.tree).get(refusal.nearest, 0) if refusal.level else 0
     if not named or not probe.asked.gpus or refusal.ends_soon or probe.gang.name in probe.machine.held:
         return refusal
@@ -55,7 +58,10 @@ def with_prospect(probe: probes.Probe, refusal: Rejection) -> Rejection:
 
 
 def _outlooks(probe: probes.Probe, named: int) -> Iterator[_Outlook]:
-    """Yield the outlook of `named`, and then those of other domains of its level. All pods count as the largest one."""
+    """Yield when each domain will have enough GPUs for the gang: first the `named` one, then others of its level.
+
+    Every pod is counted as if it were the gang's largest.
+    """
     tree, asked = probe.fleet.tree, probe.asked
     request = max((role.request for role in asked.roles), key=lambda each: each.gpus)
     size, most = request.gpus, probe.when_empty(request)

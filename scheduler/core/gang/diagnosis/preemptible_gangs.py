@@ -11,7 +11,10 @@ from scheduler.core.snapshot import node_masks, snapshots
 
 
 def rights_of(machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool = True) -> rights.Rights:
-    """Return the rights that a gang has once it has waited long enough for its fair share, and no nodes are booked."""
+    """Return the preemption rights that a gang will have once it has waited long enough to claim its fair share.
+
+    Reservations that would put victims out of its reach are ignored.
+    """
     context = machine.eviction_context(machine.now, None if gang.name in machine.held else gang)
     return rights.Rights(
         gang, replace(context, has_waited=True, out_of_reach=lambda _: ()), partly and machine.config.shrink

@@ -1,7 +1,7 @@
-"""The one check of quota and capacity together, which gives users the reason for a wait and its remedies.
+"""Checks quota and capacity together, to give users the reason for a wait and its remedies.
 
-The machine stops at the first limit that a gang exceeds, and the life cycle acts on that refusal. Only reports use a
-`Verdict`.
+The decision machine stops at the first limit that a gang exceeds, and the life cycle acts on that rejection. Only
+reports use a `Verdict`.
 """
 
 from collections import Counter, defaultdict
@@ -58,7 +58,10 @@ class Verdict:
 def check(
     machine: decision_machine.MachineView, gang: gangs.Gang, refusal: Rejection, autoscaled: bool = False
 ) -> Verdict:
-    """Return the verdict on a waiting, rejected or growing gang, given the rejection from `diagnoses`."""
+    """Return the reason and the remedies to show to users for a waiting, rejected or growing gang.
+
+    `refusal` is the rejection from `diagnoses`.
+    """
     if refusal.fact("NotLentBy", "tenants"):
         return _Check(machine, gang, refusal, gang.name in machine.held).of_unlent(refusal)
     if refusal.reason is not Reason.QUOTA:
@@ -82,7 +85,7 @@ def check(
 
 @dataclass(slots=True, eq=False)
 class Verdicts:
-    """Lets equal waiting gangs share a verdict, until capacity or the use of quotas changes."""
+    """Caches the verdicts of equivalent waiting gangs, until capacity or quota usage changes."""
 
     _version: object = None
     _shared: dict[object, Verdict] = field(default_factory=dict)
@@ -90,7 +93,7 @@ class Verdicts:
     def of(
         self, machine: decision_machine.MachineView, gang: gangs.Gang, refusal: Rejection, autoscaled: bool = False
     ) -> Verdict:
-        """Return what `check` would."""
+        """Return a gang's reason and remedies for users, reusing an equivalent gang's verdict if possible."""
         entry = machine.queue.waiting.get(gang.name)
         if (
             entry is None
@@ -110,12 +113,16 @@ class Verdicts:
     def of_effect(
         self, machine: decision_machine.MachineView, effect: effects.Effect, autoscaled: bool
     ) -> effects.Effect:
-        """Return a decision with the reason that users are told."""
+        """Return a wait or reject effect with its quota rejection replaced by the reason that users are shown.
+
+        Any other effect is returned unchanged.
+        """
         if isinstance(effect, effects.Wait | effects.Reject) and effect.rejection.reason is Reason.QUOTA:
             return replace(effect, rejection=self.of(machine, effect.gang, effect.rejection, autoscaled).refusal)
         return effect
 
     def drop_outdated(self, machine: decision_machine.MachineView) -> None:
+        """Clear the cache if capacity or quota usage has changed, if the cache is full, or if no gang is waiting."""
         use = machine.ledger.tree, machine.ledger.use.of(ROOT), len(machine.records.hidden)
         version = machine.snapshot.version, machine.decisions, id(machine.scoring), len(machine.foreign.ending), use
         if version != self._version or len(self._shared) >= SHARED or not machine.queue.waiting:
@@ -125,7 +132,7 @@ class Verdicts:
 
 @dataclass
 class _Check:
-    """The facts about one gang, each computed when first needed. If it `grows`, `gang` has only its new pods."""
+    """Builds the verdict for one gang, computing facts on demand. If it `grows`, `gang` has only its new pods."""
 
     machine: decision_machine.MachineView
     gang: gangs.Gang
@@ -133,7 +140,7 @@ class _Check:
     grows: bool = False
 
     def of_quota(self, autoscaled: bool) -> Verdict:
-        """Return the verdict on a gang that the quotas refuse."""
+        """Return the reason and the remedies for a gang that was rejected for quota."""
         machine, refusal = self.machine, self.refusal
         stated = next((each for each in refusal.causes if each.reason in ("NotLent", "LimitReached")), None)
         at_limit = bool(self._limits) or (self.gang.guaranteed and self._excess.node == self.gang.tenant)
@@ -150,7 +157,10 @@ class _Check:
         return self._beside_free_gpus(stated)
 
     def of_capacity(self, shortage: Rejection) -> Verdict:
-        """Add to a shortage of GPUs why the tenant's quota does not end it."""
+        """Return the verdict for a shortage of GPUs, adding why the tenant's quota does not get the gang those GPUs.
+
+        For example, the gang has to borrow, or other tenants are borrowing its quota.
+        """
         gang, ledger = self.gang, self.machine.ledger
         if shortage.reason not in OF_GPUS or shortage.ends_soon or self.grows or gang.tenant not in ledger.quotas:
             return Verdict(shortage)
@@ -262,6 +272,7 @@ class _Check:
         return tuple(name for _, name in sorted(found))
 
     def _must_borrow(self) -> Iterator[Cause]:
+        """Yield a cause if the gang and its tenant's current usage together exceed the nominal quota."""
         tenant, ledger = self.gang.tenant, self._ledger
         used, nominal = ledger.use.of(tenant), ledger.tree[tenant].limit().nominal
         if used + self._need > nominal:
@@ -270,7 +281,10 @@ class _Check:
             )
 
     def _loans(self) -> list[blockers.Holder]:
-        """Return the gangs of other tenants that no quota covers, neither their own nor an unshared parent's."""
+        """Return the running gangs of other tenants that are borrowing.
+
+        Neither their own tenant's quota covers them, nor that of an ancestor which this gang's tenant does not share.
+        """
         machine, ledger = self.machine, self._ledger
         borrowers = {name for name in ledger.used if name != self.gang.tenant and ledger.borrows(name)}
         if not borrowers:
@@ -284,7 +298,11 @@ class _Check:
         ]
 
     def _enough_to_reclaim(self, loans: Sequence[blockers.Holder]) -> Sequence[blockers.Holder]:
-        """Return borrowers without which the gang fits, if necessary with covered jobs in exchange, or else none."""
+        """Return running gangs whose preemption would let the gang fit, or none.
+
+        These are the borrowing gangs in `loans`, and if necessary covered jobs that may be preempted in exchange for
+        them.
+        """
         machine = self.machine
         if not loans or blockers.Check(machine, self.gang).without(loans):
             return loans
@@ -312,7 +330,7 @@ class _Check:
             yield self._blocked_by_requests() or Cause.of("CoveredInTheWay", tenant=tenant, borrowers=_tenants(loans))
 
     def _blocked_by_requests(self) -> Cause | None:
-        """Return a cause if other tenants block more GPUs than their quotas with CPU or memory, where the gang would fit."""
+        """Return a cause if the gang needs GPUs that others block with CPU or memory, beyond their quotas."""
         machine, fleet = self.machine, self.machine.scoring.topology
         uncharged, holders = Counter[str](), dict[str, blockers.Holder]()
         resources = defaultdict[str, set[str]](set)
@@ -361,18 +379,19 @@ class _Check:
     # Remedies.
 
     def _wait(self) -> Cause:
-        """Name the tenant's own jobs whose end suffices, if it has few."""
+        """Return the remedy of waiting. If the tenant has few running jobs, name those whose end would suffice."""
         found = blockers.find(self.machine, self.gang, self._own_gangs) if self._own_gangs and not self.grows else None
         if found is None or any(each.gang.serves for each in found.holders):
             return WAIT
         return Cause.of("WaitForGangs", gangs=tuple(sorted(found.names)))
 
     def _request_less(self) -> tuple[Cause, ...]:
+        """Return the remedy of requesting less CPU or memory if that helps, or else that of requesting fewer GPUs."""
         fewer_gpus = (Cause("RequestLess"),) if self._need > self.refusal.missing * WHOLE else ()
         return self._less_cpu_or_memory() or fewer_gpus
 
     def _less_cpu_or_memory(self) -> tuple[Cause, ...]:
-        """Return that remedy if the quotas would allow the gang's GPUs alone, but not with those that it blocks."""
+        """Return the remedy of requesting less CPU or memory, if only the GPUs that those block exceed the quota."""
         fleet, plain = self.machine.scoring.topology, blocked_gpus.charged(self.gang, None)
         if plain is not self.gang and not self._ledger.allows(self.gang) and self._ledger.allows(plain):
             pods = (pod for role in self.gang.roles for pod in (role.request, *role.request.alternatives))
@@ -381,6 +400,7 @@ class _Check:
         return ()
 
     def _reclaim(self, loans: Iterable[blockers.Holder]) -> Iterator[Cause]:
+        """Yield the remedy of enabling preemption, if it is off and evicting the borrowers would let the gang fit."""
         if self.gang.preempts and not self.machine.config.preempt:
             able = preemptible_gangs.names(self.machine, self.gang)
             if blockers.Check(self.machine, self.gang).without([each for each in loans if each.gang.name in able]):
@@ -392,7 +412,7 @@ def _tenants(holders: Iterable[blockers.Holder]) -> tuple[str, ...]:
 
 
 def _raised(limit: Cause) -> Cause:
-    """Return the remedy for a cause `OverLimit`."""
+    """Return the remedy of raising the limit that an `OverLimit` cause names, by the number of GPUs that are missing."""
     milli = limit.fact("used") + limit.fact("need") - limit.fact("most")
     return Cause.of("RaiseLimit", tenant=limit.fact("tenant"), model=limit.fact("model"), gpus=-(-milli // WHOLE))
 

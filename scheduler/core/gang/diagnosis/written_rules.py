@@ -40,7 +40,7 @@ def of_leaders(probe: probes.Probe, refusal: Rejection) -> Rejection:
     if role is None or role.followers is None or not role.followers.level:
         return refusal
     level, size = role.followers.level, role.followers.count + 1
-    if refusal.reason is Reason.SPREAD and (role.count == 1 or any(cap[0] != level for cap in role.request.caps)):
+    if refusal.reason is Reason.SPREAD and (role.count == 1 or any(other != level for other, _ in role.request.caps)):
         return refusal  # The user wrote this spread rule.
     refusal = replace(refusal, reason=Reason.DOMAIN).preceded_by(
         Cause.of("Leaders", count=role.count, level=level, size=size)
