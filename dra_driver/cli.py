@@ -5,13 +5,13 @@ from __future__ import annotations
 import importlib
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 import click
 from click import core
 
 from dra_driver.config import Config
-from scheduler.common import duration_flags, lazy_imports, options
+from scheduler.common import duration_flags, help_sections, lazy_imports, options
 
 with lazy_imports.deferred():
     import asyncio
@@ -40,10 +40,33 @@ def configured(values: dict[str, Any], here: str = "") -> Config:
     return options.validated(Config, values)
 
 
+class _Command(help_sections.Command):
+    """A command that takes the driver's settings."""
+
+    sections: ClassVar = {
+        "Devices": (
+            "--dynamic-mig --memory-errors --imex-channel --imex-isolation --accelerators --own-devices --numa-lists"
+        ),
+        "Monitoring": "--http --metrics-tls-port --protect-metrics --health",
+        "Paths on the node": "--root --host-root --cdi --library --hook-folder --plugins --registry --pod-resources",
+        "Registration in the cluster": "--driver --namespace --pod-uid --v1 --v1beta1",
+        help_sections.TIMERS: "--discover-s --health-s --sweep-s",
+        help_sections.RESEARCH: "--simulate --simulate-mig-gpus",
+    }
+
+
+class _Group(help_sections.Group, _Command):
+    """A group of commands that take the driver's settings."""
+
+    command_class = _Command
+
+
 class Commands(click.Group):
     """A command group that imports some commands lazily, so that `run` does not load their libraries into memory."""
 
     LATER = ("conformance", "discover", "slices")
+    command_class = _Command
+    group_class = _Group
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return sorted([*super().list_commands(ctx), *self.LATER])

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 import click
 
 from muster_gateway.authorisation import bodies
 from muster_gateway.endpoints import envoy_configs
-from scheduler.common import bad_input, lazy_imports
+from scheduler.common import bad_input, help_sections, lazy_imports
 
 with lazy_imports.deferred():
     import yaml
@@ -75,7 +75,18 @@ def check(file: Path, policy: Path | None) -> int:
     return 1 if faults else 0
 
 
-@command.command()
+class _Example(help_sections.Command):
+    """The sections of ``example --help``."""
+
+    sections: ClassVar = {
+        "Clients": "--tls --client-ca --cors-origin",
+        "Connection to Muster": "--over-http --muster-ca --muster-name --muster-client --hint --body-bytes",
+        "Connections to model servers": "--new-connections --picker-tls",
+        "Monitoring": "--collector --admin-port",
+    }
+
+
+@command.command(cls=_Example)
 @click.option(
     "--listener", type=AddressType(), default=("0.0.0.0", 8080), help="Address on which Envoy listens for clients."
 )

@@ -25,7 +25,7 @@ with lazy_imports.deferred():
     from simulator.report.sheets import comparison_sheets, run_sheets
 
 
-@click.command()
+@click.command(cls=inputs.Command)
 @inputs.options
 @click.option(
     "--policy",

@@ -30,7 +30,7 @@ ENDS = 4
 """Reasons shown from the beginning and from the end of a long wait."""
 
 
-@click.command()
+@click.command(cls=inputs.Command)
 @inputs.options
 @click.option("--job", required=True, help="Name of the job to explain.")
 @click.option(

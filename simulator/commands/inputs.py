@@ -7,11 +7,11 @@ import datetime
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any, ClassVar, get_args
 
 import click
 
-from scheduler.common import duration_flags, lazy_imports
+from scheduler.common import duration_flags, help_sections, lazy_imports
 from scheduler.core.model import time_limits
 from scheduler.core.model.machine_models import catalog
 from scheduler.programs.service import config
@@ -98,6 +98,24 @@ class Arguments:
             reservation_idle_percent=self.reservation_idle_percent,
             fair_share_after_s=self.fair_share_after_s,
         )
+
+
+class Command(help_sections.Command):
+    """A command that replays a trace. All such commands have the same sections in ``--help``."""
+
+    sections: ClassVar = {
+        "Scheduling rules": (
+            "--queue --preempt --charge --least-bandwidth --reservation-idle-percent --min-runtime "
+            "--soft-time-limit --time-limit"
+        ),
+        "Failures, checkpoints and reservations": "--faults --outage --resumable --reservations --trace-start",
+        "Reading the input": (
+            "--head --columns --gpus-per-pod --processors-per-gpu --any-gpu-model --keep-impossible --rack-nodes "
+            "--recorded-on"
+        ),
+        help_sections.TIMERS: "--patience-s --fair-share-after-s --max-notice-s",
+        help_sections.RESEARCH: "--runtime --target --seed --draws --exact --backend --validate --workers",
+    }
 
 
 def options(command: Callable[..., Any]) -> Callable[..., Any]:

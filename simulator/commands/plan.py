@@ -8,7 +8,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 import click
 
@@ -75,36 +75,17 @@ def runtime_options(default: str) -> Callable[[Callable[..., Any]], Callable[...
     return functools.partial(inputs.with_options, (runtime, inputs.RECORDED_ON, *inputs.READING))
 
 
-HELP_GROUPS = {
-    "Cluster and demand": ("--fleet", "--add", "--load", "--faults", "--outage"),
-    "Goal": ("--goal", "--grow", "--growth", "--draws", "--exact"),
-    "Speed, cost and power": ("--speed", "--price", "--power", "--energy-price", "--max-power"),
-    "Scheduling rules": (
-        *("--queue", "--least-bandwidth", "--patience", "--reservation-idle-percent", "--policy", "--target"),
-        *("--quota", "--propose-quotas", "--preempt", "--charge", "--fair-share-after-s"),
-    ),
-    "Reading the input": (
-        *("--runtime", "--recorded-on", "--rack-nodes", "--gpus-per-pod", "--columns", "--processors-per-gpu"),
-        *("--any-gpu-model", "--head"),
-    ),
-}
-"""The sections of ``--help``. An option is found by any of its names; all others come last."""
+class _Plan(inputs.Command):
+    """The sections of ``plan --help``."""
+
+    sections: ClassVar = {
+        "Growth and quotas": "--growth --propose-quotas",
+        "Speed, cost and power": "--speed --price --power --energy-price --max-power",
+        **inputs.Command.sections,
+    }
 
 
-class _GroupedHelp(click.Command):
-    def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        last = "Output and other options"
-        sections: dict[str, list[tuple[str, str]]] = {heading: [] for heading in (*HELP_GROUPS, last)}
-        for option in self.get_params(ctx):
-            if isinstance(option, click.Option) and (record := option.get_help_record(ctx)):
-                own = (heading for heading, flags in HELP_GROUPS.items() if set(flags) & set(option.opts))
-                sections[next(own, last)].append(record)
-        for heading, records in sections.items():
-            with formatter.section(heading):
-                formatter.write_dl(records)
-
-
-@click.command(cls=_GroupedHelp)
+@click.command(cls=_Plan)
 @saved_records.argument
 @click.option(
     "--fleet",

@@ -41,7 +41,7 @@ def _audit(folder: Path, policy: str | None, as_json: bool, unread: tuple[str, .
     return 0
 
 
-class _Replay(click.Command):
+class _Replay(inputs.Command):
     """With ``--audit`` the required TRACE and fleet are not wanted, so another command reads the arguments."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

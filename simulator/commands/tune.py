@@ -24,7 +24,7 @@ with lazy_imports.deferred():
 FILES = ("values.yaml", "policy.yaml", "settings.yaml")
 
 
-@click.command()
+@click.command(cls=inputs.Command)
 @saved_records.argument
 @click.option(
     "--fleet", required=True, help="Cluster to simulate: a preset, a Fleet document, a node list or a cluster dump."

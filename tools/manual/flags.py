@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import click
 
+from scheduler.common import help_sections
 from tools.manual import markdown, sources
 
 SOURCE = "the help texts of the commands and options"
@@ -88,8 +89,9 @@ def row(option: click.Option, where: str, *, names_variable: bool = True) -> Row
 
 
 def _shown(context: click.Context) -> list[click.Option]:
-    options = (each for each in context.command.params if isinstance(each, click.Option) and not each.hidden)
-    return [option for option in options if option.name != "version"]
+    """Return the options of a command in the order of its ``--help``."""
+    options = (option for section in help_sections.options_by_heading(context).values() for option in section)
+    return [option for option in options if option in context.command.params and option.name != "version"]
 
 
 def _has_usual_variable(option: click.Option) -> bool:
@@ -111,6 +113,14 @@ def _rows(context: click.Context) -> list[Row]:
     ]
 
 
+def _tables(context: click.Context, rows: list[Row]) -> Iterator[str]:
+    """Yield some of a command's rows, with a table for each section of its ``--help``."""
+    row_of = dict(zip(_shown(context), _rows(context), strict=True))
+    for heading, options in help_sections.options_by_heading(context).items():
+        if own := [row_of[option] for option in options if row_of.get(option) in rows]:
+            yield markdown.table(HEAD if heading == help_sections.MAIN else (heading, *HEAD[1:]), own)
+
+
 def _variables(context: click.Context) -> str:
     without = [option.opts[0] for option in _shown(context) if not option.envvar]
     exception = f", except for {markdown.code(*without)}" if without else ""
@@ -120,7 +130,7 @@ def _variables(context: click.Context) -> str:
 def _common(contexts: list[click.Context]) -> list[Row]:
     """Return the options that most commands of a program have, if there are enough of them for a table."""
     counts = Counter(each for context in contexts for each in _rows(context))
-    common = sorted(each for each, count in counts.items() if 2 * count > len(contexts))
+    common = [each for each, count in counts.items() if 2 * count > len(contexts)]
     return common if len(common) >= SHARED else []
 
 
@@ -135,7 +145,7 @@ def _options(context: click.Context, listed: dict[str, list[Row]]) -> Iterator[s
     if _have_variables(context):
         links.append(_variables(context))
     listed[context.command_path] = own
-    yield markdown.table(HEAD, own) if own else ""
+    yield from _tables(context, own)
     yield markdown.paragraph(" ".join(links))
 
 
@@ -169,4 +179,5 @@ def blocks_of_program(page: str) -> Iterator[str]:
         if not context.parent:
             yield "[Commands and flags](flags.md) has the rules for chart values, variables and durations."
             if common:
-                yield from (f"## {heading}", markdown.table(HEAD, common))
+                example = next(each for each in contexts if set(common) <= set(_rows(each)))
+                yield from (f"## {heading}", *_tables(example, common))

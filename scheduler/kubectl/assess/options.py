@@ -5,11 +5,11 @@ from __future__ import annotations
 import glob
 import sys
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 import click
 
-from scheduler.common import bad_input, lazy_imports, outputs
+from scheduler.common import bad_input, help_sections, lazy_imports, outputs
 
 with lazy_imports.deferred():
     from scheduler.common import scheduler_client
@@ -18,7 +18,16 @@ with lazy_imports.deferred():
 WRITTEN = click.Path(dir_okay=False, writable=True, path_type=Path)
 
 
-@click.command("assess")
+class _Assess(help_sections.Command):
+    """The sections of ``assess --help``."""
+
+    sections: ClassVar = {
+        "Devices and topology": "--level-labels --extra-accelerators",
+        "Connection": "--kubeconfig --context --as --as-group",
+    }
+
+
+@click.command("assess", cls=_Assess)
 @click.option(
     "-f",
     "--filename",

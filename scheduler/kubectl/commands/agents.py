@@ -19,7 +19,7 @@ with lazy_imports.deferred():
     )
 
 
-@click.command("approvals")
+@click.command("approvals", cls=calls.ConnectedCommand)
 @click.option(
     "-n", "--namespace", default="", help="Namespace of the approvals. Defaults to the namespace of --service."
 )
@@ -31,7 +31,7 @@ def list_approvals(**values: Any) -> None:
     call.write(answer, lambda paper: approvals.table(paper, answer))
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.argument("ticket")
 @click.option("--deny", is_flag=True, help="Deny the request instead of approving it.")
 @click.option("--reason", default="", help="Reason for the answer. It is recorded with the approval.")
@@ -47,7 +47,7 @@ def approve(ticket: str, deny: bool, reason: str, **values: Any) -> None:
     call.write(answer, lambda paper: approvals.sentence(paper, answer))
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @calls.namespaced
 @calls.common
 def mcp(**values: Any) -> None:

@@ -6,11 +6,11 @@ import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any
+from typing import Any, ClassVar
 
 import click
 
-from scheduler.common import lazy_imports, scheduler_client
+from scheduler.common import help_sections, lazy_imports, scheduler_client
 
 with lazy_imports.deferred():
     import asyncio
@@ -39,6 +39,14 @@ Command = Callable[..., Any]
 
 
 Fallback = Callable[["client.Client"], Awaitable[scheduler_client.Answer]]
+
+
+class ConnectedCommand(help_sections.Command):
+    """A command whose ``--help`` lists the connection options after its own."""
+
+    sections: ClassVar = {
+        "Connection": "--kubeconfig --context --as --as-group --service --server --ca --server-name --observer",
+    }
 
 
 def common(command: Command, formats: Sequence[str] = tuple(FORMATS)) -> Command:

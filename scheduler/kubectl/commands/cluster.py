@@ -21,7 +21,7 @@ with lazy_imports.deferred():
     )
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.option(
     "--under", default="", help="Show only this domain and its children. Give its path, or its name if that is unique."
 )
@@ -52,7 +52,7 @@ def _path_of_domain(name: str, domains: Sequence[Mapping[str, Any]], refused: sc
     return paths[0]
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.option(
     "--limit", type=click.IntRange(0, 5000), default=50, show_default=True, help="Maximum number of nodes to list."
 )
@@ -64,7 +64,7 @@ def top(limit: int, **values: Any) -> None:
     call.write(answer, lambda paper: views.top(paper, answer))
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.option(
     "--since",
     default="7d",
@@ -102,7 +102,7 @@ def usage(since: str, by: str, price: tuple[str, ...], **values: Any) -> None:
         call.write(answer, lambda paper: usage_views.table(paper, answer, names))
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @calls.common
 def mix(**values: Any) -> None:
     """Show the typical pod sizes that Muster has learned."""
@@ -111,7 +111,7 @@ def mix(**values: Any) -> None:
     call.write(answer, lambda paper: policy_views.mix(paper, answer))
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @calls.common
 def calendar(**values: Any) -> None:
     """List the reservations for maintenance and for tenants."""

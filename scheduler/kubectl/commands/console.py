@@ -14,7 +14,7 @@ with lazy_imports.deferred():
     import webbrowser
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.option(
     "--port", type=click.IntRange(0, 65535), default=0, help="Local port to listen on. Defaults to any free port."
 )

@@ -56,7 +56,7 @@ def _names(context: click.Context, _parameter: click.Parameter, begun: str) -> l
     return sorted(gang["name"] for gang in answer["gangs"] if gang["name"].startswith(begun))
 
 
-@explain.command("gang")
+@explain.command("gang", cls=calls.ConnectedCommand)
 @click.argument("name", metavar="[KIND/]NAME", nargs=-1, required=True, shell_complete=_names)
 @click.option(
     "--kind",
@@ -80,7 +80,7 @@ def explain_gang(name: tuple[str, ...], kind: str, **values: Any) -> None:
     _explain(written or kind, own, values)
 
 
-@explain.command("pod")
+@explain.command("pod", cls=calls.ConnectedCommand)
 @click.argument("name")
 @calls.namespaced
 @functools.partial(calls.common, formats=("wide", *calls.FORMATS))

@@ -18,7 +18,7 @@ with lazy_imports.deferred():
     )
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.option(
     "--bundle",
     type=click.Path(dir_okay=False, path_type=Path),
@@ -45,7 +45,7 @@ def doctor(bundle: Path | None, driver: bool, **values: Any) -> None:
         raise click.exceptions.Exit(calls.FAILED)
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.option(
     "--undo", is_flag=True, help="Resume the admission policy, and put the admission check back into its queues."
 )

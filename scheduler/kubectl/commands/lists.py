@@ -20,7 +20,7 @@ with lazy_imports.deferred():
     )
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @calls.namespaced
 @click.option("-A", "--all-namespaces", is_flag=True, help="List gangs in all namespaces.")
 @click.option(
@@ -41,7 +41,7 @@ def gangs(all_namespaces: bool, state: str, limit: int, **values: Any) -> None:
     call.write(answer, lambda paper: views.gangs(paper, answer, all_namespaces))
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @calls.namespaced
 @click.option("-A", "--all-namespaces", is_flag=True, help="List the gangs of all namespaces that you may read.")
 @click.option("--running", is_flag=True, help="Also list running gangs, with the time that they have left.")

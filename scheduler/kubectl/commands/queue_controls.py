@@ -20,7 +20,7 @@ def _control(call: calls.Call, change: calls.Fallback) -> None:
     call.write(answer, lambda paper: paper.line(answer["message"]))
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.argument("workload", metavar="KIND/NAME", nargs=-1, required=True)
 @calls.namespaced
 @calls.common
@@ -33,7 +33,7 @@ def hold(workload: tuple[str, ...], **values: Any) -> None:
     _control(call, lambda api: controls.hold(api, call.namespace, named))
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.argument("workload", metavar="KIND/NAME", nargs=-1, required=True)
 @calls.namespaced
 @calls.common
@@ -43,7 +43,7 @@ def release(workload: tuple[str, ...], **values: Any) -> None:
     _control(call, lambda api: controls.release(api, call.namespace, named))
 
 
-@click.command(context_settings={"ignore_unknown_options": True})  # for negative numbers
+@click.command(context_settings={"ignore_unknown_options": True}, cls=calls.ConnectedCommand)  # for negative numbers
 @click.argument("workload", metavar="KIND/NAME")
 @click.argument("value", metavar="[VALUE]", nargs=-1)
 @click.option("--reset", is_flag=True, help="Restore the workload's original priority.")
@@ -68,7 +68,7 @@ def _one_scope(tenant: str, cluster: bool) -> None:
         raise click.UsageError("give either a TENANT or --cluster")
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.argument("tenant", default="")
 @click.option("--cluster", is_flag=True, help="Stop all tenants.")
 @click.option("--reason", default="", help="A one-line reason that users see in the status of their waiting gangs.")
@@ -85,7 +85,7 @@ def stop(tenant: str, cluster: bool, reason: str, **values: Any) -> None:
     _control(calls.Call(values), lambda api: controls.stop(api, tenant, reason))
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.argument("tenant", default="")
 @click.option(
     "--cluster",

@@ -26,7 +26,7 @@ def recorded(command: calls.Command) -> calls.Command:
     )(command)
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.option("-A", "--all-namespaces", is_flag=True, help="List the jobs of all namespaces.")
 @click.option("--tenant", default="", help="List only the jobs of this tenant, in all namespaces.")
 @click.option("--since", default="", metavar="DURATION", help="List only jobs that ended within this time, such as 7d.")
@@ -59,7 +59,7 @@ def history(
     call.write(answer, lambda paper: finished_jobs.table(paper, answer, namespace))
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @recorded
 @click.option(
     "--save",
@@ -107,7 +107,7 @@ def report(folder: Path | None, observer: str, save: Path | None, policy: str, r
     call.write(answer, lambda paper: reports.table(paper, answer))
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
 @click.option(
     "--last", type=click.IntRange(1), help="Save only this number of the newest logs. Each leader begins a new log."

@@ -27,7 +27,7 @@ STARTS = {"now": 0, "later": 3, "never": 4}
 MAX_MANIFEST = 1024 * 1024
 
 
-@click.command()
+@click.command(cls=calls.ConnectedCommand)
 @click.option(
     "-f",
     "--filename",

@@ -5,11 +5,11 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, ClassVar
 
 import click
 
-from scheduler.common import lazy_imports, options
+from scheduler.common import help_sections, lazy_imports, options
 from scheduler.programs.installation import commands
 from scheduler.programs.observer import observer_config
 from scheduler.programs.service import config
@@ -29,13 +29,50 @@ def settings(command: Callable[..., Any]) -> Callable[..., Any]:
     return options.options(config.Config, command, files)
 
 
+class _Run(help_sections.Command):
+    """The sections of ``run --help``."""
+
+    sections: ClassVar = {
+        "Queue, quotas and time limits": (
+            "--queue --defragment --service-placement --min-runtime --soft-time-limit --time-limit "
+            "--idle-time-limit --least-bandwidth --reservation-idle-percent --quotas"
+        ),
+        "Nodes and devices": (
+            "--force-delete --health-signals --node-autoscaler --extra-accelerators --extra-drivers --fabric "
+            "--owned --bind-pods --extender-weight"
+        ),
+        "Monitoring and the decision log": (
+            "--prometheus-secret-folder --otlp-endpoint --audit-folder --audit-mib --audit-to-observer"
+        ),
+        "Ports, TLS and leader election": (
+            "--host --port --webhook-port --protect --tls-secret --tls-certificate --tls-key --client-ca --service "
+            "--namespace --leader-elect --lease --identity"
+        ),
+        help_sections.TIMERS: (
+            "--dead-node-after --idle-after --idle-startup --max-grace-s --max-notice-s --patience-s "
+            "--fair-share-after-s --move-after-s --reservation-s --bind-s --scale-up-s --sync-s"
+        ),
+    }
+
+
+class _Observe(help_sections.Command):
+    """The sections of ``observe --help``."""
+
+    sections: ClassVar = {
+        "Devices and topology": "--level-labels --extra-accelerators --extra-drivers",
+        "Beside Muster's scheduler": "--beside-scheduler --scheduler-settings --decisions-mib",
+        "Ports": "--host --record-port --health-port",
+        help_sections.TIMERS: "--sync-s",
+    }
+
+
 @click.group(context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110})
 @click.version_option(package_name="muster-scheduler", prog_name="muster-scheduler")
 def group() -> None:
     """Schedule gangs of GPU pods by topology, alongside kube-scheduler."""
 
 
-@group.command()
+@group.command(cls=_Run)
 @settings
 def run(**values: Any) -> None:
     """Run the scheduler until SIGTERM."""
@@ -49,7 +86,7 @@ def run(**values: Any) -> None:
     asyncio.run(app.main(validated))
 
 
-@group.command()
+@group.command(cls=_Observe)
 @functools.partial(options.options, observer_config.Config)
 def observe(**values: Any) -> None:
     """Record GPU jobs and nodes for `kubectl muster report`.
