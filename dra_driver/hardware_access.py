@@ -2,6 +2,9 @@
 
 An open GPU keeps its owner from unloading the kernel module, resetting it and changing its MIG mode. Those may also change
 what the node has, so the devices are forgotten when the GPUs are closed, and discovered again before any is offered.
+
+In stand-by, the GPUs are closed as soon as the last prepared claim is released. Their metrics and faults are then no
+longer reported.
 """
 
 from __future__ import annotations

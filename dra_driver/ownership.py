@@ -2,6 +2,10 @@
 
 While a device plugin or another DRA driver serves accelerators of the node, or pods that got devices from one remain, the
 driver stands by: it publishes nothing, prepares no new claim and changes no hardware. `ownership_observer` gathers the facts.
+
+The driver also stands by while such a program is about to start, and for a pod that sets ``nodeName`` and requests
+``nvidia.com/gpu``, even on a node without a device plugin. It takes over 20 seconds after a device plugin is gone, or
+45 seconds after another DRA driver is gone.
 """
 
 from __future__ import annotations

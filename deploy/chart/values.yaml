@@ -232,7 +232,7 @@ extendedResources: {}
 
 # Whether only Muster may allocate the devices of its driver: `true`, `false` or `auto`. A device taint prevents
 # kube-scheduler from allocating them, and an admission policy does the same for other schedulers
-# (docs/reference/ownership.md). This needs Kubernetes 1.37; `auto` checks the API server. Without Muster's driver,
+# (docs/reference/gpu-nodes.md). This needs Kubernetes 1.37; `auto` checks the API server. Without Muster's driver,
 # `true` takes over all devices of NVIDIA's DRA driver, and `auto` keeps them only if Muster owns them already.
 ownership: auto
 

@@ -1,6 +1,6 @@
 # These devices are Muster's: kube-scheduler's allocator is kept off them, and what Muster allocates runs without a
 # toleration. Apply it when the scheduler runs; on 1.37 and later (on 1.36 it is resource.k8s.io/v1beta2, off by default).
-# Before that nothing but the gate keeps a pod from taking devices by itself: see docs/reference/ownership.md.
+# Before that nothing but the gate keeps a pod from taking devices by itself: see docs/reference/gpu-nodes.md.
 apiVersion: resource.k8s.io/v1
 kind: DeviceTaintRule
 metadata:

@@ -2,6 +2,8 @@
 
 Nothing is recorded. The mode that a GPU needs follows from its claims and is compared with the hardware each time, so
 a kill at any step loses nothing. All methods block, and are called under the lock of the GPU.
+
+After the mode has changed, a pod waits up to a minute for the NVLinks to come up.
 """
 
 from __future__ import annotations

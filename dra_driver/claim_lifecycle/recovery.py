@@ -1,6 +1,9 @@
 """Reconciles the checkpoint, the CDI files and the hardware, at start-up and then periodically.
 
 Nothing in here ends the driver: what cannot be done now is recorded and tried again.
+
+A missing or corrupt checkpoint is rebuilt, and nothing is removed until that has succeeded. The partitions and sharing
+settings of a GPU that is lost or hangs remain until the GPU responds again.
 """
 
 from __future__ import annotations

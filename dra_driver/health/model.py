@@ -7,6 +7,9 @@ reading that says so: a GPU may stop reporting a value, such as remapped rows wh
 Faults that only an event shows last until the GPU was reset (`reset`) or an operator says so (`cleared`), XIDs of
 programs until
 `FADE_S` later. A reset is over where a lost GPU answers again, or where the GPU no longer asks for one.
+
+A missing NVLink or NVLink fabric is therefore a fault if the GPU had it at some time since the last boot, or if most of
+the node's GPUs have it. Links are not checked while any GPU of the node is in MIG mode.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""The check that keeps a simulation off nodes with real accelerators. It only reads sysfs, and needs no vendor's library."""
+"""The check that keeps a simulation off nodes with real accelerators. It only reads sysfs, and needs no vendor's library.
+
+It does not detect the GPU of a Jetson or of WSL 2, or a Radeon card with an old ``amdgpu`` kernel driver. On such a
+node the driver simulates GPUs, and leaves the real one alone.
+"""
 
 from __future__ import annotations
 

@@ -166,7 +166,7 @@ async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
             "fleet", "warn", f"{reasons.counted(len(left_out), 'node')} can't be used by Muster; {why}", remedy
         )
     if devices["failed"]:
-        remedy = "kubectl muster topology shows the nodes; docs/reference/driver.md has the remedy for each fault"
+        remedy = "kubectl muster topology shows the nodes; docs/reference/gpu-nodes.md has the remedy for each fault"
         yield Finding("fleet", "warn", f"{devices['failed']} of {devices['gpus']} GPUs have failed", remedy)
     if not devices["gpus"]:
         yield Finding(

@@ -12,7 +12,7 @@ from dra_driver.claims import allocated_claims, device_configs
 from scheduler.core.model.machine_models import gpu_models
 
 TOP = Path(__file__).parents[2]
-PAGE = (TOP / "docs/reference/driver.md").read_text()
+PAGE = (TOP / "docs/reference/devices.md").read_text()
 
 
 def table(heading: str) -> list[list[str]]:

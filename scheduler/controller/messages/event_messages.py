@@ -16,7 +16,7 @@ GATED = "Scheduling is blocked due to non-empty scheduling gates"
 
 REMEDY = (
     "apply deploy/scheduler/ownership.yaml, or have the driver publish the taint; "
-    "docs/reference/ownership.md says what protects devices on servers without device taints"
+    "docs/reference/gpu-nodes.md says what protects devices on servers without device taints"
 )
 
 CURE = "delete one of the pods; the driver serves only the claim that was prepared first"

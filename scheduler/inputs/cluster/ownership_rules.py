@@ -1,4 +1,4 @@
-"""Decides which nodes, devices and pods belong to Muster, as specified in docs/reference/ownership.md.
+"""Decides which nodes, devices and pods belong to Muster, as specified in docs/reference/gpu-nodes.md.
 
 `fleet` and `ownership` only collect the inputs for these functions.
 """

@@ -3,6 +3,14 @@
 A NodeResourceTopology states a node's policy and its free GPUs in each NUMA node. Without one, only a rejected pod
 reveals the policy. It is then assumed for all nodes of the same machine model, and the free GPUs are inferred from the
 sizes of the running pods. Exclusions that rest on a rejection expire, because the inference can be wrong.
+
+After a rejection, nodes whose free GPUs may be unsuitable are excluded for 30 minutes, and then used last for 30 days.
+The node that rejected the pod gets no equal or larger pod until one of its GPU pods ends, or for at most a day. A new
+leader remembers the rejections. A NodeResourceTopology that lacks some of the healthy GPUs counts as missing. If one is
+out of date and the answer depends on it, the pod waits up to 90 seconds for an update.
+
+Until an object is updated after a GPU has failed, the NUMA node of that GPU is unknown. The node then gets a pod that
+it might reject only if no other node fits.
 """
 
 import math

@@ -1,5 +1,8 @@
 """Computes a pod's effective resource requests, apart from DRA devices, in the same way as kube-scheduler.
 
+CPU and memory that a DRA device consumes count only after they appear in the pod's status. Until then, Muster may
+choose a node on which such a pod does not fit.
+
 References
 ----------
 k8s.io/component-helpers/resource, `PodRequests`: sidecars (KEP-753), pod-level resources (KEP-2837), in-place resize

@@ -15,7 +15,7 @@ DRIVER_PODS = "app.kubernetes.io/name=muster-dra-driver"
 STARTING_S = 60.0
 """The grace period for a newly ready driver to publish its ResourceSlices or its Event."""
 
-MANUAL = "docs/reference/ownership.md"
+MANUAL = "docs/reference/gpu-nodes.md"
 
 
 @dataclass(frozen=True, slots=True)

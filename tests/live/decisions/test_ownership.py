@@ -1,6 +1,6 @@
 """Servers without device taints (1.34, 1.35): what a stock pod can take there, and what it can't.
 
-Measured, not hoped: docs/reference/ownership.md has what these tests show.
+Measured, not hoped: docs/reference/gpu-nodes.md has what these tests show.
 """
 
 from __future__ import annotations

@@ -103,7 +103,7 @@ async def test_gpus_that_two_programs_offer_are_a_warning(api):
     plugin, driver, served = await said(api, "nodes")
     assert plugin.verdict == "warn" and "GPUs of a, where a device plugin offers" in plugin.observation
     assert driver.verdict == "warn" and f"GPUs of b, where the DRA driver {NVIDIA}" in driver.observation
-    assert "docs/reference/ownership.md" in plugin.remedy and served.observation == "Muster's driver serves 1 node"
+    assert "docs/reference/gpu-nodes.md" in plugin.remedy and served.observation == "Muster's driver serves 1 node"
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,13 @@
-"""Claims for the cards of accelerator.muster.dev, alone on their nodes and beside GPUs."""
+"""Claims for the cards of accelerator.muster.dev, alone on their nodes and beside GPUs.
+
+Muster does not choose among the counted cards of one product, and does not align them with other devices. A node is
+skipped if only some of those cards match a selector or satisfy a constraint. The claim is refused if that leaves no
+node of the cluster, or none that the pod names, or if a constraint would restrict the choice of both counted cards and
+other devices.
+
+One request cannot get both counted cards and cards that are scheduled as GPUs. On a node with four MI300X and two Alveo
+U250, a request for five cards does not fit, and ``allocationMode: All`` without a selector skips the node.
+"""
 
 import asyncio
 import functools

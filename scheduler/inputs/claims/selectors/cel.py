@@ -5,6 +5,11 @@ The environment is that of Kubernetes 1.37: all operators and literals, the macr
 already checked them. It also limits an expression's cost, whereas evaluation here stops after `cel_device.MAX_STEPS`
 steps.
 
+Some results differ from those of kube-scheduler: an expression that mixes types can have another value, ``sum()`` of an
+empty list is always the integer 0, and ``asApproximateFloat()`` can differ in the last digit. In a regular expression,
+the negated word boundary also matches inside a non-ASCII character. The hour in a timestamp must have two digits, and
+the exponent of a quantity can have at most three.
+
 References
 ----------
 github.com/google/cel-spec, language definition: grammar, precedence, and how ``&&`` and ``||`` absorb errors.
