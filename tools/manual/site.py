@@ -52,6 +52,7 @@ def navigation(names: Iterable[str]) -> Navigation:
         "docs/guides": "Guides",
         "docs/reference": "Reference",
         "": "Project",
+        "docs/changelog": "Earlier releases",
         "docs/contributing/adr": "Design decisions",
     }
     sections: dict[str, list[str]] = {title: [] for title in folders.values()}
