@@ -1,11 +1,12 @@
 """Prepares and unprepares claims: applies the steps from `preparation` to the GPUs, the CDI files and the checkpoint.
 
-Order of a prepare: the record (phase ``STARTED``) goes to disk before the hardware is touched, the record as
-``COMPLETED`` after it, the files for the container last. A claim that changes no hardware has one write. Order of an
-unprepare: back to ``STARTED``, the hardware, the files, then the record goes. So a crash at any place leaves either a
-record from which the call can be repeated, or a claim that is wholly prepared or wholly gone.
+To prepare a claim, the driver writes its checkpoint record in phase ``STARTED``, changes the hardware, marks the record
+``COMPLETED``, and writes the files for the container last. A claim that changes no hardware needs only one write. To
+unprepare a claim, it sets the record back to ``STARTED``, restores the hardware, removes the files, and then deletes
+the record. So a crash at any point leaves either a record from which the call can be repeated, or a claim that is
+completely prepared or completely removed.
 
-While the driver stands by (`ownership`), claims that are prepared already are confirmed and given back, and no others.
+While the driver is in stand-by (see `ownership`), it only confirms and unprepares claims that are already prepared.
 """
 
 from __future__ import annotations
@@ -34,16 +35,16 @@ log = structlog.get_logger()
 
 
 MAX_PODS = 16
-"""That use one claim and are asked about; a claim of more gives its GPUs no order."""
+"""The most pods of one claim whose other claims are looked up. The GPUs of a claim with more pods are not ordered."""
 
 HARDWARE_THREADS = 64
-"""More than GPUs, so that one whose calls hang holds up no other."""
+"""More threads than a node has GPUs, so that a GPU whose calls hang does not delay the others."""
 
 
 LINKS_S = 0.5
 
 UNDO_S = 20.0
-"""For giving a partition back, and for a GPU to say whether it can be used; after that it counts as hanging."""
+"""The timeout for destroying a MIG instance, or asking whether a GPU is usable. The GPU then counts as hanging."""
 
 
 class UnreachableError(RuntimeError):
@@ -64,7 +65,7 @@ EXPECTED = (
     StandingByError,
     OSError,
 )
-"""What may go wrong about one claim and is reported for it; anything else is a defect of the driver."""
+"""The errors that are reported for a single claim. Any other exception is a bug in the driver."""
 
 
 class Claims(Protocol):
@@ -76,31 +77,34 @@ class Claims(Protocol):
         Raises
         ------
         ClaimError
-            There is none.
+            The claim does not exist.
         UnreachableError
-            The API server did not say.
+            The API server did not answer.
         """
 
     async def allocated(self) -> list[JsonObject]:
         """Return all claims that are allocated and reserved for a pod; raises `UnreachableError`."""
 
     async def of_pod(self, namespace: str, pod: str) -> frozenset[str]:
-        """Return the names of the claims that a pod uses, none if there is no such pod; raises `UnreachableError`."""
+        """Return the names of a pod's claims, or an empty set if the pod does not exist.
+
+        May raise `UnreachableError`.
+        """
 
 
 class Machine(Protocol):
     """The interface for getting the node's current devices."""
 
     def current(self) -> nodes.NodeTopology:
-        """Return its devices; raises `HardwareError` as long as they are not known."""
+        """Return the node's current devices. Raise `HardwareError` if they have not been discovered yet."""
 
 
 async def _unknown() -> None:
-    """Say of no claim whether containers use it."""
+    """Return None, because it is unknown which claims are in use. This is the default for `Collaborators`."""
 
 
 async def _unchanged() -> None:
-    """Discover nothing."""
+    """Do nothing. This is the default for `Collaborators`."""
 
 
 async def _shared_channel(namespace: str, count: int) -> int:
@@ -109,6 +113,7 @@ async def _shared_channel(namespace: str, count: int) -> int:
 
 
 async def _uncontested() -> ownership.Ownership:
+    """Return the ownership decision for a node on which no other program manages the GPUs."""
     return ownership.Ownership()
 
 
@@ -119,17 +124,17 @@ class Collaborators:
     Attributes
     ----------
     dynamic_mig : bool
-        MIG instances are ours to make and to remove; otherwise they must exist.
+        Whether the driver creates and removes MIG instances. Otherwise they must already exist.
     in_use : function
-        Returns namespaces and names of the claims that containers use, as the kubelet has it; None where it does not say.
+        Returns the namespace and name of each claim that the kubelet reports as in use, or None if that is unknown.
     decision : function
-        Returns who owns the node.
+        Returns the decision on which program manages the node's GPUs.
     rediscover : function
         Brings `machine` up to date.
     released : function
         Returns whether an administrator needs the GPUs closed, so that only claims may open them.
     warn : function
-        Takes reason and message of a warning about the node.
+        Reports a warning about the node, given its reason and message.
     checks : function
         Checks whether CUDA can start.
     user_namespace_claims : function
@@ -161,12 +166,12 @@ class Collaborators:
 
     @property
     def unfinished(self) -> unfinished_gpus.UnfinishedGpus:
-        """GPUs on which something is left to undo, in the folder of the checkpoint."""
+        """The on-disk list of GPUs whose settings still have to be restored. It is stored next to the checkpoint."""
         return unfinished_gpus.UnfinishedGpus(self.store.path.parent / unfinished_gpus.FOLDER, self.programs)
 
 
 class ClaimOwner:
-    """Prepares and unprepares single claims; calls for different GPUs run side by side."""
+    """Prepares and unprepares individual claims on this node. Calls for different GPUs run concurrently."""
 
     def __init__(
         self, parts: Collaborators, boot_id: str = "", note: Callable[[str, str], None] = lambda reason, message: None
@@ -180,16 +185,18 @@ class ClaimOwner:
         self.unusable = unusable_gpus.UnusableGpus(parts.checks, parts.container.files, parts.programs)
 
     async def close(self) -> None:
-        """Wait for the calls into the hardware that are under way, but for those that hang."""
+        """Refuse new calls into the hardware, and wait for those in progress unless they hang."""
         self._closed = True
         await self._threads.close()
 
     async def in_thread[T](self, call: Callable[..., T], *args: Any) -> T:
-        """Return what a call into the hardware, or below files of its driver, returns."""
+        """Run a blocking call into the GPU driver or its files in a hardware thread, and return its result."""
         return await asyncio.get_running_loop().run_in_executor(self._threads, call, *args)
 
     async def wanted(self, reference: allocated_claims.Reference) -> allocated_claims.ResourceClaim | None:
-        """Return the claim as it stands; None if the API server does not say but the claim is prepared already.
+        """Read a ResourceClaim from the API server.
+
+        Return None if that is unreachable but the claim is already prepared.
 
         Raises
         ------
@@ -204,7 +211,10 @@ class ClaimOwner:
         return allocated_claims.read(obj, reference, self.parts.driver)
 
     def may_have_gpus(self, wanted: allocated_claims.ResourceClaim | None) -> bool:
-        """Return whether a claim has GPUs or parts of them, or may have them."""
+        """Return whether a claim has GPUs or parts of GPUs.
+
+        Return True if the claim or the node's devices are unknown.
+        """
         try:
             machine = self.parts.machine.current()
         except mig_instances.HardwareError:
@@ -214,7 +224,7 @@ class ClaimOwner:
         return wanted is None or any(result.device not in others for result in wanted.results)
 
     async def company(self, wanted: allocated_claims.ResourceClaim) -> list[prepared_claims.Claim]:
-        """Return the other prepared claims with GPUs that a pod of this one uses too.
+        """Return the other prepared GPU claims of the pods that use this claim.
 
         Raises
         ------
@@ -238,9 +248,10 @@ class ClaimOwner:
         return [entry for entry in others if entry.name in names]
 
     async def leave_order(self, uid: ClaimUid) -> None:
-        """Show the GPUs of a prepared claim to new containers in no order of ours; errors as in `prepare`.
+        """Stop setting the order in which new containers see the GPUs of a prepared claim.
 
-        Its files are looked at again if the record has no order already: a try may have failed in between.
+        Raises the errors of `prepare`. The claim's files are checked even if its record already has no order, because
+        an earlier attempt may have failed between the two writes.
         """
         parts = self.parts
         async with parts.locks.claim(uid):
@@ -263,21 +274,23 @@ class ClaimOwner:
         alone: bool = True,
         rebuilt: bool = False,
     ) -> prepared_claims.Claim:
-        """Prepare a claim, or find it prepared and make sure that its files are there.
+        """Set up a claim's devices and write its files for containers.
+
+        If the claim is already prepared, only make sure that its devices and files are still set up.
 
         Parameters
         ----------
         wanted : ResourceClaim or None
-            What `wanted` returned.
+            The result of `fetch_claim`.
         alone : bool
-            As in `preparation.decide`.
+            As in `preparation.build_claim_record`.
         rebuilt : bool
-            The kubelet did not ask; the claim is found again after the loss of the checkpoint.
+            The call does not come from the kubelet: the driver has found the claim again after losing its checkpoint.
 
         Raises
         ------
         Exception
-            One of `EXPECTED`. The record, if one was written, is kept for the next try.
+            One of `EXPECTED_ERRORS`. If a checkpoint record was written, it is kept for the next attempt.
         """
         parts = self.parts
         async with parts.locks.claim(reference.uid):
@@ -310,7 +323,11 @@ class ClaimOwner:
     async def _new_entry(
         self, wanted: allocated_claims.ResourceClaim, machine: nodes.NodeTopology, *, alone: bool, rebuilt: bool
     ) -> prepared_claims.Claim:
-        """Return the record of a claim that has none; a CDI file shows that it had one, perhaps of an earlier release."""
+        """Check that a new claim can be prepared, assign its IMEX channel, and return its record.
+
+        If the claim has a CDI file, it had a record before, perhaps from an earlier release, and the checks are
+        skipped.
+        """
         entry = preparation.decide(wanted, machine, self.parts.store.read(), alone=alone)
         had_record = rebuilt and entry.uid in self.parts.cdi.claims()
         has_channel = self.parts.container.has_imex_channel(entry, machine)
@@ -328,23 +345,27 @@ class ClaimOwner:
         return replace(entry, rebuilt=rebuilt, mig_recorded=not had_record, imex_channel=channel)
 
     async def lacks(self, machine: nodes.NodeTopology) -> tuple[str, ...]:
-        """Return the programs for whose lack some claims would be refused now; raises one of `EXPECTED`."""
+        """Return the missing host programs that some claims need, and warn if IMEX is not ready.
+
+        Raises one of `EXPECTED_ERRORS`.
+        """
         missing = await asyncio.to_thread(driver_programs.missing, self.parts.programs, mps=True)
         if await asyncio.to_thread(self.parts.container.needs_imex, machine) and await self._imex_problem():
             missing.append(nodes.IMEX)
         return tuple(missing)
 
     async def _imex_problem(self) -> str:
-        """Report and return why a channel would not work, or ""."""
+        """Return why an IMEX channel would not work, or "" if it would. A problem is also reported as a warning."""
         if problem := await imex_daemons.problem(self.parts.container.files.root, self.parts.programs):
             problem += f", so NCCL can't use NVLink between nodes; {imex_daemons.REMEDY}"
             self.parts.warn(event_reasons.IMEX_NOT_READY, problem)
         return problem
 
     async def restore(self, uid: ClaimUid) -> prepared_claims.Claim | None:
-        """Make a claim that is recorded as prepared so again, from local state only; errors as in `prepare`.
+        """Set up a claim again that the checkpoint lists as prepared, from local state only.
 
-        Returns the record, or None if there is none of a prepared claim.
+        Raises the errors of `prepare`. Returns the claim's record, or None if the claim is not completely prepared or
+        one of its GPUs was replaced.
         """
         parts = self.parts
         if not _is_completed(parts.store.read(), uid):
@@ -361,7 +382,7 @@ class ClaimOwner:
                 return await self._bring_about(entry, machine)
 
     async def _bring_about(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> prepared_claims.Claim:
-        """Make true what a record says, as far as it is not; its devices are locked."""
+        """Make the hardware, the checkpoint and the files match a claim's record. The caller has locked its devices."""
         decision = await self.parts.decision()
         if not decision.stands_by:
             await self.unusable.make_nodes(sorted({held.pci_bus_id for held in entry.devices if held.gpu_uuid}))
@@ -373,7 +394,7 @@ class ClaimOwner:
         return made
 
     async def _in_mode(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> nodes.NodeTopology:
-        """Give the GPUs of a claim the MIG mode that it needs, and return the node as it is then."""
+        """Switch a claim's GPUs to the MIG mode that it needs, and return the node's devices after the switch."""
         for gpu, on in mode_owner.needed(entry, machine):
             if await self.in_thread(self.modes.differs, gpu, on):
                 await self.clean(gpu.uuid)
@@ -389,7 +410,10 @@ class ClaimOwner:
         return machine
 
     async def switch_off_if_idle(self, gpu: devices.Gpu) -> None:
-        """End the MIG mode of an on-demand GPU, which is locked, if nothing uses it; raises `HardwareError`."""
+        """Turn MIG mode off on an on-demand GPU if nothing uses it.
+
+        The caller has locked the GPU. May raise `HardwareError`.
+        """
         if await self.in_thread(self.modes.switch_off_if_idle, gpu):
             self._note_mode(gpu, "off, because it has no partitions")
 
@@ -397,9 +421,12 @@ class ClaimOwner:
         self._note(event_reasons.MIG_MODE_CHANGED, f"{gpu.name} ({gpu.uuid}): MIG mode was switched {how}")
 
     async def _confirmed(self, entry: prepared_claims.Claim, decision: ownership.Ownership) -> prepared_claims.Claim:
-        """Return a prepared claim whose devices are still set up; raise `StandingByError` for any other."""
+        """In stand-by, check that a claim's devices are still set up, keep its MPS daemon, and return its record.
+
+        Raise `StandingByError` if the hardware would have to be changed.
+        """
         parts = self.parts
-        # A reboot takes the CDI files, and the MPS daemon with them.
+        # A reboot removes the CDI files, and the MPS daemon with them.
         if entry.phase is not prepared_claims.Phase.COMPLETED or (entry.mps and entry.uid not in parts.cdi.claims()):
             raise StandingByError(decision.message)
         devices = []
@@ -418,7 +445,7 @@ class ClaimOwner:
         return replace(entry, devices=tuple(devices))
 
     async def _made(self, entry: prepared_claims.Claim, decision: ownership.Ownership) -> prepared_claims.Claim:
-        """Set up the devices of a claim, and return it as completed."""
+        """Set up the devices of a claim, and return its record in phase ``COMPLETED``."""
         for gpu in sorted(self.parts.unfinished.gpus() & {held.gpu_uuid for held in entry.devices}):
             await self.clean(gpu)
         if self.parts.dynamic_mig and entry.mig_recorded:
@@ -428,7 +455,7 @@ class ClaimOwner:
             if entry.phase is prepared_claims.Phase.STARTED:
                 await self._record(entry)
             made = await self._change_hardware(entry)
-            if entry.phase is prepared_claims.Phase.COMPLETED and made != entry:  # MIG devices that a reboot took
+            if entry.phase is prepared_claims.Phase.COMPLETED and made != entry:  # A reboot removed MIG devices.
                 made = replace(made, metadata_generation=entry.metadata_generation + 1)
         return replace(made, phase=prepared_claims.Phase.COMPLETED)
 
@@ -436,7 +463,10 @@ class ClaimOwner:
         return decision.adopts_mig_instances and not self.parts.store.read().rebuilding
 
     async def _record(self, entry: prepared_claims.Claim) -> None:
-        """Write a record unless another claim, perhaps of another instance, got one of its devices meanwhile."""
+        """Write a claim's record, or raise `DeviceError` if another claim has taken one of its devices in the meantime.
+
+        That claim may have been prepared by another instance of the driver.
+        """
 
         def add(checkpoint: prepared_claims.Checkpoint) -> prepared_claims.Checkpoint:
             preparation.refuse_conflicts(entry, checkpoint)
@@ -445,7 +475,7 @@ class ClaimOwner:
         await self.parts.store.change(add)
 
     async def _change_hardware(self, entry: prepared_claims.Claim) -> prepared_claims.Claim:
-        """Carry out the steps of a record and return it with the UUIDs of its MIG devices."""
+        """Run the steps that prepare a claim's hardware, and return its record with the UUIDs of its MIG devices."""
         uuids: dict[prepared_claims.Device, str] = {}
         for step in preparation.steps(entry):
             match step:
@@ -467,7 +497,7 @@ class ClaimOwner:
         return replace(entry, devices=devices)
 
     async def _partition(self, held: prepared_claims.Device, place: prepared_claims.Partition) -> str:
-        """Return the UUID of a MIG device, made now if it is ours to make."""
+        """Return the UUID of a device's MIG instance. With dynamic MIG, create the instance if it does not exist."""
         if self.parts.dynamic_mig:
             return await self.mig.ensure(held, place)
         instance = await self.in_thread(mig_instances.find, self.parts.hardware, held.gpu_uuid, place)
@@ -493,7 +523,7 @@ class ClaimOwner:
         parts.cdi.ensure(entry.uid, spec)
 
     async def unprepare(self, uid: ClaimUid) -> None:
-        """Give the devices of a claim back; one that is not prepared is no error. Needs nothing but local state."""
+        """Release the devices of a claim, using only local state. It is not an error if the claim is not prepared."""
         parts = self.parts
         async with parts.locks.claim(uid):
             entry = parts.store.read().claims.get(uid)
@@ -504,7 +534,10 @@ class ClaimOwner:
                 await self._release(entry)
 
     async def _release(self, entry: prepared_claims.Claim) -> None:
-        """Undo a claim; its devices are locked, or not in use by any other claim."""
+        """Undo a claim's hardware changes, and remove its files and its checkpoint record.
+
+        The caller has locked its devices, or no other claim uses them.
+        """
         store = self.parts.store
         steps = preparation.undo(entry, store.read())
         if steps:
@@ -519,7 +552,10 @@ class ClaimOwner:
         await store.change(lambda checkpoint: checkpoint.lacking(entry.uid))
 
     async def _undo(self, entry: prepared_claims.Claim, step: Step) -> None:
-        """Undo a step, or note what is left of it on a GPU that cannot be used: its pods must end all the same."""
+        """Run one step of an unprepare.
+
+        If it fails on an unusable GPU, record it for later, so that the pods can terminate.
+        """
         try:
             await self._undone(entry, step)
         except (mig_instances.HardwareError, driver_programs.SharingError, TimeoutError) as error:
@@ -544,6 +580,7 @@ class ClaimOwner:
                         log.warning("an MPS control daemon is left to the next sweep", daemon=daemon, error=str(stays))
 
     async def _undone(self, entry: prepared_claims.Claim, step: Step) -> None:
+        """Run one step of an unprepare: destroy a MIG instance, reset the time slices, or stop an MPS daemon."""
         match step:
             case preparation.DestroyPartition(held, place):
                 if self.parts.dynamic_mig:
@@ -555,9 +592,10 @@ class ClaimOwner:
                 await self.parts.daemons.stop(daemon)
 
     async def _is_usable(self, gpu_uuid: str) -> bool:
-        """Return whether repeating a step on a GPU can help: not if it is gone, or needs a reset.
+        """Return whether retrying a step on a GPU can succeed, which it cannot if the GPU is missing or needs a reset.
 
-        Nor without a GPU driver: the GPU Operator installs one only once the pods with GPUs have ended.
+        It also cannot without a GPU driver: the GPU Operator installs one only after the pods with GPUs have
+        terminated.
         """
         try:
             async with asyncio.timeout(UNDO_S):
@@ -566,11 +604,13 @@ class ClaimOwner:
             return False
 
     async def _lacks_programs(self) -> bool:
-        """Return whether the GPU driver's programs are gone, as while its container is replaced."""
+        """Return whether the GPU driver's programs are missing, for example while its container is being replaced."""
         return bool(await self.in_thread(functools.partial(driver_programs.missing, self.parts.programs, mps=False)))
 
     async def clean(self, gpu_uuid: str) -> None:
-        """Undo what no claim asks for on a GPU, which is locked: the driver's MIG instances, and settings left for later.
+        """Remove this driver's unclaimed MIG instances from a GPU, and finish deferred undo steps.
+
+        The caller has locked it.
 
         Raises
         ------
@@ -587,7 +627,10 @@ class ClaimOwner:
             await parts.unfinished.finish(gpu_uuid)
 
     async def foreign_instances(self, gpu_uuid: str) -> Sequence[mig_instances.Instance]:
-        """Return the MIG instances of a GPU that claims can't use; without dynamic MIG they use those of the administrator."""
+        """Return the MIG instances that others have created on a GPU, and that claims can't use.
+
+        Without dynamic MIG there are none, because claims then use the instances that the administrator has created.
+        """
         self._refuse_closed()
         return await self.mig.foreign(gpu_uuid) if self.parts.dynamic_mig else ()
 
@@ -606,19 +649,20 @@ class ClaimOwner:
         ]
 
     def _refuse_closed(self) -> None:
+        """Raise `HardwareError` if the driver is stopping, or has released the GPUs for an administrator."""
         if self._closed:
             raise mig_instances.HardwareError("the driver is stopping")
         if self.parts.released():
             raise mig_instances.HardwareError("the GPUs are released")
 
     def remove_files(self, uid: ClaimUid) -> None:
-        """Remove what was written for the containers of a claim."""
+        """Remove the CDI file and the device metadata that were written for a claim's containers."""
         self.parts.cdi.remove(uid)
         self.parts.metadata.remove(uid)
 
 
 def _gpus(step: Step) -> list[str]:
-    """Return the UUIDs of the GPUs that a step changes."""
+    """Return the UUIDs of the GPUs that a step of an unprepare changes."""
     match step:
         case preparation.DestroyPartition(held, _):
             return [held.gpu_uuid]

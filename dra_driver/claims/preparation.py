@@ -1,7 +1,8 @@
-"""Computes the steps that prepare and unprepare a claim. It is pure: `claim_owner` carries the steps out.
+"""Computes the steps that prepare and unprepare a claim. It changes nothing itself: `claim_owner` runs the steps.
 
-`decide` turns a claim into the record of what shall be prepared; `steps` and `undo` name the changes of the hardware
-that the record asks for. A record is written before its first step, so a crash at any place can be continued from it.
+`build_claim_record` turns a ResourceClaim into its checkpoint record, which describes what is to be prepared.
+`plan_prepare_steps` and `plan_unprepare_steps` list the hardware changes for a record. The record is written before its
+first step, so the driver can continue from it after a crash at any point.
 """
 
 from __future__ import annotations
@@ -70,7 +71,7 @@ def decide(
     *,
     alone: bool = True,
 ) -> prepared_claims.Claim:
-    """Return the record of a claim that shall be prepared, in phase ``STARTED``.
+    """Return the checkpoint record for a claim that is to be prepared, in phase ``STARTED``.
 
     Parameters
     ----------
@@ -110,7 +111,7 @@ def decide(
 
 
 def refuse_conflicts(entry: prepared_claims.Claim, checkpoint: prepared_claims.Checkpoint) -> None:
-    """Raise `DeviceError` if another claim holds a device of this one, or shares it in another way."""
+    """Raise `DeviceError` if another claim has one of this claim's devices, or the shares of a GPU are incompatible."""
     _refuse_held(entry, checkpoint)
     for other in checkpoint.claims.values():
         if other.uid != entry.uid:
@@ -130,14 +131,14 @@ def refuse_mig_among_several(entry: prepared_claims.Claim) -> None:
 
 
 def same_devices(entry: prepared_claims.Claim, wanted: allocated_claims.ResourceClaim) -> bool:
-    """Return whether a record is of the allocation that a claim has now."""
+    """Return whether a checkpoint record lists the same devices as the claim's current allocation."""
     return [(d.request, d.pool, d.name, d.share_id) for d in entry.devices] == [
         (r.request, r.pool, r.device, r.share_id) for r in wanted.results
     ]
 
 
 def refuse_missing(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> None:
-    """Raise `DeviceError` if the machine does not have a device of a record any more."""
+    """Raise `DeviceError` if a device in a claim's record no longer exists on the node."""
     uuids = {gpu.uuid for gpu in machine.gpus}
     others = {nic.pci_bus_id or nic.name for nic in machine.nics} | {other.pci_bus_id for other in machine.accelerators}
     for held in entry.devices:
@@ -150,7 +151,7 @@ def refuse_missing(entry: prepared_claims.Claim, machine: nodes.NodeTopology) ->
 
 
 def is_replaced(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> bool:
-    """Return whether another GPU is in the place of one of a record, and so has its name.
+    """Return whether one of a claim's GPUs was replaced by another at the same PCI address, and so with the same name.
 
     A card was changed, or the virtual machine started on another host: no container can use the old GPU any more.
     """
@@ -160,7 +161,10 @@ def is_replaced(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> bo
 
 
 def steps(entry: prepared_claims.Claim) -> tuple[Step, ...]:
-    """Return the changes of the hardware that a claim needs, in order: MIG first, since MPS serves what it makes."""
+    """Return the hardware changes that prepare a claim, in order.
+
+    MIG comes first, because MPS serves the new instances.
+    """
     steps: list[Step] = []
     for held in entry.devices:
         if held.partition is not None and not held.admin_access:
@@ -173,12 +177,18 @@ def steps(entry: prepared_claims.Claim) -> tuple[Step, ...]:
 
 
 def daemon_settings(mps: prepared_claims.Mps, entry: prepared_claims.Claim) -> prepared_claims.Mps:
-    """Return what a claim sets in its MPS control daemon: nothing in that of a shared GPU, which serves others too."""
+    """Return the settings for a claim's MPS control daemon.
+
+    The daemon of a shared GPU gets none, because it serves others too.
+    """
     return prepared_claims.Mps(mps.daemon) if any(held.is_share for held in served(entry)) else mps
 
 
 def undo(entry: prepared_claims.Claim, rest: prepared_claims.Checkpoint) -> tuple[Step, ...]:
-    """Return the changes that give a claim's devices back, given all other claims; in the reverse order of `steps`."""
+    """Return the hardware changes that release a claim's devices, keeping what the other claims in `rest` still need.
+
+    The order is the reverse of `plan_prepare_steps`.
+    """
     steps: list[Step] = []
     others = [other for other in rest.claims.values() if other.uid != entry.uid]
     if entry.mps is not None and not any(other.mps and other.mps.daemon == entry.mps.daemon for other in others):
@@ -263,7 +273,7 @@ def _partition(made: prepared_claims.Device, part: claims.Partition) -> prepared
 
 
 def _consumed(result: allocated_claims.Result, capacity: str, default: int) -> int:
-    """Return how much of a GPU's capacity was consumed."""
+    """Return how much of the named capacity of a GPU an allocation consumes, or `default` if it does not say."""
     for name, amount in result.consumed:
         if name.rpartition("/")[2] == capacity:
             return int(quantities.parse(amount))
@@ -271,7 +281,7 @@ def _consumed(result: allocated_claims.Result, capacity: str, default: int) -> i
 
 
 def _shared(made: prepared_claims.Device, config: sharing_configs.Config | None) -> prepared_claims.Device:
-    """Return the record with the way of sharing; administrators only look and change nothing."""
+    """Return a device's record with MPS or time slicing set as configured. Admin access changes no settings."""
     if made.admin_access:
         return made
     if sharing_configs.mps_of(config) is not None:
@@ -287,14 +297,18 @@ def _mps(
     devices: Sequence[prepared_claims.Device],
     settings: Sequence[sharing_configs.Config | None],
 ) -> prepared_claims.Mps | None:
-    """Return the settings of the claim's MPS control daemon, of which a process can reach only one."""
+    """Return the settings of the claim's MPS control daemon, or None without MPS.
+
+    A process can reach only one daemon.
+    """
     pairs = zip(devices, settings, strict=True)
     uses = [(config, held.gpu_uuid if held.is_share else "") for held, config in pairs if held.mps]
     with device_configs.checked():
         mps = sharing_configs.one_daemon(uses)
     if mps is None:
         return None
-    daemon = uses[0][1] or wanted.reference.uid
+    _, shared_gpu = uses[0]
+    daemon = shared_gpu or wanted.reference.uid
     limit = mps.default_pinned_device_memory_limit
     served = [held for held in devices if held.mps]
     if all(held.uuid for held in served):  # else it is checked once the MIG devices exist
@@ -308,7 +322,10 @@ def _mps(
 
 
 def _ordered(devices: Sequence[prepared_claims.Device], settings: Sequence[sharing_configs.Config | None]) -> bool:
-    """Return whether the container is to see the GPUs in the claim's order: one request has them all, and no config objects."""
+    """Return whether containers should see the GPUs in the claim's order.
+
+    This requires that one request has all the GPUs, and that no configuration asks for another order.
+    """
     requests = {held.base_request for held in devices if held.gpu_uuid}
     return len(requests) == 1 and all(config is None or config.device_order == "Plan" for config in settings)
 
@@ -319,7 +336,7 @@ def _shares(entry: prepared_claims.Claim) -> list[prepared_claims.Device]:
 
 
 def _refuse_held(entry: prepared_claims.Claim, checkpoint: prepared_claims.Checkpoint) -> None:
-    """Two claims can hold one device only if both have a share of it."""
+    """Raise `DeviceError` if another claim has one of this claim's devices, unless both have only a share of it."""
     for mine, other, theirs in checkpoint.conflicts(entry):
         raise DeviceError(
             f"device {mine.pool}/{mine.name} is held by {other.reference.shown_to(entry.namespace)} as {theirs.name};"
@@ -328,7 +345,7 @@ def _refuse_held(entry: prepared_claims.Claim, checkpoint: prepared_claims.Check
 
 
 def _refuse_too_much(entry: prepared_claims.Claim, gpu: str, checkpoint: prepared_claims.Checkpoint) -> None:
-    """Shares of one GPU add up to no more than the GPU."""
+    """Raise `DeviceError` if the shares of all claims on a GPU would add up to more than the whole GPU."""
     mine = [held for held in _shares(entry) if held.gpu_uuid == gpu]
     asked, taken = sum(held.milli for held in mine), checkpoint.taken_milli(gpu, entry.uid)
     if asked + taken > devices.WHOLE_GPU_MILLI:
@@ -343,7 +360,7 @@ def _slices(other: prepared_claims.Claim, gpu_uuid: str) -> bool:
 
 
 def _refuse_other_sharing(entry: prepared_claims.Claim, other: prepared_claims.Claim) -> None:
-    """Claims that share a GPU must share it in one way: the GPU has one setting."""
+    """Raise `DeviceError` if two claims share a GPU with different sharing modes. A GPU has only one such setting."""
     theirs = {held.gpu_uuid: held for held in _shares(other)}
     for mine in _shares(entry):
         held = theirs.get(mine.gpu_uuid)
