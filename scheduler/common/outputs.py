@@ -1,4 +1,4 @@
-"""Writes the files that a user names on a command line, without harm to the command's inputs or to links."""
+"""Writes the output files named on a command line, without overwriting the command's inputs or replacing links."""
 
 import contextlib
 import os

@@ -33,7 +33,7 @@ class Requeues:
     ----------
     others_lack_quota : callable
         Returns whether any Workload waits for quota.
-    moving : dict of UID to TimerHandle
+    reservation_timers : dict of UID to TimerHandle
         The requeued Workloads whose gangs keep their new devices without quota, and the timers that end this.
     """
 
@@ -44,7 +44,7 @@ class Requeues:
     moving: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
 
     def can_requeue(self, victims: Sequence[pods.Pod]) -> bool:
-        """Return whether the `victims` are all that runs of a job which Muster's check has admitted."""
+        """Return whether the `victims` are all the running pods of a job that Muster's check has admitted."""
         workload = self._workload_of(victims[0]) if victims else None
         return workload is not None and self._stops_only(workload, victims)
 
@@ -70,16 +70,23 @@ class Requeues:
             asyncio.get_running_loop().call_soon(requeue)  # after the other effects of this decision
 
     def has_quota(self, uid: str) -> None:
-        """Record that a Workload has quota again, so that its check decides about the devices from now on."""
+        """Record that a Workload has quota again.
+
+        From now on, its admission check decides about its reserved devices.
+        """
         if (timer := self.moving.pop(uid, None)) is not None:
             timer.cancel()
 
     def awaits_old_pods(self, workload: kueue.Workload) -> bool:
-        """Return whether evicted pods are within their grace period. New pods would wait for them on Kueue's clock."""
+        """Return whether a Workload's evicted pods are still within their grace period.
+
+        New pods would have to wait for them while Kueue's timeouts are already running.
+        """
         old = (pod for pod in self._members(workload) if pod.evicted and pod.node and pod.deleting and not pod.finished)
         return any(devices_free.left_s(pod) > devices_free.WAIT_S for pod in old)
 
     def _requeue(self, workload: kueue.Workload, victims: Sequence[pods.Pod], reason: str) -> bool:
+        """Have Kueue requeue a Workload, keep its gang's new devices reserved, and return whether that was possible."""
         if not self._stops_only(workload, victims):
             return False
         for gang in self._placed(workload):
@@ -102,11 +109,15 @@ class Requeues:
         return gang.plan is None and is_first_stage and not may_lose_quota
 
     def _give_up(self, uid: str) -> None:
+        """Release the devices of a moved gang whose Workload has not got its quota back in time."""
         del self.moving[uid]
         self.check.planner.cancel(uid)
 
     def _workload_of(self, pod: pods.Pod) -> kueue.Workload | None:
-        """Return the admitted Workload of a pod's gang. A sweep has none, because each of its pods is a gang."""
+        """Return the admitted Workload of a pod's gang, or None.
+
+        A job in which each pod is a gang of its own has none.
+        """
         cache = self.view.cache
         named = pod.namespace, pod.annotations.get(well_known.KUEUE_WORKLOAD, "")
         keys = named, *sorted(cache.queued_workloads.by_owner.get(pod.owner.uid, ()))
@@ -118,7 +129,7 @@ class Requeues:
         return workload if is_member else None
 
     def _stops_only(self, workload: kueue.Workload, victims: Sequence[pods.Pod]) -> bool:
-        """Return whether Kueue can suspend a job, and would spare pods that outlive the eviction, like a RayJob's head."""
+        """Return whether Kueue can suspend a job without stopping pods that should survive, like a RayJob's head."""
         if workload.of_plain_pods or not self.check.workloads.may_requeue(workload.uid):
             return False
         leaving = {pod.uid for pod in victims}

@@ -72,7 +72,7 @@ class Verdict:
 
 @dataclass(slots=True, eq=False)
 class LostPods:
-    """Follows the pods on unreachable nodes. It goes by node, because a gang that has ended may still have such a pod.
+    """Tracks the pods on unreachable nodes. It works by node, because a gang that has ended may still have such a pod.
 
     Attributes
     ----------
@@ -109,7 +109,7 @@ class LostPods:
         self.cache.listen(self.take)
 
     def take(self, change: mirror.Change) -> None:
-        """Note a watch event about an unreachable node, or about one of its pods."""
+        """Update the sets of unreachable nodes from a watch event, and evaluate their pods again if necessary."""
         if change.kind == "nodes":
             name, node = change.key[1], change.after
             is_deleted = node is None and ("nodes", change.key) not in self.cache.store.left_out
@@ -130,11 +130,11 @@ class LostPods:
             self.next_due = -math.inf
 
     def verdict(self, pod: pods.Pod) -> Verdict:
-        """Return when Muster removes a pod whose node has stopped reporting."""
+        """Return when Muster will remove a pod whose node has stopped reporting, and why it does not do so sooner."""
         return self._verdicts.get(pod.uid) or self._exemption(pod) or Verdict(Delay.UNDECLARED)
 
     def may_remove(self, pod: pods.Pod) -> bool:
-        """Return whether Muster removes a pod, whatever it tolerates, once its silent node is out of service."""
+        """Return whether Muster would remove a pod, regardless of its tolerations, once its node is out of service."""
         return bool(self.after_s) and self._is_in_gang(pod)
 
     def without_consent(self) -> list[pods.Pod]:
@@ -143,7 +143,7 @@ class LostPods:
         return list(filter(None, map(self.cache.pod_of, waiting)))
 
     def step(self, now: float, has_place: HasPlace, returning: returning_nodes.ReturningNodes) -> Step[None]:
-        """Request the removal of the pods whose time has come, and have the other gangs report what they wait for."""
+        """Request the eviction of the lost pods that are due, and have the other gangs report why they are waiting."""
         if now < self.next_due:
             return
         today, before, lost = self.wall_clock(), self._verdicts, list(self._on_unreachable_nodes())
@@ -153,14 +153,15 @@ class LostPods:
             verdict = self._evaluate(pod, node, _zone(node) in outages, today)
             has_begun = pod.deleting or pod.disrupted == REASON.value or pod.uid in self._requested
             if verdict.delay is Delay.TIMEOUT and not (node.is_off or has_begun):
-                question = self._key_of(pod), verdict.at <= today
-                if question not in places:
-                    places[question] = has_place(question[0], now, question[1])
-                verdict = verdict if places[question] else self._without_place(node)
+                key, is_due = self._key_of(pod), verdict.at <= today
+                if (key, is_due) not in places:
+                    places[key, is_due] = has_place(key, now, is_due)
+                verdict = verdict if places[key, is_due] else self._without_place(node)
             if verdict.at <= today and not node.is_off:
                 returning.note_removal(pod, node)
             self._verdicts[pod.uid] = verdict
         orphans = self._on_deleted_nodes()
+        self._deleted = {pod.node for pod in orphans}
         self._requested &= {*self._verdicts, *(pod.uid for pod in orphans)}
         due: dict[str, list[str]] = {}
         for pod in [*self._take_interrupted(), *orphans, *(pod for pod, _ in lost)]:
@@ -185,9 +186,7 @@ class LostPods:
 
     def _on_deleted_nodes(self) -> list[pods.Pod]:
         there = (pod for name in sorted(self._deleted) for pod in self.cache.indexed.on_node(name))
-        left = [pod for pod in there if (pod.deleting or not pod.finished) and self._is_in_gang(pod)]
-        self._deleted = {pod.node for pod in left}
-        return left
+        return [pod for pod in there if (pod.deleting or not pod.finished) and self._is_in_gang(pod)]
 
     def _key_of(self, pod: pods.Pod) -> str:
         """Return the key of the gang that holds a pod's devices, which may be one stage of its workload."""
@@ -210,6 +209,7 @@ class LostPods:
         return gang is not None and self.cache.managed(pod.namespace) and self._uses_devices(identities.base(gang))
 
     def _uses_devices(self, gang: observed_gangs.Identity) -> bool:
+        """Return whether Muster has placed a pod of the gang, or has yet to place the devices of its templates."""
         members = self.cache.gangs.members(gang.key)
         if any(pod.ungated or pod.uid in self.cache.plans.planned for pod in members):
             return True
@@ -222,6 +222,7 @@ class LostPods:
         return any(part.claims for stage in stages for part in stage.parts)
 
     def _exemption(self, pod: pods.Pod) -> Verdict | None:
+        """Return why a pod is never removed from an unreachable node, or None if it may be removed."""
         if pod.tolerates_unreachable_s == math.inf:
             return Verdict(Delay.TOLERATED)
         if not self.after_s:
@@ -232,10 +233,12 @@ class LostPods:
         return Verdict(Delay.NO_CONSENT)
 
     def _without_place(self, node: nodes.Node) -> Verdict:
+        """Return the postponed removal time for a pod whose replacement would not fit anywhere else."""
         wait_s = max(self.after_s, node_selection.DEFAULT_TOLERATION_S - LEAD_S)
         return Verdict(Delay.NO_PLACE, timestamps.seconds(node.unreachable_since) + wait_s)
 
     def _evaluate(self, pod: pods.Pod, node: nodes.Node, is_outage: bool, today: float) -> Verdict:
+        """Return when a pod on an unreachable node is to be removed, and why not sooner. `today` is the Unix time."""
         is_irreplaceable = plan_members.is_lost_for_good(pod) and not pod.deleting
         if node.is_off and self.may_remove(pod):  # A machine that was only shut down may restart an irreplaceable pod.
             waits = is_irreplaceable and not node.out_of_service
@@ -277,7 +280,10 @@ def _zone(node: nodes.Node) -> tuple[str, ...]:
 
 
 def _has_just_returned(node: nodes.Node, today: float) -> bool:
-    """A new node, which becomes ready for the first time, has not returned."""
+    """Return whether a node has recently become ready again.
+
+    A new node that is ready for the first time does not count.
+    """
     if not node.ready_since or today >= timestamps.seconds(node.ready_since) + RETURN_S:
         return False
     return not node.created or timestamps.seconds(node.created) + patience.NODE_S < today

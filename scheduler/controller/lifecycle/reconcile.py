@@ -59,6 +59,7 @@ DETECTORS = detectors.load()
 
 
 def phase_of(ctx: Context, gang: TrackedGang, terminating: bool) -> type[gang_phases.Phase]:
+    """Return the phase of the life cycle that a gang should be in now."""
     if not _is_alive(gang.workload):
         return gang_phases.Vanished
     if terminating and gang.plan is None:
@@ -133,6 +134,8 @@ def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
         return
     if before is not None and before.awaits_pod_deletion(workload):
         return  # wait until its preempted pods are deleted, or it would request new devices for them
+    if before is not None:
+        ctx.refused.learn_rejected(before, now)
     workload = _adjusted(ctx, before, workload, now)
     yield from _take_over_pods(ctx, workload, now)
     if not ctx.writes.abandoned.isdisjoint(member.pod.uid for member in workload.members):
@@ -150,7 +153,10 @@ def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
 
 
 def _awaits_replacement(ctx: Context, gang: TrackedGang, workload: ObservedGang, terminating: bool, now: float) -> bool:
-    """Return whether a gang that would end now keeps its place, because its service is about to replace it."""
+    """Reserve the devices of a terminating gang for its service's replacement, and return whether they are reserved.
+
+    If the gang has live pods and is not terminating, release any such reservation.
+    """
     if terminating or replacements.is_evicted_for_good(workload, ctx.objects):
         return vacancies.reserve_gang(ctx, gang, now)
     if _is_alive(workload):
@@ -189,9 +195,7 @@ def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step
 
 
 def _adjusted(ctx: Context, before: TrackedGang | None, workload: ObservedGang, now: float) -> ObservedGang:
-    """Return the gang cut down to its ResourceQuota, with its priority resolved and refusing nodes excluded."""
-    if before is not None:
-        ctx.refused.learn_rejected(before, now)
+    """Return the gang reduced to its ResourceQuota, with its priority, and without nodes that have refused it."""
     if before is None or (before.plan is None and not before.reserver):
         queued = before is not None and before.workload.is_part
         workload = used_quotas.allowed_part(ctx.view, workload, ctx.compiled, queued) or workload

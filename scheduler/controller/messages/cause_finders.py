@@ -53,6 +53,10 @@ REMEDIES: tuple[waits.Finder, ...] = (
 
 
 def _remedies(wait: waits.Wait) -> tuple[Cause, ...]:
+    """Return the causes in a gang's own constraints and tenant label.
+
+    An unknown tenant takes the place of the constraints.
+    """
     unknown = tuple(quota_advice.unknown_tenant(wait))  # without any quota nothing else helps
     return *(unknown or find(wait, REMEDIES)), *quota_advice.ignored_label(wait)
 

@@ -1,7 +1,8 @@
-"""Ranks the causes of a wait, and gives each its remedy.
+"""Ranks the causes of a gang's wait, so that its message shows the most important one, and gives each cause a remedy.
 
-A message has one cause. What lasts until somebody acts comes before what passes by itself, because the gang cannot
-start until the former is gone. A cause without a row here appears only in `kubectl muster explain`.
+A message shows one cause, the deciding one. A cause that lasts until somebody acts ranks above one that ends by itself,
+because the gang cannot start until the former is removed. A cause without a row here appears only in `kubectl muster
+explain`.
 """
 
 from collections.abc import Container, Iterable
@@ -31,8 +32,9 @@ AFTER_OWNER = "wait for that workload, or have an administrator raise the nomina
 class Rule(NamedTuple):
     """How a cause appears in a message.
 
-    It can decide only the reasons `among`. If it stands `alone`, the message omits what the gang lacks. A `remedy` of
-    None is that of the reason. With `or_wait`, the end of running gangs is an alternative to the cause's own remedy.
+    The cause can be the deciding one only for the rejection reasons in `among`. With `alone`, the message omits which
+    resources the gang lacks. If `remedy` is None, the remedy of the rejection reason is used. With `or_wait`, waiting
+    for running gangs to end is offered as an alternative to the cause's own remedy.
     """
 
     among: Container[Reason] = OF_NODES
@@ -220,7 +222,7 @@ OF_SOURCES = {
 
 
 def choose(refusal: Rejection, found: Iterable[Cause]) -> Cause | None:
-    """Return the deciding cause among those `found`, or None if the rejection itself says it best."""
+    """Return the highest-ranking cause among those `found` that applies to the rejection, or None if none applies."""
     able = (each for each in found if each.reason in RULES and refusal.reason in RULES[each.reason].among)
     return min(able, key=lambda each: RANKS[each.reason], default=None)
 
@@ -232,18 +234,19 @@ def could_start_in_part(refusal: Rejection, workload: observed_gangs.ObservedGan
 
 
 def remedy(refusal: Rejection, workload: observed_gangs.ObservedGang | None = None) -> str:
-    """Return the remedy for a rejection."""
+    """Return the advice that tells a user how to get a waiting or rejected gang started."""
     is_of_one_pod = refusal.reason is Reason.POD_TOO_LARGE and refusal.resource == "pods"
     return _template(refusal, workload).format(less="less" if is_of_one_pod else LESS.get(refusal.resource, "less"))
 
 
 def without_waiting(remedy: str, instead: str) -> str:
-    """Replace the first alternative of a remedy if it is to wait for running gangs. `instead` may be ""."""
+    """If a remedy begins with the advice to wait for running gangs, replace that with `instead`, which may be ""."""
     first, *others = remedy.split(", or ")
     return ", or ".join(filter(None, (instead, *others))) if first in (WAIT, WAIT_FOR_PROTECTED, "wait") else remedy
 
 
 def _template(refusal: Rejection, workload: observed_gangs.ObservedGang | None) -> str:
+    """Return the remedy for a rejection, in which "{less}" has yet to be filled in."""
     if refusal.fact("Companions", "count"):
         return OWN
     if workload is not None and could_start_in_part(refusal, workload):

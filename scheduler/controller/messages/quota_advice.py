@@ -78,7 +78,7 @@ def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 
 def _is_behind_own_tenant(state: state_views.StateView, entry: queues.Waiting) -> bool:
-    """Return whether nodes or quota are reserved against a gang for another one of its tenant, which then goes first."""
+    """Return whether a gang is kept from nodes or quota that are reserved for a starving gang of its own tenant."""
     nodes = exclusions.against(state, entry.gang, entry.key).of(Purpose.STARVING)
     quota = exclusions.starving_quota_against(state, entry)
     return any(each.owner.tenant == entry.gang.tenant for each in (*nodes, quota) if each)

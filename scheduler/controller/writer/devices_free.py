@@ -82,7 +82,10 @@ async def claim_plugin_devices(cache: caches.ClusterCache, new: plans.Plan) -> N
 
 
 async def _await_alignment(cache: caches.ClusterCache, new: plans.Plan) -> None:
-    """Raise `Taken` if a Topology Manager would reject a pod of the plan. In doubt, wait for news and then go ahead."""
+    """Raise `PluginDevicesTaken` if a Topology Manager would reject a pod of the plan.
+
+    If that is uncertain, wait up to `ALIGNMENT_WAIT_S` for newer NUMA data, and then continue.
+    """
     loop = asyncio.get_running_loop()
     end = loop.time() + ALIGNMENT_S
     while found := list(plugin_capacity.misalignments(cache, new)):
@@ -152,9 +155,10 @@ async def wait(
 
 
 async def await_predecessors(cache: caches.ClusterCache, new: plans.Plan) -> None:
-    """Wait, for at most `WAIT_S`, until the evicted pods of a Job that starts again have ended or are due to.
+    """Wait until the evicted pods of a restarting Job have finished or used up their grace period.
 
-    A Job recreates uncounted pods at once. The new ranks would miss the last checkpoint, and could connect to old ones.
+    The wait ends after `TERMINATION_WAIT_S`. A Job immediately recreates pods that it does not count as failed. The new
+    ranks would miss the last checkpoint, and could connect to the old ranks.
     """
     key, end = identities.base(new.identity).key, time.monotonic() + WAIT_S
     kinds = {kind for kind, operator in operators.registry().workloads.items() if operator.counts_deleted_pods}
@@ -199,7 +203,7 @@ def _in_the_way(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
     if not cache.plans.leaving:
         return []
     places = [(pod, each.node) for each in new.pods if (pod := cache.pod_of(each.uid)) is not None and not pod.node]
-    gang = cache.gangs.gang_of((places[0][0].namespace, places[0][0].name)) if places else None
+    gang = next((cache.gangs.gang_of((pod.namespace, pod.name)) for pod, _ in places), None)
     leaving = (cache.pod_of(uid) for uid, successor in cache.plans.leaving.items() if successor == gang)
     victims = [pod for pod in leaving if pod and pod.node and not pod.finished]
     apart = {pod.uid for pod in inter_pod_affinity.keeping_off(victims, places, cache)}

@@ -168,6 +168,10 @@ class Evictor:
         is_spared: Callable[[], bool],
         suspend: Suspend | None,
     ) -> None:
+        """Set the condition `mark` on the pods and remove them.
+
+        Retry until that succeeds or the eviction is cancelled.
+        """
         spared = False
         for failures in itertools.count(1):
             try:
@@ -199,14 +203,16 @@ class Evictor:
             faultpoint.reach("pod-marked")
 
     def _is_uncounted(self, mark: Condition) -> bool:
+        """Return whether pods that are evicted with this condition must not count as failures of their Job."""
         return self.may_suspend() and mark["reason"] not in FAILING
 
     async def _uncounted(
         self, remove: Callable[[pods.Pod, Condition], Awaitable[None]], some: list[pods.Pod], mark: Condition
     ) -> None:
-        """Remove pods so that their Jobs do not count them, not even a rank that crashes when it loses another.
+        """Remove pods so that their Jobs do not count them as failed, not even a rank that crashes without its peers.
 
-        A Job must see the end of a pod that stays, and so tracks that again.
+        If a removal is refused, the Job's finalizer is restored, because the Job must see when a remaining pod
+        finishes.
         """
         tracked = [pod for pod in some if pod.tracked] if self._is_uncounted(mark) else []
         try:
@@ -217,6 +223,8 @@ class Evictor:
             raise
 
     async def _track(self, pod: pods.Pod, tracked: bool) -> None:
+        """Add the finalizer with which a Job counts a pod or, if `tracked` is False, remove it."""
+
         def change(item: JsonDict) -> JsonDict | None:
             finalizers = item["metadata"].get("finalizers") or []
             if not pods.is_live(item) or (pods.JOB_TRACKING in finalizers) == tracked:
@@ -248,7 +256,10 @@ class Evictor:
                 self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.EVICTION_FORCED, note)
 
     def _grace_s(self, pod: pods.Pod, mark: Condition) -> int | None:
-        """Return the shortened grace period of a pod, or None if it gets its own. A delay by a notice counts."""
+        """Return a pod's shortened grace period, or None if it keeps its own.
+
+        Time spent on an eviction notice is subtracted.
+        """
         if not self.max_grace_s or mark["reason"] not in CAPPED:
             return None
         left_s = self.max_grace_s

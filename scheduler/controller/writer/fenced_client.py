@@ -12,8 +12,8 @@ it resumes, for these reasons:
    it. Before deciding anything, that leader stamps every such unallocated claim and every gated pod of a plan
    (`recovery.recover`). This changes the resourceVersion, so the delayed write, which carries the old version, is
    refused. Status updates and deletions of GangPlacements carry a version too. The next leader finds these claims and
-   pods in lists, or in a mirror that is proven to be as fresh as a list (`watch.missed`). It decides only on data that
-   it has read in this way after stamping.
+   pods in lists, or in an informer store that is proven to be as fresh as a list (`watch.missed`). It decides only on
+   data that it has read in this way after stamping.
 3. If an eviction condition is written late, the current leader carries out that eviction. A pod is deleted only after
    all pods of its gang have the condition, so a late deletion is one that the new leader would make too (ADR 0008).
 4. A leader that reads a stamp or a plan of a later term stops (`Fenced`). So even a leader with a wrong clock, which
@@ -109,6 +109,7 @@ async def unopposed(_: int) -> bool:
 
 
 def _stamp(item: Mapping[str, Any]) -> int:
+    """Return the leadership term with which an object is annotated, or 0 if it has no valid annotation."""
     stamp = (item["metadata"].get("annotations") or {}).get(TERM) or "0"
     return int(stamp) if stamp.isdecimal() else 0
 
@@ -119,13 +120,13 @@ class FencedClient:
 
     Attributes
     ----------
-    leads : callable
+    is_leader : callable
         Returns whether the term is still running. It is called before each write.
-    patience_s : float
+    retry_timeout_s : float
         How long a request is retried.
-    fenced : callable
+    on_fenced : callable
         Called for each write that is refused because the term has ended.
-    latest : callable
+    is_latest_term : callable
         Checks the Lease when an object carries a later term.
     """
 
@@ -156,6 +157,7 @@ class FencedClient:
         return list(items)
 
     async def projected(self, path: str, project: Callable[[dict[str, Any]], Any]) -> list[Any]:
+        """List the objects at `path`, and return the results of calling `project` on them."""
         items, _ = await self._ask(lambda: self.api.projected(path, project))
         return list(items)
 
@@ -179,9 +181,9 @@ class FencedClient:
         return await self._write(lambda: self.api.patch(path, change, content))
 
     async def amend(self, path: str, uid: str, change: Callable[[dict[str, Any]], dict[str, Any] | None]) -> bool:
-        """Apply the merge patch that `change` returns for an object's latest version, and return whether there was one.
+        """Read an object, apply the merge patch that `change` returns for it, and return whether a patch was written.
 
-        An object that is gone needs none. Raise `Contended` if somebody else always writes first.
+        Nothing is written if the object was deleted or recreated. Raise `Contended` if every attempt hits a conflict.
         """
         for _ in range(TRIES):
             item = await errors.ignore_not_found(self.get(path))
@@ -289,6 +291,8 @@ class FencedClient:
             raise Gone(f"{path.rpartition('namespaces/')[2]} has been recreated, or is being deleted")
 
     async def _write(self, ask: Callable[[], Awaitable[Any]], gate: asyncio.Semaphore | None = None) -> Any:
+        """Send a write with retries, but raise `Fenced` instead of any attempt after this process's term has ended."""
+
         async def once() -> Any:
             if not self.leads():
                 self.fenced()

@@ -51,7 +51,10 @@ def with_leaders(
 def job_of(
     cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, victims: Sequence[pods.Pod]
 ) -> Job | None:
-    """Return the job whose suspension would evict the `victims` and no other running pod, unless others own that field."""
+    """Return the job whose suspension would evict the `victims` and no other running pod, or None.
+
+    Also return None if Kueue or another controller manages the job's ``spec.suspend``.
+    """
     identity = identities.base(workload.identity)
     kind = operators.registry().kinds.get(identity.kind)
     if not (kind and kind.suspends and any(pod.tracked for pod in victims)):
@@ -93,6 +96,7 @@ async def suspend_by_kueue(
 
 
 async def _await_controller(cache: caches.ClusterCache, victims: Sequence[pods.Pod]) -> list[pods.Pod]:
+    """Wait up to `CONTROLLER_TIMEOUT_S` for the job's controller to delete the `victims`, and return the rest."""
     left, end = list(victims), time.monotonic() + CONTROLLER_S
     while (left := [pod for pod in left if _runs(cache.pod_of(pod.uid))]) and time.monotonic() < end:
         await asyncio.sleep(LOOK_S)
@@ -109,7 +113,7 @@ async def resume_all(api: fenced_client.FencedClient, cache: caches.ClusterCache
 
 
 async def _resume(api: fenced_client.FencedClient, job: Job, mirrored: annotated_jobs.Mirrored) -> None:
-    """Resume a job once its suspension has taken effect, and return when the mirror shows that."""
+    """Resume a job once its suspension has taken effect, and return when the informer store shows it as resumed."""
     end = time.monotonic() + CONTROLLER_S
     while item := mirrored():
         pause_s = LOOK_S

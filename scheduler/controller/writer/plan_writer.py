@@ -41,7 +41,7 @@ class StartFailed(Exception):
 
     Attributes
     ----------
-    stands : Plan or None
+    plan_in_effect : Plan or None
         The plan that now applies: the new plan if it can no longer be rolled back, otherwise the previous one.
     ungate_refused : bool
         Whether the API server refused to ungate every pod, possibly permanently.
@@ -63,18 +63,18 @@ class PlanWriter:
 
     Parameters
     ----------
-    leads : callable
+    is_leader : callable
         Returns whether this process still leads. It is called before each write.
     seen : callable
-        Finds a pod in the mirror.
+        Finds a pod in the informer store.
     conditions : callable
         Finds the binding conditions of a device.
-    latest : callable
+    is_latest_term : callable
         Checks that no later leader exists.
     obstacle : callable
         A last check before ungating. It returns a reason to abort the plan, or "".
     caught_up : callable, optional
-        Returns a stopped mirror that reflects all writes before the call. Recovery reads it instead of listing.
+        Returns a stopped informer store that reflects all writes before the call. Recovery reads it instead of listing.
     queued_s, lasts_s, counts : callable
         Return a gang's queue time, expected run time and pod counts, for its GangPlacement.
     cache, binds_labels
@@ -160,7 +160,7 @@ class PlanWriter:
     async def start_lone(self, new: plans.Plan, claim: Claim | None) -> None:
         """Allocate a standalone pod's claim, if it has one, and ungate the pod. No GangPlacement is written.
 
-        `claim` is the mirror's copy of the claim.
+        `claim` is the informer store's copy of the claim.
 
         Raises
         ------
@@ -187,8 +187,8 @@ class PlanWriter:
         Raises
         ------
         StartFailed
-            If no pod was ungated yet, the plan was rolled back. Otherwise as much as possible was written, and `stands`
-            is the plan, without the pods that Muster was to bind and that no longer fit on their nodes.
+            If no pod was ungated yet, the plan was rolled back. Otherwise as much as possible was written, and
+            `plan_in_effect` is the plan, without the pods that Muster was to bind and that no longer fit their nodes.
         """
         pending = list(pending)
         try:

@@ -12,6 +12,7 @@ import math
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from scheduler.common import faultpoint
 from scheduler.common.apiserver import errors, paths
@@ -35,7 +36,12 @@ POLL_S = 0.5
 LABELS_SINCE = (1, 35)
 """From this version of Kubernetes on, the API server copies a Binding's labels to the pod, as it does annotations."""
 
-Target = tuple[pods.Pod, PlannedPod]
+
+class Target(NamedTuple):
+    """An unbound pod, and its entry in the plan, which names its node."""
+
+    pod: pods.Pod
+    planned: PlannedPod
 
 
 class Unbindable(fenced_client.Refused):
@@ -57,13 +63,14 @@ class PodBinder:
     binds_labels: bool = True
 
     def is_own(self, planned: PlannedPod) -> bool:
+        """Return whether Muster binds a planned pod itself, instead of ungating it for kube-scheduler."""
         return (pod := self.cache.pod_of(planned.uid)) is not None and pod.binds_directly
 
     async def prepare(self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]]) -> None:
         """Have the pods' volumes provisioned, and wait for them and for terminating pods. A long wait is reported.
 
-        Another scheduler does not see a Binding that is under way, so its pending pods get the first turn on a node
-        that can't hold all.
+        Another scheduler does not see a Binding that is in progress, so its pending pods go first on a node that
+        does not have capacity for all pods.
 
         Raises
         ------
@@ -79,6 +86,7 @@ class PodBinder:
     async def _prepare(
         self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]], nominated: list[Target]
     ) -> None:
+        """Do the work of `wait_until_bindable`. Pods whose ``nominatedNodeName`` is set are appended to `nominated`."""
         loop = asyncio.get_running_loop()
         began, selected, yields_until = loop.time(), set[str](), math.inf
         while targets := self._targets(planned):
@@ -90,7 +98,7 @@ class PodBinder:
             waits = [
                 (pod, Cause.of("TerminationAwaited", count=len(each.terminating))) for pod, each in misfits.items()
             ]
-            unbound = {name: (pod, place) for pod, place in targets for name in self._unbound_claims(pod)}
+            unbound = {name: target for target in targets for name in self._unbound_claims(target.pod)}
             if unbound and not self._binds_early(targets, unbound):
                 waits += [(place, Cause.of("VolumeAwaited", claim=name)) for name, (_, place) in unbound.items()]
             yields_until = math.inf if waits else min(yields_until, loop.time() + patience.BACKOFF_S)
@@ -128,13 +136,13 @@ class PodBinder:
             raise Unbindable(full)
 
     def _binds_early(self, targets: Sequence[Target], unbound: Iterable[str]) -> bool:
-        """Return whether the pods of a plan have to hold their nodes while their `unbound` claims are provisioned."""
-        first, claims = targets[0][0], self.cache.store["volumeclaims"]
+        """Return whether a plan's pods must be bound now, to keep their nodes while their volumes are provisioned."""
+        first, claims = targets[0].pod, self.cache.store["volumeclaims"]
         under_way = all((claim := claims.get((first.namespace, name))) and claim.selected for name in unbound)
         return under_way and first.uid in self.cache.plans.planned and not spare_nodes.exist(self.cache, targets)
 
     async def _nominate(self, pod: pods.Pod, node: str | None) -> None:
-        """Show autoscalers and people the chosen node, or with None withdraw it. The start does not depend on this."""
+        """Set a pod's ``nominatedNodeName`` for autoscalers and users, or clear it with None. A failure is ignored."""
         path = paths.of("v1", "pods", pod.namespace, pod.name, "status")
         with contextlib.suppress(*errors.FAILED):
             await self.api.patch(path, {"metadata": {"uid": pod.uid}, "status": {"nominatedNodeName": node}})
@@ -176,10 +184,12 @@ class PodBinder:
                 raise fenced_client.Refused(f"pod {place.name} was deleted")
 
     def _targets(self, planned: Iterable[PlannedPod]) -> list[Target]:
+        """Return the planned pods that Muster binds itself and that are still unbound."""
         found = ((self.cache.pod_of(place.uid), place) for place in planned)
-        return [(pod, place) for pod, place in found if pod is not None and pod.binds_directly and not pod.node]
+        return [Target(pod, place) for pod, place in found if pod is not None and pod.binds_directly and not pod.node]
 
     def _misfits(self, targets: Sequence[Target]) -> dict[PlannedPod, Misfit]:
+        """Apply pending watch events, and return the pods that do not fit on their planned nodes, with the reasons."""
         self.cache.store.catch_up()
         filters, misfits = NodeFilters(self.cache, {place.uid: place.node for _, place in targets}), {}
         for pod, place in targets:
@@ -275,6 +285,7 @@ def _metadata(pod: pods.Pod, place: PlannedPod, whole: plans.Plan) -> JsonDict:
 
 
 def _passes(misfit: Misfit) -> bool:
+    """Return whether a pod is only waiting for terminating pods, none of which is overdue."""
     return bool(misfit.terminating) and all(devices_free.left_s(pod) > 0 for pod in misfit.terminating)
 
 

@@ -5,8 +5,8 @@ leader's term. If the previous leader was only paused, its pending writes then f
 it stops when it reads the stamp. So each plan has a single writer. See `scheduler.controller.writer.fenced_client`.
 
 - If all pods and claims of the plan still exist, or a pod was ungated already, it writes what is missing.
-- If one of them is gone and no pod was ungated, or another claim has the devices by now, it deallocates the claims. The
-  gang waits again.
+- If one of them was deleted and no pod was ungated, or another claim has the devices by now, it deallocates the claims.
+  The gang waits again.
 - A standalone pod keeps the devices that its claim has already. Without any, it is planned again.
 """
 
@@ -28,11 +28,9 @@ from scheduler.inputs.cluster import mirror
 from scheduler.inputs.objects import claims, pods, resource_slices
 from scheduler.inputs.workloads import identities, plans
 
-LISTS = (
-    paths.of("v1", "pods"),
-    paths.of(paths.RESOURCE, "resourceclaims"),
-    paths.of(paths.RESOURCE, "deviceclasses"),
-)
+PODS_PATH = paths.of("v1", "pods")
+CLAIMS_PATH = paths.of(paths.RESOURCE, "resourceclaims")
+DEVICE_CLASSES_PATH = paths.of(paths.RESOURCE, "deviceclasses")
 
 
 Published = Mapping[tuple[str, str, str], JsonObject]
@@ -50,7 +48,7 @@ class KnownPlan:
     pods : dict of UID to Pod
         The planned pods that exist and are neither terminating nor finished.
     claims : dict of UID to Claim
-    ending : frozenset of UID
+    terminating : frozenset of UID
         The planned pods that are terminating on their nodes, and so still use their devices.
     """
 
@@ -77,7 +75,10 @@ class KnownPlan:
 
     @property
     def left(self) -> list[plans.PlannedPod]:
-        """Return the planned pods that are gone but whose claims are still allocated and unused, with only those claims."""
+        """Return the planned pods that no longer exist but have allocated, unused claims.
+
+        Each lists only those claims.
+        """
         there = self.ending.union(self.pods)
         used = {claim.uid for pod in self.plan.pods if pod.uid in there for claim in pod.claims}
         gone = (pod for pod in self.plan.pods if pod.uid not in there)
@@ -88,6 +89,7 @@ class KnownPlan:
         return [dataclasses.replace(pod, claims=idle) for pod, idle in candidates if idle]
 
     def _idle(self, pod: plans.PlannedPod, planned: plans.PlannedClaim) -> bool:
+        """Return whether a claim has its planned devices, and is reserved for no other pod than `pod`."""
         claim = self.claims.get(planned.uid)
         return claim is not None and claim.rows == planned.rows and set(claim.reserved) <= {pod.uid}
 
@@ -144,15 +146,14 @@ class Cluster:
     @classmethod
     async def read(cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan]) -> Cluster:
         """List from the API server the pods of the `recorded` plans, and all claims and DeviceClasses."""
-        of_pods, of_claims, of_classes = LISTS
         uids = {pod.uid for plan in recorded for pod in plan.pods}
 
         def planned(item: JsonDict) -> pods.Pod | None:
             return pods.read(item) if item["metadata"]["uid"] in uids else None
 
-        read_pods = {pod.uid: pod for pod in await api.projected(of_pods, planned)} if uids else {}
-        read_claims = {claim.uid: claim for claim in await api.projected(of_claims, _readable_claim)}
-        return cls([], [], await api.listed(of_classes), read_pods, read_claims)
+        read_pods = {pod.uid: pod for pod in await api.projected(PODS_PATH, planned)} if uids else {}
+        read_claims = {claim.uid: claim for claim in await api.projected(CLAIMS_PATH, _readable_claim)}
+        return cls([], [], await api.listed(DEVICE_CLASSES_PATH), read_pods, read_claims)
 
     @classmethod
     async def mirrored(
@@ -162,7 +163,7 @@ class Cluster:
         named = (store["pods"].get((plan.identity.namespace, pod.name)) for plan in recorded for pod in plan.pods)
         read_pods = {pod.uid: pod for pod in named if pod is not None}
         read_claims = {claim.uid: claim for claim in store["claims"].values()}
-        return cls([], [], await api.listed(LISTS[2]), read_pods, read_claims)
+        return cls([], [], await api.listed(DEVICE_CLASSES_PATH), read_pods, read_claims)
 
     def compare(self, plan: plans.Plan) -> KnownPlan:
         """Return the plan together with the current state of its pods and claims."""
@@ -187,7 +188,7 @@ class Cluster:
 
 
 def _readable_claim(item: JsonDict) -> claims.Claim | None:
-    """Parse a claim, or return None if it is malformed. The mirror reports malformed claims."""
+    """Parse a claim, or return None if it is malformed. The informer store reports malformed claims."""
     try:
         return claims.read(item)
     except ValueError, KeyError, TypeError, AttributeError:
@@ -220,12 +221,12 @@ async def recover(writer: plan_writer.PlanWriter) -> int:
         if known.finished and known.pods and not _shows_running(item):
             await writer.report_running(item)
     if store and (begun or unfinished):
-        store.invalidate()  # the mirror lacks these writes, and any delayed writes that preceded a stamp
+        store.invalidate()  # The store lacks these writes, and any delayed writes that preceded a stamp.
     return len(unfinished)
 
 
 def _stays(plan: plans.Plan, store: mirror.Mirror) -> bool:
-    """Return whether a plan's recovery has failed before, or would take an object that is left out for a deleted one."""
+    """Return whether a plan's recovery has failed before, or would mistake a left-out object for a deleted one."""
     space = plan.identity.namespace
     for pod in plan.pods if store.left_out else ():
         own = ("pods", (space, pod.name)), *(("claims", (space, claim.name)) for claim in pod.claims)
@@ -235,7 +236,10 @@ def _stays(plan: plans.Plan, store: mirror.Mirror) -> bool:
 
 
 async def _published(api: fenced_client.FencedClient, unfinished: Sequence[KnownPlan]) -> Published:
-    """List the published devices and their binding conditions on the nodes of pending pods. There may be no mirror yet."""
+    """List the published devices and their binding conditions on the nodes of the pods that are left to start.
+
+    This asks the API server, because there may be no informer store yet.
+    """
     nodes = {planned.node for known in unfinished for planned in known.pending}
     path = paths.of(paths.RESOURCE, "resourceslices")
     listed = await asyncio.gather(*(api.listed(path, fieldSelector=f"spec.nodeName={node}") for node in sorted(nodes)))
@@ -345,6 +349,10 @@ async def _touch(api: fenced_client.FencedClient, known: KnownPlan) -> None:
 
 
 async def _stamp(api: fenced_client.FencedClient, path: str, seen: claims.Claim | pods.Pod) -> None:
+    """Annotate a claim or pod with this leadership term, which changes its resourceVersion.
+
+    A deleted object is ignored.
+    """
     stamp = str(api.term)
     if (seen.annotations or {}).get(fenced_client.TERM) == stamp:
         # A restored object may already have this value, and an identical patch would not change its version.

@@ -46,6 +46,7 @@ def _before_start(hold: Hold) -> Hold:
 
 
 def _of_operator(hold: holds.Hold) -> Hold:
+    """Convert a hold that a workload integration defines to a `Hold` that applies only before the gang starts."""
     return _before_start(lambda ctx, _, workload, now: hold(ctx, workload, now))
 
 

@@ -1,4 +1,4 @@
-"""Finds the pods that have bypassed the queue, and that keep a limit or another tenant's quota from holding.
+"""Finds the pods that have bypassed the queue, and that exceed their tenant's limit or take another tenant's quota.
 
 Running pods are adopted as gangs, so a reclaim or a time limit needs nothing special. Only a tenant's limit is otherwise
 enforced before the start alone. Pending pods cannot be gated any more: `missed_pods` has their controllers replace
@@ -25,7 +25,7 @@ from scheduler.inputs.workloads import gang_builder, identities
 
 
 class Excess(NamedTuple):
-    """Pods of one gang that have to go, with the request that evicts them."""
+    """The pods of one gang that must be evicted, and the event that requests their eviction."""
 
     tenant: str
     pods: list[pods.Pod]
@@ -33,7 +33,10 @@ class Excess(NamedTuple):
 
 
 def find(ctx: Context, adopted: Iterable[str]) -> list[Excess]:
-    """Return the pending pods that have to go, and then the running ones among the UIDs `adopted`."""
+    """Return the pods that must be evicted because they have bypassed the queue: pending pods first, then running ones.
+
+    Running pods are only considered in the gangs of the pods whose UIDs are in `adopted`.
+    """
     trial, keys = ctx.machine.ledger.trial(), {ctx.cache.plans.holders.get(uid, "") for uid in adopted}
     held = [ctx.registry.gangs[key] for key in sorted(keys) if key in ctx.machine.held and key in ctx.registry.gangs]
     partial = {gang.key: gang for gang in held if _has_started_partly(ctx, gang)}
@@ -94,16 +97,21 @@ def _ranked(ctx: Context, gang: TrackedGang | None) -> Iterator[tuple[int, pods.
 
 
 def _leaving(ctx: Context, gang: TrackedGang | None) -> list[int]:
+    """Return the ranks of a gang's pods that have finished, are terminating, or are being evicted."""
     return [rank for rank, pod in _ranked(ctx, gang) if _is_leaving(ctx, pod)]
 
 
 def _bypassed(ctx: Context, gang: TrackedGang) -> dict[int, pods.Pod]:
+    """Return, by rank, a gang's pods that were started without Muster and are not terminating or being evicted."""
     ranked = _ranked(ctx, gang)
     return {rank: pod for rank, pod in ranked if ownership.has_bypassed(pod, ctx.cache) and not _is_leaving(ctx, pod)}
 
 
 def _parts(ctx: Context, key: str, bypassed: dict[int, pods.Pod]) -> Iterator[Part]:
-    """Yield each pod that a gang can spare, highest rank first, and then its other pods that bypassed the queue."""
+    """Yield the parts of a gang that can be evicted separately, from among its pods that bypassed the queue.
+
+    First comes each pod above the gang's minimum, highest rank first, and then all the others as one part.
+    """
     counted, gang = ctx.machine.held[key].counted(), ctx.registry.gangs[key]
     ranks = sorted((rank for rank in bypassed if rank < counted.size), reverse=True)
     spare = max(0, counted.size - len(_leaving(ctx, gang)) - counted.working_minimum)
@@ -114,7 +122,10 @@ def _parts(ctx: Context, key: str, bypassed: dict[int, pods.Pod]) -> Iterator[Pa
 
 
 def _of_running(ctx: Context, gang: TrackedGang, uids: list[str]) -> Excess:
-    """Evict the whole gang if no pod would stay, or if its job would fail otherwise. A suspension costs no retries."""
+    """Return the eviction of the pods `uids`, or of the whole gang if no pod would remain or its job would fail.
+
+    Suspending the whole job does not use up any of its retries.
+    """
     living = [pod for _, pod in _ranked(ctx, gang) if not _is_leaving(ctx, pod)]
     own = [pod for pod in living if pod.uid in uids]
     is_whole = len(own) == len(living) or retry_limits.against_replacement(ctx, own) is not None
@@ -123,7 +134,10 @@ def _of_running(ctx: Context, gang: TrackedGang, uids: list[str]) -> Excess:
 
 
 def _pending(ctx: Context, trial: quotas.Ledger, over_limit: set[str]) -> Iterator[Excess]:
-    """Yield the pending pods that kube-scheduler would bind to freed GPUs, only for Muster to evict them in turn."""
+    """Yield the pending pods that kube-scheduler would bind to freed GPUs, only for Muster to evict them in turn.
+
+    The pods that may stay are charged to `trial`.
+    """
     competitors = ctx.cache.live.plugins.competitors.values()
     missed = (pod for pod in competitors if not (pod.ungated or pod.gone or gang_builder.is_replaceable(pod)))
     own = [pod for pod in missed if ownership.was_handed_over(pod, ctx.cache)]

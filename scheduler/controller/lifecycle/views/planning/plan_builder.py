@@ -29,7 +29,7 @@ def build(
 ) -> plans.Plan:
     """Turn a placement into a plan that assigns devices to each claim. Already planned pods keep their devices.
 
-    `in_force` has the current plans of the other gangs, and `victims` the UIDs of evicted pods.
+    `other_plans` has the current plans of the other gangs, and `victims` the UIDs of evicted pods.
 
     Raises
     ------
