@@ -1,8 +1,9 @@
-"""The extender's decisions: from plans where there is one, else from the snapshot and the engine's scoring.
+"""Answers kube-scheduler's calls to the extender: from a pod's plan if it has one, and otherwise by Muster's scoring.
 
-A pod with a plan may go to its node only. A pod without one gets from kube-scheduler's allocator the first devices that
-fit, not the best; so its nodes are compared by exactly those devices. For such a pod the extender only advises: it
-repeats no check that kube-scheduler has made, and its scores yield to soft constraints.
+A pod with a plan may only go to its planned node. For a pod without a plan, kube-scheduler's allocator takes the first
+devices that fit, not the best ones, so the extender compares nodes by exactly those devices. For such a pod the
+extender only advises: it repeats no check that kube-scheduler has made, and soft constraints take precedence over its
+scores.
 """
 
 import itertools
@@ -50,6 +51,7 @@ class Holder:
     spare: int = 0
 
     def can_lose(self, victims: Container[str]) -> bool:
+        """Return whether the `victims` include either all pods of this unit, or no more of them than it can spare."""
         lost = sum(uid in victims for uid in self.pods)
         return lost == len(self.pods) or lost <= self.spare
 
@@ -96,10 +98,10 @@ class Answers:
     ----------
     plans : Mapping
         The node that Muster chose, by pod UID, for all members of placed gangs.
-    held : Mapping
+    eviction_units : Mapping
         By UID, for each pod that kube-scheduler may evict, the pods that must go with it. Other gang pods must not be
         evicted.
-    short : Container
+    overcommitted_nodes : Container
         Nodes that other pods may have overcommitted, so that a pod assigned there has to preempt them.
     wanted : callable
         Returns a pod's request for Muster's devices, or None.
@@ -161,6 +163,7 @@ class Answers:
         return extenders.Ranks(names, self._ranked(pod, names, rows_of), rows_of, self._sheet)
 
     def _ranked(self, pod: extender_messages.Pod, names: Sequence[str], nodes: Ints) -> Ints:
+        """Return the rank of each node in `names` for a pod. A higher rank is better."""
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
             return self._is(planned, names, nodes).astype(np.int64)
@@ -224,7 +227,7 @@ class Answers:
     def _opened(
         self, asked: requests.PodRequest, victims: Mapping[str, Sequence[str]], held: Mapping[str, Holder]
     ) -> dict[str, Sequence[str]]:
-        """Return the nodes that can take the pod once their victims are gone, tried on a copy."""
+        """Return the nodes on which the pod would fit after the eviction of their victims, each with those victims."""
         trial = transactions.Plan(self.snapshot.copy())
         names = [name for name in victims if self._sheet.row(name) != node_names.UNKNOWN]
         nodes = self._sheet.rows(names)

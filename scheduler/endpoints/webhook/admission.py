@@ -68,10 +68,7 @@ class ClusterLookup(Protocol):
         """
 
     def tenant(self, namespace: str) -> str:
-        """Return a namespace's default tenant: the configured one, or else the namespace's name.
-
-        The optional method `only_tenant` returns a tenant that overrides the pods' own labels, or "".
-        """
+        """Return a namespace's default tenant: the configured one, or else the namespace's name."""
 
     def decision_id(self, pod: JsonObject, gang: str) -> str:
         """Return the ID that correlates the logs and traces of a pod's gang: that of its owner or gang, else a new one."""
@@ -95,13 +92,13 @@ class ClusterLookup(Protocol):
         """Return the tenant that overrides the labels of a namespace's pods, or an empty string."""
 
     def class_of(self, resource: str) -> str:
-        """Return the DeviceClass of any other extended resource, or an empty string."""
+        """Return the DeviceClass to claim for an extended resource that is not configured, or "" for no claim."""
 
     def keeps_resource(self, namespace: str, resource: str) -> bool:
-        """Return whether a namespace has opted out of converting a resource."""
+        """Return whether a namespace has opted out of having an extended resource converted to claims."""
 
     def plans_on_plugin(self, resource: str, scheduler: str) -> bool:
-        """Return whether an unconverted resource gates the pod."""
+        """Return whether Muster places a pod that requests `resource` from a device plugin and uses `scheduler`."""
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
         """Return the LimitRanges of a namespace."""
@@ -127,7 +124,7 @@ class AdmissionVerdict:
         The reason for denying the pod, or "" if it is admitted.
     patch : tuple of dict
         JSON patch operations.
-    accompanies : bool
+    waits_for_gang : bool
         Whether the pod has no claims, and is gated only to wait for its gang.
     """
 
@@ -373,6 +370,7 @@ def _waits(lookup: ClusterLookup, namespace: str, claims: Sequence[extender_mess
 
 
 def _gate(spec: admission_review.Spec) -> Iterator[Operation]:
+    """Yield the JSON patch that adds Muster's scheduling gate, unless the pod has it or Muster binds the pod."""
     gates = spec.scheduling_gates or ()
     if spec.scheduler_name != names.SCHEDULER and all(gate.name != names.GATE for gate in gates):
         gate = {"name": names.GATE}
@@ -390,6 +388,7 @@ def _freed(before: JsonObject, after: JsonObject) -> Iterator[Operation]:
 
 
 def _spreads(spec: JsonObject) -> Iterator[Operation]:
+    """Yield the JSON patch that makes spread constraints ignore the node affinity with which Muster pins the pod."""
     for index in pinned_spreads.to_ignore(spec) if spec.get("schedulerName") != names.SCHEDULER else ():
         yield _add(("spec", "topologySpreadConstraints", str(index), "nodeAffinityPolicy"), "Ignore")
 
