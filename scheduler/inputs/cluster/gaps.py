@@ -1,4 +1,4 @@
-"""What depends on a gap in the mirror: a kind that cannot be listed, or an object that is left out."""
+"""Finds what is affected by a gap in the informer store: a kind that cannot be listed, or a left-out object."""
 
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
@@ -43,7 +43,7 @@ NEEDED_BY: dict[str, Callable[[pods.Pod], object]] = {
 
 
 def of_gang(store: mirror.Mirror, gang: observed_gangs.Identity, members: Sequence[pods.Pod]) -> Cause | None:
-    """Return a gap without which no decision about a gang is safe, or None."""
+    """Return the missing kind or object without which a gang cannot be scheduled safely, as a cause, or None."""
     for kind in sorted(store.unavailable):
         if _need(kind, members):
             return Cause.of("KindUnavailable", kind=kind)
@@ -54,21 +54,21 @@ def of_gang(store: mirror.Mirror, gang: observed_gangs.Identity, members: Sequen
 
 
 def of_check(store: mirror.Mirror, workload: kueue.Workload) -> Cause | None:
-    """Return a kind without which no devices can be reserved for one of Kueue's Workloads, or None."""
+    """Return the missing kind without which no devices can be reserved for a Kueue Workload, as a cause, or None."""
     templates = [podset.template for podset in workload.podsets]
     lacking = (kind for kind in sorted(store.unavailable) if kind in OF_CHECK or _need(kind, templates))
     return next((Cause.of("KindUnavailable", kind=kind) for kind in lacking), None)
 
 
 def lacks_budgets(store: mirror.Mirror, namespace: str) -> bool:
-    """Return whether a namespace may have PodDisruptionBudgets that the mirror lacks."""
+    """Return whether a namespace may have PodDisruptionBudgets that are missing from the informer store."""
     return "budgets" in store.unavailable or any(
         (kind, key[0]) == ("budgets", namespace) for kind, key in store.left_out
     )
 
 
 def uncounted_nodes(store: mirror.Mirror) -> Iterator[tuple[str, str]]:
-    """Yield (node, kind) for each object without which the free capacity of a node is unknown."""
+    """Yield (node, kind) for each left-out object without which the free capacity of that node is unknown."""
     for (kind, (_, name)), item in store.left_out.items():
         status = item.get("status") or {}
         if kind == "nodes":
@@ -81,6 +81,7 @@ def uncounted_nodes(store: mirror.Mirror) -> Iterator[tuple[str, str]]:
 
 
 def _need(kind: str, members: Sequence[pods.Pod]) -> bool:
+    """Return whether scheduling any of the pods depends on the objects of a watched kind."""
     if kind in NO_GANG_NEEDS:
         return False
     if kind in NEEDED_BY:
@@ -98,6 +99,7 @@ def _is_of(operator: interfaces.Operator, pod: pods.Pod) -> bool:
 
 
 def _need_object(kind: str, item: JsonObject, gang: observed_gangs.Identity, members: Sequence[pods.Pod]) -> bool:
+    """Return whether scheduling a gang depends on an object that the informer store has left out."""
     name, watch = item["metadata"]["name"], operators.registry().stores.get(kind)
     match kind:
         case "nodes":
@@ -114,7 +116,7 @@ def _need_object(kind: str, item: JsonObject, gang: observed_gangs.Identity, mem
 
 
 def _may_belong(item: JsonObject, gang: observed_gangs.Identity) -> bool:
-    """Return whether a pod may be a member of a gang. It cannot be decoded as usual, and even this may fail."""
+    """Return whether a malformed pod may be a member of a gang, by its metadata, which may be unreadable too."""
     with contextlib.suppress(Exception):
         metadata = item["metadata"]
         own = identities.of(

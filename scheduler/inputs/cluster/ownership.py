@@ -4,6 +4,7 @@ import functools
 import operator
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from typing import NamedTuple
 
 from scheduler.core.model import names
 from scheduler.core.model.claims import DRIVER
@@ -30,7 +31,10 @@ def joined(specs: Iterable[claims.Spec]) -> claims.Spec:
 
 
 def _affordable(spec: claims.Spec, cache: caches.ClusterCache) -> list[claims.Request]:
-    """Return a claim's requests and alternatives. If its selectors are too costly, their classes decide who owns it."""
+    """Return a claim's requests and alternatives.
+
+    If its selectors are too costly to evaluate, only their DeviceClasses count.
+    """
     ways = list(selector_costs.ways([spec]))
     has_selectors = any(way.selectors for way in ways)
     return selector_costs.affordable(spec, cache.device_classes(), cache.live.catalog()) if has_selectors else ways
@@ -54,6 +58,7 @@ def uses_own_gpus(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
 
 
 def _is_for_own_driver(request: claims.Request, cache: caches.ClusterCache) -> bool | None:
+    """Return whether a request may select devices of Muster's own DRA driver, or None if its DeviceClass is missing."""
     if not (is_ours := _ours(request, cache)):
         return is_ours
     selectors = " ".join((*cache.store["classes"]["", request.device_class].selectors, *request.selectors))
@@ -105,7 +110,7 @@ def was_handed_over(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
 
 
 def has_bypassed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    """Return whether a pod that was handed to Muster is running without it, as after an outage."""
+    """Return whether a pod that Muster should have scheduled was bound without it, for example during an outage."""
     return bool(pod.node) and not (pod.ungated or pod.finished) and was_handed_over(pod, cache)
 
 
@@ -188,8 +193,15 @@ def asks_for_owned(spec: claims.Spec, cache: caches.ClusterCache) -> bool:
     return bool(nodes.owned) or any(machine is not None and machine.driver == DRIVER for machine in machines)
 
 
-def backed(pod: pods.Pod, cache: caches.ClusterCache) -> tuple[str, device_classes.DeviceClass] | None:
-    """Return (resource, DeviceClass) for an extended resource of the pod that only Muster's DRA devices can satisfy, or None."""
+class DraResource(NamedTuple):
+    """An extended resource, and the DeviceClass whose devices provide it."""
+
+    resource: str
+    device_class: device_classes.DeviceClass
+
+
+def backed(pod: pods.Pod, cache: caches.ClusterCache) -> DraResource | None:
+    """Return an extended resource of the pod that only Muster's DRA devices provide, with its DeviceClass, or None."""
     if not pod.extended:
         return None
     classes = [device_class for _, device_class in sorted(cache.store["classes"].items())]
@@ -199,7 +211,7 @@ def backed(pod: pods.Pod, cache: caches.ClusterCache) -> tuple[str, device_class
             continue
         request = claims.Request(resource, own.name, count=count)
         if _ours(request, cache) and (is_given(pod, cache) or candidates((request,), cache).only_owned):
-            return resource, own
+            return DraResource(resource, own)
     return None
 
 
@@ -234,7 +246,7 @@ def missed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     resource_class = None if pod.node or not cache.managed(pod.namespace) else backed(pod, cache)
     if resource_class is None:
         return False
-    return _missed(pod, resource_class[0], cache) is not None or bool(class_of(resource_class[0], cache))
+    return _missed(pod, resource_class.resource, cache) is not None or bool(class_of(resource_class.resource, cache))
 
 
 def watched(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
@@ -268,6 +280,7 @@ def all_requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[st
 
 
 def _specs(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Spec]]:
+    """Yield (claim or template name, spec) for each of a pod's claims whose claim or template is in the cache."""
     for ref in pod.claims:
         made = cache.claim(pod.namespace, ref.claim) if ref.claim else None
         if spec := made.spec if made else cache.store["templates"].get((pod.namespace, ref.template)):

@@ -1,4 +1,7 @@
-"""The objects that a replica has set aside after an exception, and when it tries them again. They outlast its terms."""
+"""Tracks the objects that a scheduler replica has set aside after an exception, and when it will retry them.
+
+A quarantine lasts across the replica's leadership terms.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -24,7 +27,10 @@ FORGET_S = 86_400.0
 
 
 class Suspect(NamedTuple):
-    """Something that may have caused an exception. `kind` is a store of the mirror, or one of the three above."""
+    """An object that may have caused an exception.
+
+    `kind` is a kind in the informer store, or one of the three above.
+    """
 
     kind: str
     namespace: str = ""
@@ -69,11 +75,12 @@ class Quarantine:
     _failed_at: float = 0.0
 
     def site(self, kind: str, namespace: str = "", name: str = "") -> str:
-        """Return the exception for which an object is quarantined, or ""."""
+        """Return the type and source line of the exception for which an object is quarantined, or "" if it is not."""
         entry = self.entries.get(Suspect(kind, namespace, name)) if self.entries else None
         return entry.failure.site if entry else ""
 
     def ignores(self, namespace: str, gang: str) -> bool:
+        """Return whether a gang has failed even in quarantine, so that it is neither recovered nor charged."""
         entry = self.entries.get(Suspect(GANGS, namespace, gang))
         return entry is not None and entry.is_ignored
 
@@ -83,13 +90,15 @@ class Quarantine:
             self._failures = Counter(self.entries.keys())
         self._failed_at = failure.at
         left = (each for each in failure.suspects if each not in self.entries or self._may_ignore(each))
-        chosen = self._instead_of_last(failure) or next(left, None)
-        if chosen is None:
+        if chosen := self._instead_of_last(failure):
+            self.release(next(reversed(self.entries)))  # The last quarantine has not helped.
+        elif (chosen := next(left, None)) is None:
             return None
         if chosen in self.entries:
             self.entries[chosen].is_ignored = True
             return chosen
-        alike = sum(each[:2] == chosen[:2] for each in self._by_site().get(failure.site, ()))
+        same_site = self._by_site().get(failure.site, ())
+        alike = sum(each.kind == chosen.kind and each.namespace == chosen.namespace for each in same_site)
         if chosen.kind == GANGS and alike >= MANY and not self.site(ALL_GANGS, chosen.namespace):
             chosen = Suspect(ALL_GANGS, chosen.namespace)
         self.entries[chosen] = Entry(failure)
@@ -97,9 +106,10 @@ class Quarantine:
         return chosen
 
     def review(self, state_of: Callable[[Suspect], object], now: float) -> list[Suspect]:
-        """Forget the gangs that are gone, and return the objects to try again.
+        """Drop the entries of deleted gangs, and return the quarantined objects that are due for a retry.
 
-        Of the unchanged objects that failed at one line, one goes first. If it fails again, the others wait with it.
+        Of the unchanged objects that failed at the same source line, only one is retried first. If it fails again, the
+        others wait with it.
         """
         due = []
         for suspect, entry in list(self.entries.items()):
@@ -123,7 +133,7 @@ class Quarantine:
         return suspect.kind == GANGS and not self.entries[suspect].is_ignored
 
     def _instead_of_last(self, failure: Failure) -> Suspect | None:
-        """If the last quarantine has not helped, end it, and return the gang that was present at both failures.
+        """If the last quarantine has not prevented the same exception, return a gang that is suspected in both.
 
         A gang that fails on every node would otherwise get them all quarantined.
         """
@@ -136,7 +146,6 @@ class Quarantine:
             return None
         for each in failure.suspects:
             if each.kind == GANGS and each in before.suspects and each not in self.entries:
-                self.release(last)
                 return each
         return None
 

@@ -1,7 +1,7 @@
-"""Opaque configurations of claims and device classes: how a device is shared, and what its containers see.
+"""Decodes the opaque configurations of claims and DeviceClasses: how a device is shared, and what its containers see.
 
-The scheduler and the driver both read them here, so that the one plans nothing that the other refuses. They are decoded
-strictly: an unknown field or value is an error that names the place, never ignored.
+The scheduler and the driver both use this module, so that the scheduler plans nothing that the driver would refuse.
+Decoding is strict: an unknown field or value is never ignored, but raises an error that gives its path.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ INTERVALS = ("Default", "Short", "Medium", "Long")
 
 
 def _whole_mib(text: str) -> str:
-    """Check a limit of pinned memory: MPS takes whole MiB."""
+    """Return a pinned memory limit, or raise `ValueError` unless it is at least 1 MiB, the unit of MPS."""
     try:
         size = quantities.mib(text)
     except quantities.QuantityError as error:
@@ -125,7 +125,10 @@ KINDS: dict[str, Kind] = {"GpuConfig": GpuConfig, "MigDeviceConfig": MigDeviceCo
 
 
 class Entry(NamedTuple):
-    """A decoded configuration, with its `place` for messages. Without `requests` it is for all."""
+    """A decoded configuration.
+
+    `place` is its path, for messages. If `requests` is empty, it applies to all requests.
+    """
 
     place: str
     requests: Sequence[str]
@@ -133,12 +136,12 @@ class Entry(NamedTuple):
 
 
 def names(requests: Sequence[str], request: str) -> bool:
-    """Return whether the requests of a configuration include one, or the request above a subrequest."""
+    """Return whether a configuration's list of `requests` names a request or, for a subrequest, its parent."""
     return request in requests or request.partition("/")[0] in requests
 
 
 def is_for(row: Mapping[str, Any], driver: str, requests: Iterable[str]) -> bool:
-    """Return whether Muster's driver reads a configuration: its own, and NVIDIA's for the `requests` that it serves."""
+    """Return whether Muster's driver reads a configuration: its own, or NVIDIA's for one of the `requests`."""
     addressee, named = (row.get("opaque") or {}).get("driver"), row.get("requests")
     if addressee == nvidia_reader.DRIVER:
         return not named or any(names(named, request) for request in requests)
@@ -151,7 +154,10 @@ def precedence(source: str, parameters: Mapping[str, Any]) -> tuple[bool, bool]:
 
 
 def entries(rows: Iterable[tuple[str, Mapping[str, Any]]], request: str) -> list[Entry]:
-    """Decode what Muster's driver reads for a request, given the API objects with their places; raises `ConfigError`."""
+    """Decode the configurations that Muster's driver applies to a request, lowest precedence first.
+
+    `rows` has each API object with its path for messages. Raises `ConfigError`.
+    """
     found = []
     for place, row in rows:
         if is_for(row, claims.DRIVER, (request,)) and names(row.get("requests") or (request,), request):
@@ -182,7 +188,10 @@ def decode(parameters: object, place: str) -> Config:
 
 
 def _translated(parameters: Mapping[str, Any], place: str) -> dict[str, Any]:
-    """Return parameters for NVIDIA's driver as Muster's. Unknown fields stay, and are then refused."""
+    """Convert parameters for NVIDIA's driver to Muster's format.
+
+    Unknown fields are kept, so that validation rejects them.
+    """
     own = {**parameters, "apiVersion": API_VERSION}
     match parameters:
         case {"sharing": {"mpsConfig": {**mps}} as sharing}:
@@ -197,7 +206,7 @@ def _translated(parameters: Mapping[str, Any], place: str) -> dict[str, Any]:
 
 
 def effective(request: str, device: str, given: Sequence[Entry], kinds: tuple[Kind, ...]) -> Config | None:
-    """Return the configuration of a device that takes `kinds`: the last that names its request, or is for all.
+    """Return a device's configuration: the last one of the `kinds` that names its request, or applies to all.
 
     Raises
     ------
@@ -238,7 +247,7 @@ def interval_of(config: Config | None) -> int:
 
 
 def mode(time_slices: int, *, mps: bool) -> str:
-    """Return the sharing mode: what a share sets for its whole GPU. Only shares of one mode can be on a GPU."""
+    """Return the name of a sharing mode, which is "" for the default. All shares of one GPU must have the same mode."""
     if mps:
         return MPS
     return f"{INTERVALS[time_slices]} time slices" if time_slices else ""
@@ -291,10 +300,10 @@ def one_daemon(uses: Iterable[tuple[Config | None, str]]) -> MpsConfig | None:
 
 
 def interval(config: TimeSlicingConfig) -> int:
-    """Return the number of a length of time slices."""
+    """Return the number by which the GPU driver knows the configured length of a time slice."""
     return INTERVALS.index(config.interval)
 
 
 def _path(place: tuple[int | str, ...]) -> str:
-    """Write a place in a document as users do."""
+    """Format the location of a pydantic error as a field path, such as ``.sharing.items[0]``."""
     return "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in place if step != "")

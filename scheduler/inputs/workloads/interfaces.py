@@ -231,7 +231,7 @@ class GangOperator(Operator, ABC):
         return False
 
     def adopt(self, own: GangOperator, pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity | None:
-        """Take over a pod that the operator `own` identified: return this operator's gang if the pod belongs there, or None."""
+        """Return the gang of this operator that takes over a pod which the operator `own` has identified, or None."""
         return None
 
     def workload_owner(self, metadata: JsonObject) -> pods.Owner | None:
@@ -244,7 +244,7 @@ class GangOperator(Operator, ABC):
         return self.identity(namespace, owner.name) if owner.kind in self.kueue_kinds else None
 
     def owner(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> JsonObject | None:
-        """Return the object that describes a gang, None if there is none."""
+        """Return the API object that defines a gang, such as its Job or PodGroup, or None if it does not exist."""
         return objects.get(self.kind, identity.namespace, identity.owner)
 
     def described(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> JsonObject:
@@ -313,7 +313,7 @@ class GangOperator(Operator, ABC):
         return ""
 
     def stopped_by(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
-        """Return a message if the owner is gone, being deleted, finished or suspended, else ""."""
+        """Return a message if the owner was deleted, is being deleted, has finished or is suspended, else ""."""
         if not self.watches:
             return ""
         if (item := self.owner(identity, objects)) is None:
@@ -386,7 +386,10 @@ class WorkloadOperator(GangOperator):
         return False
 
     def membership(self, pod: pods.Pod) -> Membership | None:
-        """If the operator `serves`, return the replica that one of its pods is part of. By default each gang is one."""
+        """For an operator of services, return the service and replica of one of its pods.
+
+        By default each gang is a replica.
+        """
         owner = self.owner_name(pod)
         identity = self.identify(pod, owner) if owner else None
         if identity is None:
@@ -395,7 +398,7 @@ class WorkloadOperator(GangOperator):
         return Membership(ServiceName(pod.namespace, self.kind, owner), identity.name, revision)
 
     def service_spec(self, item: JsonObject) -> service_specs.ServiceSpec:
-        """If the operator `serves`, return which replicas an owner wants."""
+        """For an operator of services, return the desired replicas and the rollout settings of an owner object."""
         return service_specs.read(item)
 
     def created_by(self, item: JsonObject) -> JsonObject | None:

@@ -1,4 +1,4 @@
-"""What a service is: a workload whose replicas run until it is scaled down, across all its revisions.
+"""Recognizes services: workloads whose replicas run until they are scaled down. A service spans all its revisions.
 
 A pod's labels and owner say which replica of which service it is part of. `cluster.indexes.service_index` collects the
 pods, and everything else reads `Service` from there.
@@ -16,7 +16,7 @@ from scheduler.inputs.workloads import interfaces, operators, outlines, well_kno
 DEPLOYMENT, REPLICA_SET, STATEFUL_SET, WARM_POOL = "Deployment", "ReplicaSet", "StatefulSet", "SandboxWarmPool"
 
 STORES = {"deployments": DEPLOYMENT, "statefulsets": STATEFUL_SET, "sandboxwarmpools": WARM_POOL}
-"""The mirror's stores of `ServiceSpec`, with their kinds. Operators that have `serves` add their own."""
+"""The informer store's tables of `ServiceSpec`, with their kinds. Operators that set `is_service` add their own."""
 
 REVISION_LABELS = {well_known.TEMPLATE_HASH: DEPLOYMENT, "rollouts-pod-template-hash": "Rollout"}
 """The labels whose value a Deployment or an Argo Rollout appends to its name, to name a ReplicaSet."""
@@ -77,18 +77,19 @@ def membership(pod: pods.Pod) -> interfaces.Membership | None:
 
 
 def declared(pod: pods.Pod) -> bool | None:
-    """Return whether a pod's annotation makes it a service or a job, or None if it has none."""
+    """Return True if a pod's annotation declares it a service, False if it declares it a job, and None otherwise."""
     return annotations.WORKLOAD_TYPES.get(pod.annotations.get(names.WORKLOAD_TYPE, ""))
 
 
 def _is_replica_of_owner(pod: pods.Pod) -> bool:
-    """Return whether the controller of a pod, which no operator describes, keeps it running for ever."""
+    """Return whether a pod's controller, for which Muster has no integration, keeps it running indefinitely."""
     if not pod.owner.kind or pod.owner.kind in NODE_OWNERS or pod.owner.kind in operators.registry().job_kinds:
         return False
     return declared(pod) or (pod.restarts and not _expects_an_end(pod.annotations))
 
 
 def _expects_an_end(notes: Mapping[str, str]) -> bool:
+    """Return whether the annotations show that the work ends: it has an expected run time, or is resumable."""
     return any(notes.get(key, "false") != "false" for key in OF_JOBS)
 
 
@@ -98,7 +99,7 @@ def is_leaving(pod: pods.Pod) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Replica:
-    """The pods with devices of one replica that are not terminating. There is at least one."""
+    """One replica of a service: its pods that use devices and are not terminating. It has at least one."""
 
     name: str
     revision: str
@@ -149,7 +150,7 @@ class Service:
         return max(0, self.spec.wanted + min(self.spec.surge, outdated) - len(placed))
 
     def is_rollout_blocked(self, planned: Container[str]) -> bool:
-        """Return whether updated replicas wait while older ones run, and none starts that could change this."""
+        """Return whether updated replicas are waiting while older ones run, and no starting one can change that."""
         placed = self.placed(planned)
         updated = [each for each in placed if each.revision == self.revision]
         exempt = self.spec.exempt if self.spec else 0
