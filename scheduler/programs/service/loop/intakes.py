@@ -1,4 +1,6 @@
-"""The batch of gangs that the loop is reconciling. A batch may take several turns, and ends before the next one begins.
+"""The batch of gangs that the control loop is reconciling.
+
+It may take several iterations, and ends before the next begins.
 
 Usually each gang may start as soon as it is queued. But after an outage or a stop, the gangs that have been waiting are a
 backlog. The decision machine then starts none of them until all are queued, so its own order decides among them.
@@ -15,7 +17,10 @@ from scheduler.inputs.workloads.observed_gangs import Identity
 
 
 class Served(NamedTuple):
-    """A gang of a backlog that has had its turn in the queue. Its pods have yet to show the result."""
+    """A gang of a backlog that a scheduling pass has considered.
+
+    It is reconciled again, so that its pods show the result.
+    """
 
     identity: Identity
 
@@ -38,7 +43,7 @@ class Intake:
 
     @property
     def postponed(self) -> list[Identity]:
-        """Return the gangs that are postponed to later turns."""
+        """Return the gangs of the batch that have yet to be reconciled, in later iterations of the loop."""
         return [each for each in self.batch if isinstance(each, Identity)]
 
     def add(self, gangs: Iterable[Identity]) -> None:
@@ -52,7 +57,7 @@ class Intake:
         self.batch.extend(map(Served, gangs))
 
     def take(self, has_time: Callable[[], bool]) -> Iterator[Item]:
-        """Yield the next item of the batch, and more while the turn has time."""
+        """Remove and yield the next item of the batch, and further items for as long as `has_time` returns True."""
         while self.batch:
             yield self.batch.popleft()
             if not has_time():

@@ -30,7 +30,7 @@ log = structlog.get_logger()
 
 @dataclass(slots=True, eq=False)
 class Observer:
-    """The way to the observer's pod."""
+    """Sends requests to the observer's pod through the API server's port-forward."""
 
     api: client.Client
     namespace: str
@@ -67,7 +67,10 @@ class Observer:
 
 @dataclass(slots=True, eq=False)
 class Sender:
-    """Sends what the logs in `folder` have gained. `refused` is called for each log that the observer has no room for."""
+    """Sends the new lines of the logs in `folder`.
+
+    `refused` is called for each log that the observer has no space for.
+    """
 
     folder: Path
     post: Callable[[bytes], Awaitable[bytes]]
