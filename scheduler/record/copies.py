@@ -1,7 +1,7 @@
 """Copies a growing decision log from one folder to another, in batches that may be repeated or lost.
 
-The copy of a log is always a beginning of the original that replays: it has whole lines, and every topology that they
-name. It may be divided into other files than the original.
+The copy of a log is always a prefix of the original that can be replayed: it has only complete lines, and every
+topology that they refer to. It may be divided into files differently from the original.
 """
 
 import errno
@@ -31,14 +31,14 @@ Count = Annotated[int, msgspec.Meta(ge=0)]
 
 
 class Position(msgspec.Struct, frozen=True):
-    """A place in a log: after so many entries of its list of topologies, and so many bytes of its lines."""
+    """A position in a log: the number of topologies (`fleets`) and the bytes of lines (`offset`) that precede it."""
 
     fleets: Count = 0
     offset: Count = 0
 
 
 class Batch(msgspec.Struct, frozen=True):
-    """What follows `start` in the log of a term: compressed topologies with their digests, and lines."""
+    """The part of a leadership term's log that follows `start`: compressed topologies with their digests, and lines."""
 
     term: Term
     start: Position
@@ -57,7 +57,7 @@ def encode(batch: Batch) -> bytes:
 
 
 def decode(data: bytes) -> Batch:
-    """Read what `encode` returned. Raise `ValueError` for anything else."""
+    """Decode the result of `encode_batch`. Raise `ValueError` for any other data."""
     try:
         return msgspec.msgpack.decode(zlib.decompressobj().decompress(data, MOST_BYTES), type=Batch)
     except (zlib.error, msgspec.MsgspecError) as error:
@@ -79,6 +79,7 @@ def read(folder: Path, term: str, start: Position) -> Batch:
 
 
 def _lines(folder: Path, term: str, offset: int) -> bytes:
+    """Return about `BATCH_BYTES` of a log's complete lines, starting at the byte `offset`."""
     for path in journals.parts(folder, term):
         if offset < (size := _size(path)):
             with journals.open_part(path) as file:
@@ -98,6 +99,7 @@ def _size(part: Path) -> int:
 
 
 def _fleet_names(folder: Path, term: str) -> list[str]:
+    """Return the digests of the topologies that a log refers to, in the order in which it listed them."""
     path = journals.names_path(folder, term)
     return path.read_text().split("\n")[:-1] if path.exists() else []
 
@@ -137,6 +139,7 @@ class Collection:
         """Durably append a batch if it starts where the copy of its log ends, and return where the copy then ends."""
         with self._lock:
             files.make_folder(self.folder)
+            self._remove_half_lines(batch.term)
             end = self._end(batch.term)
             if batch.start != end or batch.end == end:
                 return end
@@ -148,21 +151,29 @@ class Collection:
             _append(self._open_part(batch.term), batch.lines)
             return batch.end
 
-    def _end(self, term: str) -> Position:
-        """Remove the half line that a crash or a full volume has left, and return the end of a log."""
+    def _remove_half_lines(self, term: str) -> None:
+        """Remove the incomplete last lines that a crash or a full volume has left in the files of a log."""
         parts = journals.parts(self.folder, term)
         for path in (journals.names_path(self.folder, term), *parts[-1:]):
             if path.exists() and path.suffix != journals.COMPRESSED:
                 _remove_half_line(path)
-        return Position(len(_fleet_names(self.folder, term)), sum(map(_size, parts)))
+
+    def _end(self, term: str) -> Position:
+        """Return the position at which the copy of a log ends."""
+        return Position(len(_fleet_names(self.folder, term)), sum(map(_size, journals.parts(self.folder, term))))
 
     def _open_part(self, term: str) -> Path:
+        """Return the path of a log's last file or, if that is compressed or full, the path of the next one."""
         parts = journals.parts(self.folder, term)
         if parts and parts[-1].suffix != journals.COMPRESSED and _size(parts[-1]) <= journals.PART_BYTES:
             return parts[-1]
         return journals.part_path(self.folder, term, len(parts) + 1)
 
     def _make_room(self, batch: Batch, size: int) -> None:
+        """Reserve `size` bytes for a batch, compressing and deleting logs if necessary.
+
+        Raise `OutOfSpace` if that fails.
+        """
         if self.most_bytes is None:
             return
         if size > self._room or batch.start == Position():

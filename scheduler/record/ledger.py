@@ -119,6 +119,7 @@ class _Ledger:
         yield from self._overcommitted(placed & self.accounts.keys())
 
     def _note(self, entry: logs.Entry) -> _Broken:
+        """Update the accounts for a log entry's event, and yield any violations by a gang that the event adopts."""
         match entry.event:
             case events.GangSubmitted(gang, instead_of=instead_of):
                 self._release(instead_of)
@@ -154,6 +155,7 @@ class _Ledger:
                 self.tenants, self._tree = tenants, None
 
     def _place(self, decision: logs.Decision, event: events.Event, is_moved: bool) -> _Broken:
+        """Record a decision that gives a gang devices, and yield violations for a partial gang or exceeded quota."""
         name, pods = decision.gang, len(decision.grants)
         account = self.accounts.get(name)
         if account is None:
@@ -189,6 +191,7 @@ class _Ledger:
         return account.asked if changed and not decision.keeps else account.placed
 
     def _hold(self, name: str, versions: tuple[gangs.Gang, ...], grants: Sequence[snapshots.Grant]) -> _Broken:
+        """Charge a gang's devices to its nodes and its tenant, and yield a violation for each unknown device."""
         held: dict[str, list[_Use]] = defaultdict(list)
         for grant in grants:
             try:
@@ -246,6 +249,7 @@ class _Ledger:
             yield "S5", f"gang {name} borrows, but all tenants together then hold {total:g} of {pool} GPUs"
 
     def _overcommitted(self, placed: set[str]) -> _Broken:
+        """Yield a violation for each device of the gangs `placed` that is allocated beyond its capacity."""
         for node in sorted({node for name in placed for node in self.accounts[name].nodes}):
             users: dict[str, list[tuple[str, _Use]]] = defaultdict(list)
             for name, uses in self.uses[node].items():

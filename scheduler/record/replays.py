@@ -84,6 +84,7 @@ def _decide(machine: decision_machine.Machine, entry: logs.Entry) -> bytes:
 
 
 def _repeat(machine: decision_machine.Machine, entry: logs.Entry) -> Difference | None:
+    """Replay one event, and return the difference if the resulting line is not identical to the log's, or else None."""
     line = _decide(machine, entry)
     if line == entry.line:
         return None
