@@ -1,12 +1,12 @@
-"""Replays plain workloads with compiled code, which decides as ``simulator.replay`` does, in microseconds.
+"""Replays simple workloads with compiled code, which makes the same decisions as ``simulator.replay``, in microseconds.
 
-A workload is plain if `refusal` returns no reason against it. The decision log and the wait messages need the engine, so
-this path gives only the outcome. ``muster-sim explain`` shows one decision in full.
+`why_unsupported` says which workloads it cannot replay. The decision log and the wait messages need the placement
+engine, so this path gives only the outcome. ``muster-sim explain`` shows one decision in full.
 """
 
 import dataclasses
 from collections.abc import Callable
-from typing import Self
+from typing import NamedTuple, Self
 
 import numpy as np
 from numpy.typing import NDArray
@@ -52,10 +52,10 @@ if kernel.AVAILABLE:
 Ints = NDArray[np.int64]
 
 CHUNK = 1 << 15
-"""Events between two looks at the outside: some 0.1 s."""
+"""The number of events between two checks for progress and interruption. They take about 0.1 s."""
 
 MODES = ("fifo", "skip", "easy", "quick", "backfill")
-"""The queue modes that have a compiled twin."""
+"""The queue modes that compiled code implements."""
 
 
 class NeedsEngineError(ValueError):
@@ -69,7 +69,10 @@ def refusal(
     broken: faults.Faults = faults.Faults(),
     times: runtimes.RuntimeModel = runtimes.RecordedRuntimes(),
 ) -> str:
-    """Return why compiled code can't replay this, "" when it can; it can with every model of `times`."""
+    """Return why compiled code can't replay a trace with these settings, or "" if it can.
+
+    It supports every model of `times`.
+    """
     if not kernel.AVAILABLE:
         return kernel.PROBLEM
     if queue.mode not in MODES:
@@ -109,20 +112,21 @@ def may_lend_reserved_nodes(trace: jobs.Trace, queue: queue_config.QueueConfig) 
 
 
 def _likes(trace: jobs.Trace) -> tuple[list[Gang], Ints]:
-    """Return a gang for each tenant and shape that a trace has, and which of them each job is like."""
+    """Return an example gang for each pair of tenant and `JobShape` in a trace, and each job's index into them."""
     pairs = trace.tenant.astype(np.int64) * len(trace.shapes) + trace.shape
     _, firsts, row = np.unique(pairs, return_index=True, return_inverse=True)
     return [trace.gang(job) for job in firsts.tolist()], row.astype(np.int64)
 
 
 def _can_span_sockets(empty: snapshots.Snapshot, pod: demands.Demand) -> bool:
+    """Return whether the GPUs of a pod could be on different CPU sockets, on any kind of node on which it fits."""
     fleet = empty.topology
     shapes = np.unique(fleet.shape[node_capacity.pods_that_fit(empty, pod) > 0]).tolist()
     return any(distance_losses.can_span(fleet.shapes[shape].tables.wires.sockets, pod.gpus) for shape in shapes)
 
 
 def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapshot) -> str:
-    """Return why a gang is not plain, "" when it is."""
+    """Return why compiled code can't place a gang, or "" if it can."""
     role = gang.roles[0]
     if gang.serves or gang.resident or gang.keeps_order or gang.time_limit_s:
         return "it knows no services, resident gangs, time limits and gangs that Kueue admitted"
@@ -158,7 +162,10 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
 
 
 def _is_uneven(gang: Gang, node_gpus: int) -> bool:
-    """Return whether a gang is what `uneven_gangs` places on nodes of at most so many GPUs."""
+    """Return whether a gang has equal workers and one smaller last pod, which cannot share a node of `node_gpus` GPUs.
+
+    `uneven_gangs` places such gangs.
+    """
     workers, last = gang.roles[0], gang.roles[-1]
     large, small = workers.request, last.request
     sizes = {size: getattr(large, size) for size in ("gpus", "cpu_milli", "memory_mib")}
@@ -170,6 +177,24 @@ def _is_uneven(gang: Gang, node_gpus: int) -> bool:
         and dataclasses.replace(small, **sizes) == large
         and small.gpus + large.gpus > node_gpus
     )
+
+
+class QuickParts(NamedTuple):
+    """The state that only the queue modes which look ahead need, in the order of the fields of `states.State`."""
+
+    rules: states.Rules
+    queue: queues.Queue
+    run_times: RunTimes
+    plans: states.Plans
+    drain_state: drains.Drains
+    sweep_state: sweeps.Sweeps
+
+
+class MixUpdate(NamedTuple):
+    """A learned pod mix, which applies once `arrivals` jobs have been submitted."""
+
+    arrivals: int
+    mix: targets.TargetWorkload
 
 
 class Compiled:
@@ -212,7 +237,7 @@ class Compiled:
         submitted = peers.submitted(trace, scored, queue.preempt)
         self.classes, self.pods, self.ganged, kind, examples = _classes(submitted, scored, self.refused)
         self._examples, self._measure = examples, scored.tables.reported
-        self._updates: list[tuple[int, targets.TargetWorkload]] = []  # the next one last
+        self._updates: list[MixUpdate] = []  # the next one last
         self._updated = 0
         self.jobs = _jobs(submitted, kind, self.classes)
         self.nodes = arrays.nodes_of(snapshots.empty(fleet))
@@ -234,20 +259,27 @@ class Compiled:
         begin(self.run, self.nodes, self.rule, self.rows)
 
     def learning(self, learns: bool = True) -> Self:
-        """Have a replay that has not begun learn the pod mix, as with ``Replay.learns``."""
+        """Make the replay learn the pod mix, as ``Replay.learns`` does, and return it. Call this before it begins."""
         if learns:
             shapes = [shape.gang for shape in self.trace.shapes]
-            self._updates = list(learned_mixes.schedule(shapes, self.trace.shape, self.scored.topology))[::-1]
+            updates = learned_mixes.schedule(shapes, self.trace.shape, self.scored.topology)
+            self._updates = [MixUpdate(*each) for each in updates][::-1]
         return self
 
     def measuring(self, pods: targets.TargetWorkload) -> Self:
-        """Have a replay that has not begun report the fragmentation for some pods, as with ``Replay.measured``."""
+        """Make the replay report fragmentation for `pods`, as ``Replay.measured`` does, and return it.
+
+        Call this before it begins.
+        """
         self._measure = fragmentation.compile_fragmentation(self.scored.topology, pods)
         self.rule = arrays.rule_of(self.scored, self._measure)
         return self
 
     def crossing(self, costs: crossings.Costs) -> Self:
-        """Give a replay that has not begun the true costs of crossing, as with ``Replay.crossing_costs``."""
+        """Set how much slower gangs run across domains, as ``Replay.crossing_costs`` does, and return the replay.
+
+        Call this before it begins.
+        """
         if costs:
             fleet, order = self.scored.topology, self.nodes.order
             self._pace = dataclasses.replace(self._pace, crossing_costs=costs)
@@ -259,27 +291,29 @@ class Compiled:
         return self
 
     def _update_mix(self) -> None:
-        """Do what the machine does on `PodMixChanged`."""
+        """Switch the scoring to the next learned pod mix, as the decision machine does on `PodMixChanged`."""
         self._updated += 1
-        self.scored = self.scored.with_mix(self._updates.pop()[1])
+        self.scored = self.scored.with_mix(self._updates.pop().mix)
         self.rule = arrays.rule_of(self.scored, self._measure)
         pressure, self.fabric = self.fabric.pressure, tree.with_models(self.fabric, self.scored)
         moves_gangs = not np.array_equal(pressure, self.fabric.pressure)  # all that they read of the mix
         moves_pods = len(self.scored.topology.shapes) > 1  # Equal machines have the same best GPUs.
         begin(self.run, self.nodes, self.rule, self.rows)
-        if self.quick is not None and self.quick[0].least_bandwidth:
+        if self.quick is not None and self.quick.rules.least_bandwidth:
             for number, gang in enumerate(self._examples):
                 if gang.gpus > 1 and (moves_pods if gang.size == 1 else moves_gangs):
-                    self._note_best(self.quick[0], number)
+                    self._note_best(self.quick.rules, number)
 
     def _note_best(self, rules: states.Rules, kind: int) -> None:
+        """Store in `rules` the best bandwidth, crossing cost and speed that jobs of the class `kind` can get."""
         pace = paces.best(self._examples[kind], self.scored, self.tiers)
         rules.best[kind], rules.best_crossing[kind], rules.best_speed[kind] = pace.mb_s, pace.crossing, pace.speed
 
-    def _quick_parts(
-        self, queue: queue_config.QueueConfig, examples: list[Gang]
-    ) -> tuple[states.Rules, queues.Queue, RunTimes, states.Plans, drains.Drains, sweeps.Sweeps]:
-        """Return what only the queues that look ahead need, for classes of which these gangs are examples."""
+    def _quick_parts(self, queue: queue_config.QueueConfig, examples: list[Gang]) -> QuickParts:
+        """Build the state that only the queue modes which look ahead need.
+
+        `examples` has one gang for each class of jobs.
+        """
         models = one_model.fastest_first(self.scored) if queue.waits_for_better else []
         rules = states.new_rules(queue, examples, [0] * len(examples))._replace(
             models=np.array(models if len(models) > 1 else [], dtype=np.int64),
@@ -293,7 +327,7 @@ class Compiled:
         templates = self.trace.job_templates()
         least_milli = np.array(list(map(quotas.least_milli, examples)), dtype=np.int64)
         round_milli = np.array([each.gpus * quotas.WHOLE for each in usable], dtype=np.int64)
-        return (
+        return QuickParts(
             rules,
             waiting,
             new_run_times(self.trace.expected_s.astype(np.float64), *_likes(self.trace), templates),
@@ -312,7 +346,7 @@ class Compiled:
         until = int(self.run.totals[HANDLED]) + steps
         totals = self.run.totals
         while True:
-            totals[PAUSE] = self._updates[-1][0] if self._updates else 0
+            totals[PAUSE] = self._updates[-1].arrivals if self._updates else 0
             if self._advance(until - int(totals[HANDLED])):
                 if totals[HANDLED] == until:
                     return True
@@ -323,7 +357,7 @@ class Compiled:
                 return False
 
     def _learn_slowdown(self) -> None:
-        """Tell compiled code how long the job runs of which it could not say."""
+        """Compute the slowdown of the job at which compiled code has paused, because it lacks that job's run time."""
         job, place = int(self.run.heap_job[self.run.totals[HEAP]]), int(self.run.totals[PLACE])
         number, slot = int(self.trace.shape[job]), int(self.jobs.slot[job])
         shape = self.trace.shapes[number]
@@ -334,6 +368,7 @@ class Compiled:
         self.slowed = slowdowns.with_factor(self.slowed, job, place, factor)
 
     def _advance(self, steps: int) -> bool:
+        """Run the compiled loop of the queue mode for at most `steps` events, and return whether more events remain."""
         fleet = self.nodes, self.pods, self.rule, self.rows, self.fabric, self.counts, self.ganged
         if self.quick is None:
             return bool(advance(self.run, self.jobs, self.classes, *fleet, self.strict, steps, self.slowed))
@@ -368,7 +403,7 @@ class Compiled:
     @property
     def reserved_idle_gpu_s(self) -> float:
         """Return the GPU time that has been idle on nodes which were reserved against jobs of the same priority."""
-        return 0.0 if self.quick is None else float(self.quick[3].time[states.IDLE_GPU_S])
+        return 0.0 if self.quick is None else float(self.quick.plans.time[states.IDLE_GPU_S])
 
     def finish(self, progress: Callable[[int, int, float], None] | None = None) -> outcomes.Outcome:
         """Replay to the end, or until interrupted: then the outcome says that it is partial.
@@ -376,7 +411,7 @@ class Compiled:
         Parameters
         ----------
         progress : callable, optional
-            Called now and then with jobs done, jobs in all, and virtual time.
+            Called periodically with the number of jobs done, the total number of jobs, and the virtual time.
         """
 
         def step(done: int, jobs: int) -> None:
@@ -391,7 +426,7 @@ class Compiled:
         return self.outcome(partial)
 
     def outcome(self, partial: str = "") -> outcomes.Outcome:
-        """Return what has been found so far."""
+        """Return the results of the replay so far. `partial` says why it has stopped early, if it has."""
         now = float(self.run.time[NOW])
         trace, jobs = self.trace, self.jobs
         started = ~np.isnan(jobs.start)
@@ -430,7 +465,7 @@ class Compiled:
         )
 
     def _refusal(self, row: int) -> reasons.Rejection:
-        """Return why a job was rejected, or that it waits."""
+        """Return why a job was rejected or, for a job that is still waiting, a rejection with the reason `QUEUED`."""
         name = str(self.trace.names[row])
         known = self.refused.get(int(self.trace.shape[row]))
         return reasons.Rejection(name, reasons.Reason.QUEUED) if known is None else known
@@ -449,7 +484,7 @@ class Compiled:
 
 
 def _refused(trace: jobs.Trace, scored: scorings.Scoring, tiers: bandwidths.Tiers) -> dict[int, reasons.Rejection]:
-    """Return the shapes that not even the empty fleet holds, in the engine's words."""
+    """Return the engine's rejection for each `JobShape` that does not fit even on the empty cluster, by its index."""
     empty = snapshots.empty(scored.topology)
     answers = ((n, engine.place(empty, shape.gang, scored, tiers)) for n, shape in enumerate(trace.shapes))
     return {n: answer for n, answer in answers if isinstance(answer, reasons.Rejection)}
@@ -458,7 +493,10 @@ def _refused(trace: jobs.Trace, scored: scorings.Scoring, tiers: bandwidths.Tier
 def _classes(
     trace: jobs.Trace, scored: scorings.Scoring, refused: dict[int, reasons.Rejection]
 ) -> tuple[Classes, arrays.Pods, gangs.Gangs, Ints, list[Gang]]:
-    """Number what jobs ask for; jobs that the queue takes for equal have one class. The last is a gang of each."""
+    """Group jobs that the queue treats as equal into classes, and build the arrays that describe them.
+
+    Returns the classes, their pod requests, their gang rows, the class of each job, and an example gang of each class.
+    """
     keys: dict[tuple[object, ...], int] = {}
     of_shape = []
     for shape in trace.shapes:
@@ -530,7 +568,7 @@ def _whole_gpus(role: Role) -> int:
 
 
 def _jobs(trace: jobs.Trace, kind: Ints, classes: Classes) -> Jobs:
-    """Return the rows of jobs of which nothing has happened."""
+    """Return the arrays with one row for each job of a trace, in their state before the replay begins."""
     total = len(trace)
     levels = np.unique(-trace.priority.astype(np.int64))
     return Jobs(

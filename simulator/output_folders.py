@@ -44,7 +44,10 @@ class OutputFolder:
 
     @contextlib.contextmanager
     def writing(self) -> Iterator[Path]:
-        """Give an empty folder to write into. Unless the block raises, its files then replace those of the last run."""
+        """Yield an empty temporary folder to write into.
+
+        Unless the block raises, its files then replace those of the last run.
+        """
         # A file can only be renamed within its file system, and a failed run must not leave a new folder behind.
         nearest = next(each for each in (self.path, *self.path.absolute().parents) if each.is_dir())
         with tempfile.TemporaryDirectory(prefix=".muster-", suffix=".part", dir=nearest) as name:
@@ -52,6 +55,7 @@ class OutputFolder:
             self._publish(Path(name))
 
     def _publish(self, fresh: Path) -> None:
+        """Move the files from `fresh` into the folder, delete the last run's other files, and list the digests."""
         new = {path.relative_to(fresh).as_posix(): _digest(path) for path in fresh.rglob("*") if path.is_file()}
         old = self._own_files()
         self._check(new, old)  # The user may have added files during a long run.
@@ -66,6 +70,7 @@ class OutputFolder:
         self._write_listing(new.items())
 
     def _check(self, names: Iterable[str], own: Collection[str]) -> None:
+        """Raise `BadInput` if writing one of `names` would replace an input, or a file that is not in `own`."""
         for name in sorted(names):
             outputs.check_not_input(self.path / name, self.inputs)
             path = self.path / name

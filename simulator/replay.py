@@ -36,10 +36,10 @@ with lazy_imports.deferred():  # It imports the API client, and only the decisio
     from scheduler.controller.messages import notice_messages
 
 PIECE = 256
-"""Events between two looks of `Replay.run` at the outside."""
+"""The number of events between two checks of `Replay.run` for progress and interruption."""
 
 SAMPLES = 400
-"""Stretches of the series, with up to two rows each: often enough for a curve, seldom enough not to cost more than the replay."""
+"""The number of intervals in the time series, with up to two samples each: enough for a curve, but cheap to record."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,9 +59,9 @@ class EndedPod:
     holder : str
         Who holds the devices meanwhile.
     rank : int
-        Of the pod in its job.
+        The pod's rank in its job.
     kept_s : float
-        From the job's end on.
+        How long after the job's end the devices are freed.
     ending_s : float
         From the job's end until it is known that the pod is being deleted; 0 or less if that was known before.
     devices : bool
@@ -126,7 +126,7 @@ class Replay:
         Run time by placement.
     broken : Faults
     seed : int
-        Draws the failures.
+        The seed for random failures.
     log : callable, optional
         Receives the decision log line by line.
     validate : bool
@@ -134,15 +134,15 @@ class Replay:
     until_s : float
         Virtual time at which to stop; the outcome is partial then.
     remains : mapping of job name to EndedPod
-        In the order in which they are given back; all devices of a job that is not named are free at its end.
+        The pods that keep devices after their job ends, in order of release. Other jobs free all devices at their end.
     decided : callable, optional
         Receives every decision once it is carried out.
     answered : callable, optional
         Receives every event with all that follows from it, before it is carried out.
     aged_s : sequence of float
-        When the queue is served though nothing has happened, as a live scheduler does by a timer.
+        The times of scheduling passes that no event causes, as a live scheduler runs them on a timer.
     speeds : Speeds
-        Of the machine models.
+        The speeds of the machine models.
     crossing_costs : tuple of (str, int)
         By level, how many thousandths longer a gang really runs across its domains. No decision reads it.
     incidents : sequence of (float, Incident)
@@ -162,7 +162,7 @@ class Replay:
 
     Notes
     -----
-    `advance` may be called as often as one likes: a run in pieces is the same run. The object can be pickled between.
+    The result does not depend on how a run is divided into calls of `advance`. The object can be pickled between them.
     """
 
     trace: Trace
@@ -262,12 +262,12 @@ class Replay:
     def run(
         self, progress: Callable[[int, int, float], None] | None = None, stopped: Callable[[], bool] = lambda: False
     ) -> outcomes.Outcome:
-        """Replay to the end, or until `stopped` says so between two events: then the outcome says that it is partial.
+        """Replay to the end, or until `stopped` returns True between two events. The outcome is then marked as partial.
 
         Parameters
         ----------
         progress : callable, optional
-            Called now and then with jobs done, jobs in all, and virtual time.
+            Called periodically with the number of jobs done, the total number of jobs, and the virtual time.
         """
 
         def step(done: int, jobs: int) -> None:
@@ -283,11 +283,11 @@ class Replay:
         return self.outcome()
 
     def advance(self, steps: int) -> bool:
-        """Handle at most `steps` happenings; return whether there is more to come."""
+        """Handle at most `steps` events, and return whether more remain."""
         return all(self._step() for _ in range(steps))
 
     def outcome(self, partial: str = "") -> outcomes.Outcome:
-        """Return what has been found so far."""
+        """Return the results of the replay so far. `partial` says why it has stopped early, if it has."""
         now, jobs, refusals = self._clock.now, self.jobs.copy(), dict(self._refusals)
         jobs.wait_s[:] = self.waits_so_far()
         for row in np.flatnonzero(jobs.state == outcomes.State.PENDING).tolist():
@@ -317,7 +317,10 @@ class Replay:
         )
 
     def _account(self, now: float) -> accounts.Account | None:
-        """Return the account so far, as a copy if the replay may go on."""
+        """Advance the account of GPU-hours to `now` and return it.
+
+        If the replay may continue, this is done on a copy.
+        """
         if self._usage is None:
             return None
         account = self._usage.account if self._done == len(self.trace) else copy.deepcopy(self._usage.account)
@@ -325,13 +328,13 @@ class Replay:
         return account
 
     def _lose(self, row: int, placement: placements.Placement, first: float, last: float) -> None:
-        """Count a part of a run that brought nothing, for the cause of the job's latest eviction."""
+        """Record that a job made no progress from `first` to `last`, charged to the cause of its latest eviction."""
         self._meter.lose(placement, first, last)
         if self._usage is not None and last > first:
             self._usage.account.lose(placement.gang.tenant, placement.gang.name, self._restarted_by[row], first, last)
 
     def _step(self) -> bool:
-        """Handle the next arrival or happening."""
+        """Handle the next job arrival or timed event, and return False if the replay has ended."""
         time, rank = self._clock.peek()
         arrives = False
         if self._arrived < len(self.trace):
@@ -370,13 +373,16 @@ class Replay:
         return True
 
     def _alive(self) -> bool:
-        """Return whether anything can still change for a job: one runs, or one waits for a repair that can help it."""
+        """Return whether any job is running, or is waiting for a deadline or for a repair that can help it."""
         if len(self.machine.held) or (self.machine.queue.waiting and self.machine.next_deadline() < math.inf):
             return True
         return self._repairs > 0 and any(map(self._may_start, self.machine.queue.waiting.values()))
 
     def _may_start(self, entry: queues.Waiting) -> bool:
-        """Return whether a gang would start in the empty fleet, everything repaired. Asked when nothing runs."""
+        """Return whether a waiting gang could start on the empty, fully repaired cluster.
+
+        This is asked when nothing is running.
+        """
         if self.machine.ledger.refusal(entry.gang) is not None:
             return False
         key = entry.shape.key
@@ -438,7 +444,7 @@ class Replay:
         self._end(name)
 
     def _end(self, name: str) -> None:
-        """Take a job's devices away, less what its pods still hold."""
+        """Tell the decision machine that a job has finished, but keep occupied what its terminating pods still use."""
         held, nodes, remains = self.machine.held[name].placement, self.scored.topology.nodes, self.remains.get(name, ())
         for kept in remains:
             grant = held.grants[kept.rank]
@@ -466,7 +472,7 @@ class Replay:
         self._row.pop(str(self.trace.names[row]), None)
 
     def _happen(self, item: faults.Incident) -> None:
-        """Pass failures or repairs on, and draw the failure after a drawn one."""
+        """Pass node failures or repairs to the decision machine. After a random failure, schedule the next one."""
         self._repairs -= item.repair
         for changed in self._signals.changes(item) if self.broken.node_health else ():
             self._decide(changed)
@@ -480,7 +486,10 @@ class Replay:
             self._break_next(self._clock.now)
 
     def _changes(self, event: events.Event) -> bool:
-        """Count what is broken or cordoned: of two overlapping causes the later repair is the one that counts."""
+        """Count a failure or repair, and return whether it changes the state of its node or device.
+
+        If two failures overlap, only the first failure and the last repair change the state.
+        """
         undone = faults.undoes(event)
         if undone is None:
             self._broken[event] += 1
@@ -508,7 +517,7 @@ class Replay:
             self._sample(self._clock.now)
 
     def _decide(self, event: events.Event) -> None:
-        """Let the machine decide on an event, and then on the pods that shrunk jobs can get back."""
+        """Pass an event to the decision machine, and then try to give shrunk elastic jobs their pods back."""
         self._apply(event)
         if self._elastic:
             shrunk = (run for run in self._elastic.values() if run.is_shrunk)
@@ -519,7 +528,7 @@ class Replay:
                     self._apply(growth)
 
     def _apply(self, event: events.Event) -> None:
-        """Let the machine decide, and carry its effects out."""
+        """Pass an event to the decision machine, simulate the effects that it returns, and set its next timer."""
         now = self._clock.now
         self.handled += 1
         touched = self._touched(event)
@@ -561,7 +570,10 @@ class Replay:
                 return ()
 
     def _serve(self, nodes: Iterable[int]) -> None:
-        """Note which GPUs of some nodes are in service: a cordoned node is until its last job has ended."""
+        """Record how many GPUs of each node are in service.
+
+        A cordoned node stays in service until its last job has ended.
+        """
         snapshot, held = self.machine.snapshot, self.machine.held
         for node in nodes:
             usable = int(self.scored.topology.gpus[node]) - int(snapshot.failed_gpus[node]).bit_count()
@@ -595,7 +607,7 @@ class Replay:
                 )
 
     def _start(self, row: int, placement: placements.Placement, now: float) -> None:
-        """Note the placement and schedule the end."""
+        """Record that a job has started with a placement, and schedule its end."""
         jobs = self.jobs
         if not jobs.starts[row]:
             jobs.start_s[row] = now
@@ -614,6 +626,8 @@ class Replay:
 
     def _schedule_end(self, row: int, placement: placements.Placement, now: float) -> None:
         self._started_s[row], run = now, self._elastic.get(row)
+        number = int(self.trace.shape[row])
+        self.jobs.reference_mb_s[row] = self._pace.references.of(number, self.trace.shapes[number]).bandwidth_mb_s
         stretch = self._stretch[row] = self._slowdown(row, placement) * (run.slowdown if run else 1.0)
         end = now + self._again_s(row) + self._remaining_s[row] * stretch
         if run:
@@ -621,7 +635,10 @@ class Replay:
         self._clock.add(end, clock.Rank.FINISH, Finish(row, int(self.jobs.starts[row])))
 
     def _resize(self, row: int, placement: placements.Placement, now: float) -> None:
-        """Let an elastic job go on with other pods. It keeps its work so far, as at a checkpoint."""
+        """Continue an elastic job with a different set of pods.
+
+        It keeps its progress, as if it had written a checkpoint.
+        """
         run, started, again_s = self._elastic[row], self._started_s[row], self._again_s(row)
         restarted_s = min(now - started, again_s)
         self._meter.use(run.placement, started, now)
@@ -644,17 +661,16 @@ class Replay:
         return self.broken.restart_s + (self.broken.resume_s if resumes else 0.0)
 
     def _slowdown(self, row: int, placement: placements.Placement) -> float:
-        """Return run time here over run time at the reference."""
+        """Return a job's run time with this placement, divided by that with the best placement (its `Reference`)."""
         number, gpus = int(self.trace.shape[row]), Counter[int]()
         shape = self.trace.shapes[number]
-        self.jobs.reference_mb_s[row] = self._pace.references.of(number, shape).bandwidth_mb_s
         for grant in placement.grants:
             if grant.mask or grant.partitions:
                 gpus[grant.node] += grant.mask.bit_count()
         return self._pace.stretch(number, shape, gpus, placement.bandwidth_mb_s, placement.nodes)
 
     def _stop(self, row: int, eviction: effects.Evict, now: float) -> None:
-        """Note an eviction: what the checkpoints hold survives."""
+        """Record a job's eviction. The job keeps the progress that its checkpoints hold, and loses the rest."""
         started = self._started_s.pop(row)
         self._meter.use(eviction.placement, started, now)
         self._serve(eviction.placement.nodes)
@@ -683,13 +699,16 @@ class Replay:
             self.machine.handle(events.GangCancelled(eviction.gang.name), now)
 
     def _sample_what_lasts(self, until: float) -> None:
-        """Add a row for the present, unless it has one: after a burst, a row of its first event would stand for hours."""
+        """Sample the cluster before the clock advances to `until`, unless the current time already has a sample.
+
+        Otherwise the sample from the first event of a burst could represent the following hours.
+        """
         taken, now = self.series.time_s, self._clock.now
         if taken and taken[-1] < now < until:
             self._sample(now)
 
     def _sample(self, now: float) -> None:
-        """Add a row to the series."""
+        """Append the current GPU allocation, fragmentation and queue length to the time series."""
         snapshot, fleet = self.machine.snapshot, self.scored.topology
         usable = fleet.gpus.astype(np.int64) - np.bitwise_count(snapshot.failed_gpus)
         free = float(snapshot.gpu_free.sum()) / snapshots.FULL
@@ -703,7 +722,7 @@ class Replay:
 
 
 def sample_interval(trace: Trace) -> float:
-    """Return the virtual time between two rows of the series."""
+    """Return the virtual time between two samples of the time series."""
     span = float(trace.submit_s[-1] - trace.submit_s[0])
     return max(span, float(trace.duration_s.max())) / SAMPLES
 
@@ -718,14 +737,14 @@ class Reference:
 
 @dataclass(slots=True, eq=False)
 class References:
-    """Caches the `Reference` of each job shape. It is found with the default policy, whichever policy is replayed."""
+    """Caches the `Reference` of each `JobShape`. It is found with the default policy, whichever policy is replayed."""
 
     fleet: topologies.Topology
     tiers: bandwidths.Tiers
     _known: dict[int, Reference] = field(default_factory=dict)
 
     def of(self, number: int, shape: JobShape) -> Reference:
-        """Return the reference of shape `number`."""
+        """Return the `Reference` of a `JobShape`, which has the index `number` in its trace."""
         if number not in self._known:
             self._known[number] = _reference(self.fleet, self.tiers, replace(shape.gang, name="reference"))
         return self._known[number]
@@ -741,7 +760,11 @@ class Pace:
     crossing_costs: crossings.Costs
 
     def stretch(self, number: int, shape: JobShape, gpus: Mapping[int, int], mb_s: int, nodes: Sequence[int]) -> float:
-        """Return the run time of shape `number` over the recorded one. Its nodes with devices have `gpus` GPUs each."""
+        """Return a job's run time on `nodes` with the bandwidth `mb_s`, divided by its recorded run time.
+
+        `number` is the index of its `JobShape` in the trace. `gpus` has its number of GPUs on each node where it has
+        devices.
+        """
         fleet, reference = self.references.fleet, self.references.of(number, shape)
         speed = min((self.speeds.of_node(fleet.nodes[node]) for node in gpus), default=self.speeds.usual)
         whole = {node: count for node, count in gpus.items() if count}
@@ -768,7 +791,10 @@ def _default_scoring(fleet: topologies.Topology) -> scorings.Scoring:
 
 @fleet_caches.per_fleet(1024)
 def _reference(fleet: topologies.Topology, tiers: bandwidths.Tiers, gang: gangs.Gang) -> Reference:
-    """Try every domain above one machine of each kind, and take the widest placement on the fewest joined nodes."""
+    """Find a gang's best placement on the empty cluster: the highest bandwidth, then the fewest networked nodes.
+
+    It tries every domain that contains the first node of each machine model.
+    """
     empty, found, tried = snapshots.empty(fleet), [Reference(0, 1)], {-1}
     for kind in range(len(fleet.shapes)):
         vertex = int(fleet.tree.vertex[int(np.flatnonzero(fleet.shape == kind)[0])])
@@ -782,22 +808,26 @@ def _reference(fleet: topologies.Topology, tiers: bandwidths.Tiers, gang: gangs.
 
 
 def joined(fleet: topologies.Topology, placement: placements.Placement) -> int:
-    """Return the nodes that a network joins: 1 where one NVLink fabric spans all GPUs."""
+    """Return how many nodes of a placement use the network, or 1 if one NVLink fabric spans all their GPUs."""
     return _joined(fleet, placement.nodes)
 
 
 def _joined(fleet: topologies.Topology, nodes: Sequence[int]) -> int:
+    """Return the number of `nodes`, or 1 if one NVLink fabric spans all their GPUs, so that they need no network."""
     fabrics = {gpu.fabric_id for node in nodes for gpu in fleet.nodes[node].gpus}
     return 1 if len(fabrics) == 1 and "" not in fabrics else len(nodes)
 
 
 def line(effect: effects.Effect, now: float, fleet: topologies.Topology) -> str:
-    """Write one effect as a line of the decision log: JSON with sorted keys, equal for equal decisions."""
+    """Format an effect as a line of the simulator's decision log.
+
+    It is JSON with sorted keys, so that equal decisions give equal lines.
+    """
     return json.dumps(described(effect, now, fleet), sort_keys=True, separators=(",", ":"))
 
 
 def described(effect: effects.Effect, now: float, fleet: topologies.Topology) -> dict[str, Any]:
-    """Return one effect as the decision log has it."""
+    """Return an effect as the dictionary that the simulator's decision log has for it."""
     entry: dict[str, Any] = {"t": now, "gang": effect.gang.name, "effect": type(effect).__name__}
     entry["because"] = effect.because
     match effect:
