@@ -152,7 +152,7 @@ def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     if folder == SEVENTH:
         return
     # A gang whose workload had overrun kept its equals from preempting (g51 in events-idle).
-    monkeypatch.setattr(queue_walks, "bars", lambda *_: 0)
+    monkeypatch.setattr(queue_walks, "bars", lambda *_: queue_walks.NO_TRAITS)
     # With `--queue skip`, a reservation did not yield to a starving gang of higher priority (events-preemption3).
     monkeypatch.setattr(reserved_nodes, "_yields", lambda *_: False)
     former_rules.use_former_queue(monkeypatch)

@@ -18,7 +18,7 @@ SEARCHES = 4
 
 
 def update(state: machine_state.MachineState) -> None:
-    """Replace the reservations with those that are needed now."""
+    """Reserve the nodes that evicted gangs will take once their new pods exist, replacing the earlier reservations."""
     if not (state.config.preempt and state.config.awaits_pods):
         return
     before = state.reservations.of(Purpose.ABSENT)
@@ -32,12 +32,14 @@ def update(state: machine_state.MachineState) -> None:
 
 
 def _contested(state: machine_state.MachineState) -> list[queues.Waiting]:
+    """Return the first few gangs that await new pods, may preempt, and have a higher priority than some waiting gang."""
     lowest, absent = state.queue.lowest_priority(), (each for each in state.queue.waiting.values() if each.absent)
     able = (each for each in absent if each.gang.preempts and each.gang.priority > lowest)
     return heapq.nsmallest(SEARCHES, able, key=lambda each: each.key)
 
 
 def _on_return(state: machine_state.MachineState, entry: queues.Waiting) -> Proposal | None:
+    """Return how a gang would start if its new pods existed now, on free capacity or by preemption, or None."""
     demand = demands.of_waiting(entry)
     if state.ledger.allows(entry.gang) and (free := free_capacity.propose(state, Way.START, demand)):
         return free

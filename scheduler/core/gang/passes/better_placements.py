@@ -1,9 +1,10 @@
 """Decides whether a gang that fits now should wait for a placement on which it runs faster.
 
-It waits for a faster one only while expected run times show that one becomes free before the slow one would have cost
+A gang waits only if expected run times show that the faster placement becomes free before the slow one would have cost
 as much time. For faster hardware, the time already waited counts, since somebody has to use the slow machines. For a
-crossing it does not, since every split gang wastes GPU time, and the gang counts as running at least an hour for each
-GPU, since a smoke test has the name of the real run. Its deadline ends the wait. ADR 18 has the alternatives.
+placement that crosses network domains it does not, since every split gang wastes GPU time. The gang then counts as
+running at least an hour for each GPU, since a smoke test has the name of the real run. Its starvation deadline ends
+the wait. ADR 18 has the alternatives.
 """
 
 import math
@@ -58,7 +59,7 @@ class Better:
 def wait_for(
     state: machine_state.MachineState, entry: queues.Waiting, placement: placements.Placement
 ) -> Better | None:
-    """Return the faster placement that a gang should wait for, or None if it should start on `placement` now."""
+    """Return the wait for a faster placement if it is worthwhile, or None if the gang should start on `placement` now."""
     config, gang = state.config, entry.gang
     is_exempt = gang.serves or not gang.communicates or (gang.gpus < 2 and not placement.grants[0].nic_mask)
     if is_exempt or not config.waits_for_better or added_nodes.are_in(state, placement):
@@ -95,19 +96,21 @@ def _limit_of_kueue(entry: queues.Waiting, gain_s: float, now: float) -> float:
 
 
 def _lacks_links(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:
+    """Return whether the bandwidth of `own` is known, and is below the configured percentage of that of `other`."""
     return 0 < own.mb_s * 100 < other.mb_s * state.config.least_bandwidth
 
 
 def _has_distant_nic(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:
+    """Return whether the NIC throughput of `own` is known, and is below the configured percentage of that of `other`."""
     return 0 < own.nic_percent * 100 < other.nic_percent * state.config.least_bandwidth
 
 
 def _losses(
     state: machine_state.MachineState, gang: gangs.Gang, own: paces.Pace, other: paces.Pace
 ) -> tuple[float, float]:
-    """Return the fractions of run time that slower hardware and crossings add, as far as they justify a wait.
+    """Return the fractions of run time that `own` adds to the `other` pace: by hardware, and by domain crossings.
 
-    Small differences of bandwidth, and speeds from data sheets, are too uncertain for that.
+    Small differences of bandwidth, and speeds from data sheets, are left out, since they are too uncertain to wait for.
     """
     links = own.by_links(other) if _lacks_links(state, own, other) else 1.0
     gpus = own.by_gpus(other) if state.scoring.for_gang(gang).policy.spec.run_time.speeds else 1.0

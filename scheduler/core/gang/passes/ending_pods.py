@@ -1,4 +1,4 @@
-"""Delays starts while the pods of a gang end one by one, so that the order of their ends decides no placement.
+"""Delays starts while the pods of a gang terminate one by one, so that the order in which they do decides no placement.
 
 The measure is what the waiting gangs would get if all those pods were gone. A start is delayed only if it falls short of
 that, for the gang itself or for a larger one. `gang_endings` bounds the delay.
@@ -24,7 +24,7 @@ LOOKAHEAD = 16
 
 
 class Prospect:
-    """The cluster once the ending pods are gone. It is valid while the state does not change."""
+    """The cluster as it will be once the terminating pods are gone. It is valid while the state does not change."""
 
     def __init__(self, state: machine_state.MachineState) -> None:
         self.state = state
@@ -35,7 +35,7 @@ class Prospect:
         return bool(self.gangs) or any(each.mask or each.accelerators for each in foreign.taken_by(foreign.ending))
 
     def is_worth_waiting(self, entry: queues.Waiting, placement: placements.Placement) -> bool:
-        """Return whether a start on `placement` now would leave the gang, or a larger one, with less than it gets soon."""
+        """Return whether starting on `placement` now is worse than waiting, for this gang or for a larger one."""
         if not self:
             return False
         state, gang = self.state, entry.gang
@@ -44,7 +44,10 @@ class Prospect:
         return self._gains(entry, placement) or self._harms_larger(entry, placement)
 
     def fits(self, entry: queues.Waiting) -> bool:
-        """Return whether a gang has quota and capacity once the ending pods are gone."""
+        """Return whether a gang has quota and capacity once the terminating pods are gone.
+
+        False if none are terminating.
+        """
         if not (self and self._view.ledger.allows(entry.gang)):
             return False
         view = self._view
@@ -56,6 +59,7 @@ class Prospect:
         return Trial(self.state, ending, frozenset(self.state.foreign.ending)).view
 
     def _gains(self, entry: queues.Waiting, placement: placements.Placement) -> bool:
+        """Return whether the gang gets a better placement than `placement` once the terminating pods are gone."""
         gang = entry.gang
         if len(placement.grants) == gang.size == 1 and placement.bandwidth_mb_s >= self.state.best_pace(gang).mb_s:
             return False
@@ -63,9 +67,10 @@ class Prospect:
         return later is not None and _is_worse(self.state, gang, placement, later)
 
     def _harms_larger(self, entry: queues.Waiting, placement: placements.Placement) -> bool:
-        """Smaller and equal gangs lose nothing: they fit whenever this one does, so the queue's order decides.
+        """Return whether a start on `placement` now would leave a larger waiting gang with a worse placement, or with none.
 
-        A service waits for no other gang, and no gang for a lower priority.
+        Smaller and equal gangs lose nothing: they fit whenever this one does, so the queue's order decides. A service
+        waits for no other gang, and no gang for a lower priority.
         """
         if entry.gang.serves:
             return False
@@ -83,7 +88,7 @@ class Prospect:
 
     @cached_property
     def _next_gangs(self) -> list[queues.Waiting]:
-        """The first waiting gangs that have quota and enough free GPUs once the ending pods are gone."""
+        """The first waiting gangs that have quota and enough free GPUs once the terminating pods are gone."""
         view = self._view
         free_gpus = view.snapshot.free_gpus + sum(
             each.mask.bit_count() for each in view.foreign.taken_by(view.foreign.ending)
@@ -95,7 +100,10 @@ class Prospect:
     def _starts(
         self, entry: queues.Waiting, started: placements.Placement | None
     ) -> Mapping[queues.Waiting, placements.Placement]:
-        """Place `_next_gangs` in turn. With `started`, the gang of `entry` has taken that placement first."""
+        """Return the placements that `_next_startable_entries` get in turn.
+
+        `entry` first takes `started`, if that is given.
+        """
         view, found = self._view, {}
         free, ledger = view.capacity.open_to(entry.gang).copy(), view.ledger.trial()
         if started is not None and bulk.are_free(free, started.grants):
@@ -111,7 +119,7 @@ class Prospect:
 
 
 def _fit(view: StateView, entry: queues.Waiting, free: snapshots.Snapshot) -> placements.Placement | None:
-    """Place a waiting gang together with the pods that it gets later."""
+    """Return a placement in `free` for a waiting gang together with the pods that it gets later, or None."""
     request = placing.request_of_waiting(view, entry)
     if not placing.has_capacity(view, free, request):  # A rejection would take long to explain.
         return None

@@ -10,7 +10,7 @@ from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation
 
 
 def update(state: machine_state.MachineState) -> None:
-    """Replace the reservations with those that are needed now. A gang without the quota to start gets none."""
+    """Reserve for each recovering gang the nodes that it has lost. A gang without the quota to start gets none."""
     needed = {}
     for name, recovery in state.recoveries.items():
         entry = state.queue.waiting.get(name)

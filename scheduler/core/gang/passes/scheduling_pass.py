@@ -53,7 +53,7 @@ ROUNDS = 8
 
 
 class Outcome(enum.Enum):
-    """What happened in a gang's turn. Only a gang with `NO_CAPACITY` can block the gangs behind it."""
+    """The result of an attempt to schedule one gang. Only a gang with `NO_CAPACITY` can block the gangs behind it."""
 
     STARTED = enum.auto()
     """It has started on free capacity."""
@@ -86,14 +86,17 @@ class SchedulingPass:
         self._decision_limit = math.inf
 
     def run(self, most: float = math.inf) -> bool:
-        """Start every gang that can start, and return True. After `most` starts, return False and leave the rest."""
+        """Start every gang that can start, and return True.
+
+        After `max_starts` starts, return False and leave the rest.
+        """
         state = self.state
         self._decision_limit = state.decisions + most
         for number in itertools.count(1):
             decisions = state.decisions
             # 1. Update the reservations of nodes and quota.
             self.reservations.update(is_first_round=number == 1)
-            # 2. Order the queue, and let each gang try the ways in turn.
+            # 2. Order the queue, and let each gang try the strategies in turn.
             if self._walk(may_evict=True):
                 # 3. Hand out what victims have freed beyond the need. They may also fit elsewhere themselves.
                 state.queue.unblock(state.snapshot.free_gpus)
@@ -104,14 +107,15 @@ class SchedulingPass:
             self._backfill_on_reserved_nodes()
             # 5. Repeat if a reservation has ended, or if a waiting gang may preempt one that has just started.
             has_started = state.decisions != decisions and number < ROUNDS
-            if not (self.reservations.have_opened() or (has_started and self._are_starts_contested())):
+            self.reservations.refresh_after_round()
+            if not (self.reservations.needs_another_round or (has_started and self._are_starts_contested())):
                 break
         state.endings.expire(state.held, self.now)
         self._retry_at(state.endings.next_change())
         return True
 
     def _walk(self, may_evict: bool) -> bool:
-        """Give the waiting gangs their turns, and return whether any has evicted others."""
+        """Try to schedule the waiting gangs in queue order, and return whether any has evicted others."""
         state, rules = self.state, self.state.config.rules
         self._has_evicted = False
         in_turn = self.shortcuts.in_turn(lambda: may_evict and not self._has_deferred_preemptors())
@@ -139,7 +143,8 @@ class SchedulingPass:
         if has_given_notice and may_evict:
             return Outcome.AWAITS_NOTICE
         may_evict = may_evict and not self.shortcuts.nobody_evicts()
-        if may_evict and self.reservations.may_regain_quota(entry):
+        may_free_quota = may_evict and not self.state.ledger.is_within_limits(entry.gang)
+        if may_free_quota and not self.reservations.block_if_quota_is_reserved(entry):
             outcome = self._evict_for(entry)
             if outcome is not Outcome.NO_CAPACITY:
                 return outcome
@@ -154,7 +159,10 @@ class SchedulingPass:
         return self._evict_for(entry) if may_evict else Outcome.NO_CAPACITY
 
     def _evictions(self, entry: queues.Waiting) -> Iterator[Proposal | None]:
-        """Try the ways that take capacity from others, the least harmful first. The first proposal is committed."""
+        """Yield the result of each strategy that takes capacity from others, the least harmful first.
+
+        The caller commits the first proposal, so later strategies run only if the earlier ones yield None.
+        """
         search = victims.VictimSearch(self.state, demands.of_waiting(entry))
         may_search_moves = self.mover.may_search(entry)
         may_move = may_search_moves and not (search.has_followers or search.context.quota_blocked)
@@ -167,7 +175,7 @@ class SchedulingPass:
         is_last_resort = preemption is not None and search.takes_covered_jobs(preemption)
         yield None if is_last_resort else preemption
         if any(each.since >= self.now and self._may_only_shrink(each) for each in self.state.held):
-            self._retry_at(self.now + partial_victims.SETTLED_S)
+            self._request_pass_soon()
         if not search.ending_gangs_suffice:
             yield replica_moves.propose(self.mover, entry, search) if may_search_moves else None
             yield self.mover.of_any_gangs(entry) if may_move else None
@@ -176,14 +184,16 @@ class SchedulingPass:
     # Starts on free capacity.
 
     def _on_free_capacity(self, entry: queues.Waiting) -> Proposal | None:
-        """Propose a start. A rejection is reported and blocks identical gangs, and a permanent one ends the wait."""
+        """Propose a start on free capacity, or return None.
+
+        A rejection is reported and blocks the gang's request group. A permanent one removes the gang from the queue.
+        """
         state = self.state
         # A rejection stands until the queue is unblocked, so what victims leave over goes to the first gangs in step 3.
-        if (
-            entry.shape.is_still_refused(state.snapshot.free_gpus)
-            or self.shortcuts.cannot_borrow(entry)
-            or self._is_next_victim(entry)
-        ):
+        if entry.shape.is_still_refused(state.snapshot.free_gpus) or self.shortcuts.cannot_borrow(entry):
+            return None
+        if self._is_next_victim(entry):
+            self._request_pass_soon()
             return None
         found = free_capacity.propose_or_refuse(state, Way.START, demands.of_waiting(entry), self.shortcuts.place)
         if isinstance(found, Proposal):
@@ -224,7 +234,10 @@ class SchedulingPass:
         return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
 
     def _awaits_ending_pods(self, entry: queues.Waiting, placement: placements.Placement | None = None) -> bool:
-        """Return whether a gang waits for pods to end, instead of starting on `placement` or, without one, at all."""
+        """Begin, continue or end a gang's wait for terminating pods, and return whether it is waiting.
+
+        With a `placement`, the gang fits now and waits for a better one. Without one, it waits until it fits.
+        """
         soon = ending_pods.Prospect(self.state)
         if soon.is_worth_waiting(entry, placement) if placement else soon.fits(entry):
             return self.now < self.state.endings.wait_until(entry.shape, bool(placement), self.now)
@@ -232,17 +245,22 @@ class SchedulingPass:
         return False
 
     def _retry_at(self, time: float) -> None:
+        """Request another scheduling pass no later than `time`. A time that is not in the future is ignored."""
         if time > self.now:
             self.search_again_at = min(self.search_again_at, time)
+
+    def _request_pass_soon(self) -> None:
+        self._retry_at(self.now + partial_victims.SETTLED_S)
 
     # Evictions.
 
     def _evict_for(self, entry: queues.Waiting) -> Outcome:
-        """Evict for a gang, or give notice that it will."""
+        """Try to start a gang by evicting or moving others, or give its victims notice of eviction."""
         state, name = self.state, entry.gang.name
         if entry.absent or self.shortcuts.has_equal_failed(entry):
             return Outcome.NO_CAPACITY
-        if self._may_search(entry) and not self._shares_victims(entry):
+        may_have_victims = entry.gang.preempts and not self.shortcuts.cannot_evict(entry)
+        if may_have_victims and not (self._try_postponing_search(entry) or self._shares_victims(entry)):
             proposal = next(filter(None, self._evictions(entry)), None)
             self._plan_retries(entry, proposal)
             if proposal and self._commit_evictions(entry, proposal):
@@ -262,7 +280,7 @@ class SchedulingPass:
         self._has_evicted = self.reservations.owners_changed = True
         absent_gangs.update(self.state)
         if not entry.gone:  # Further moves or preemptions are to follow.
-            self._retry_at(self.now + partial_victims.SETTLED_S)
+            self._request_pass_soon()
         return True
 
     def _plan_retries(self, entry: queues.Waiting, proposal: Proposal | None) -> None:
@@ -273,25 +291,27 @@ class SchedulingPass:
             self._retry_at(unlent_swaps.allowed_from(state, entry))
         has_refilled = any(each in state.held and state.held[each].can_shrink for each in state.outbox.refilled())
         if has_refilled or (proposal and commits.evicts_new_preemptor(state, proposal)):
-            self._retry_at(self.now + partial_victims.SETTLED_S)
+            self._request_pass_soon()
         if state.config.defragment and not proposal:
             self._retry_at(entry.search_after)
 
-    def _may_search(self, entry: queues.Waiting) -> bool:
-        if not entry.gang.preempts or self.shortcuts.cannot_evict(entry):
-            return False
+    def _try_postponing_search(self, entry: queues.Waiting) -> bool:
+        """Let a gang wait instead of searching for victims now, if it has a reason to, and return whether it waits."""
+        state = self.state
         # The search itself knows the pods that are terminating already.
-        has_ending_gangs = self.state.endings.expected(self.state.held, self.now)
-        if has_ending_gangs and entry.gang.name not in self.state.notices.earlier and self._awaits_ending_pods(entry):
-            return False
+        has_terminating_gangs = state.endings.expected(state.held, self.now)
+        if has_terminating_gangs and entry.gang.name not in state.notices.earlier and self._awaits_ending_pods(entry):
+            return True
         # While its wait for faster links pays, a gang does not evict those that have taken the placement it declined.
-        return not (
-            (entry.shape.declined and self._refusal_for_better_place(entry, entry.shape.declined))
-            or self._defers(entry)
-        )
+        if entry.shape.declined and self._refusal_for_better_place(entry, entry.shape.declined):
+            return True
+        if self._must_defer_preemption(entry):
+            self._request_pass_soon()
+            return True
+        return False
 
     def _shares_victims(self, entry: queues.Waiting) -> bool:
-        """Let a gang wait for what others' notices will free.
+        """Let a gang wait for what other gangs' victims free after their notice, and return whether it does.
 
         With Tenant objects, or without preemption, it must have a right to evict somebody.
         """
@@ -306,25 +326,27 @@ class SchedulingPass:
                 return False
         return notice_periods.share_victims(state, entry)
 
-    def _defers(self, entry: queues.Waiting) -> bool:
-        """Return whether a gang waits for the next pass, since this one has had its `PREEMPTORS`. That ends no notice."""
-        state = self.state
-        defers = (
+    def _must_defer_preemption(self, entry: queues.Waiting) -> bool:
+        """Return whether a gang must wait for the next pass, because `MAX_PREEMPTORS` have preempted in this one.
+
+        A gang whose victims have notice from an earlier pass never waits, since that would withdraw the notice.
+        """
+        return (
             self._preemptor_count >= PREEMPTORS
-            and state.ledger.tree.has_tenant_objects
-            and entry.gang.name not in state.notices.earlier
+            and self.state.ledger.tree.has_tenant_objects
+            and entry.gang.name not in self.state.notices.earlier
         )
-        if defers:
-            self._retry_at(self.now + partial_victims.SETTLED_S)
-        return defers
 
     def _has_deferred_preemptors(self) -> bool:
+        """Return whether this pass has reached `MAX_PREEMPTORS`, and has already requested the pass for the others."""
         return self._preemptor_count >= PREEMPTORS and self.search_again_at <= self.now + partial_victims.SETTLED_S
 
     def _is_next_victim(self, entry: queues.Waiting) -> bool:
         """Return whether a gang would borrow while preemptors wait for the next pass. They would evict it first."""
         return (
-            self._preemptor_count >= PREEMPTORS and not self.state.ledger.entitled(entry.gang) and self._defers(entry)
+            self._preemptor_count >= PREEMPTORS
+            and not self.state.ledger.entitled(entry.gang)
+            and self._must_defer_preemption(entry)
         )
 
     def _may_only_shrink(self, holding: holdings.Holding) -> bool:
@@ -372,7 +394,10 @@ class SchedulingPass:
             if same in failed or entry.shape.declined or entry.gang.name in state.notices.postponed:
                 continue
             hosts = evictable_backfill.hosts(state, entry)
-            if not hosts or self.reservations.is_blocked_by_quota(entry) or self._is_next_victim(entry):
+            if not hosts or self.reservations.is_blocked_by_quota(entry):
+                continue
+            if self._is_next_victim(entry):
+                self._request_pass_soon()
                 continue
             demand = demands.of_waiting(entry, hosts)
             fits = placing.has_capacity(state, state.capacity.open_to(entry.gang), placing.request_of(state, demand))
@@ -420,7 +445,7 @@ def with_ending_pods(state: StateView, entry: queues.Waiting, refusal: reasons.R
 def starts_soon(state: StateView, entry: queues.Waiting, but: Set[str] = frozenset()) -> bool:
     """Return whether a waiting gang, with the pods that it gets later, will fit once the terminating pods are gone.
 
-    The terminating pods named in `but` are assumed to stay. Returns False if nothing is terminating.
+    The terminating pods named in `staying_pods` are assumed to stay. Returns False if nothing is terminating.
     """
     if not state.foreign.ending or state.ledger.refusal_for_unlent(entry.gang):
         return False

@@ -1,12 +1,14 @@
 """The shortcuts of a scheduling pass. They save time and change no decision: a test compares passes with and without.
 
-They rely on knowing every ground for preemption, and turn themselves off if there is another; see `rights.BOUNDED`.
+They rely on knowing every ground for preemption, and turn themselves off if there is another; see
+`rights.GROUNDS_KNOWN_TO_SHORTCUTS`.
 """
 
 import itertools
 import math
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
 from scheduler.core.gang.constraints import one_model
 from scheduler.core.gang.constraints.label_values import Answer
@@ -32,26 +34,68 @@ from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements
 
 
+class _Cached[T](NamedTuple):
+    """A `value` that is valid while the state has this `version`."""
+
+    version: object
+    value: T
+
+
+class _PlacementKey(NamedTuple):
+    """The inputs on which the rejection of a placement depends."""
+
+    snapshot_version: int
+    excluded_nodes: frozenset[str]
+    priority: int
+    request: object
+
+
+class _AttemptKey(NamedTuple):
+    """The inputs on which it depends whether a gang finds any evictions.
+
+    `decision_count` is 0 without Tenant objects, because a start helps other gangs only by changing the fair shares.
+    """
+
+    equivalence_class: queues.Equals
+    traits: queue_walks.PreemptionTraits
+    removal_count: int
+    notice_count: int
+    decision_count: int
+
+
+class _VictimSearchKey(NamedTuple):
+    """The inputs on which the result of a victim search depends. The run time counts only `against_longer_jobs`."""
+
+    request: object
+    entitlement: object
+    restrictions: object
+    state_version: object
+    against_longer_jobs: object
+
+
 @dataclass(slots=True, eq=False)
 class Shortcuts:
-    """What one pass need not try. `refused` has the engine's rejections by their inputs."""
+    """Caches and cheap checks with which one pass skips attempts and searches that would fail.
+
+    The checks for evictions may ask `MoveSearcher.find_movable_gangs`, which notes when a move may become possible.
+    """
 
     state: StateView
     reservations: pass_reservations.PassReservations
     mover: moves.Mover
     are_on: bool = field(default_factory=rights.are_grounds_bounded)
-    refused: dict[tuple[object, ...], reasons.Rejection] = field(default_factory=dict)
+    refused: dict[_PlacementKey, reasons.Rejection] = field(default_factory=dict)
     _lent_gpus: dict[tuple[int, frozenset[str]], int] = field(default_factory=dict)
-    _failed_turns: set[object] = field(default_factory=set)
-    _in_vain: set[object] = field(default_factory=set)
-    _prospects: tuple[tuple[int, int], prospects.Prospects] | None = None
-    _outranks: tuple[int, bool] | None = None
-    _longer: tuple[tuple[int, int], longer_jobs.LongerJobs] | None = None
+    _failed_turns: set[_AttemptKey] = field(default_factory=set)
+    _in_vain: set[_VictimSearchKey] = field(default_factory=set)
+    _prospects: _Cached[prospects.Prospects] | None = None
+    _outranks: _Cached[bool] | None = None
+    _longer: _Cached[longer_jobs.LongerJobs] | None = None
 
     # Gangs that need no turn.
 
     def in_turn(self, may_evict: Callable[[], bool]) -> Iterator[queues.Waiting]:
-        """Yield the gangs of `queue_order.in_turn`, but not those whose turn would change nothing."""
+        """Yield the waiting gangs in scheduling order, except those whose attempt would change nothing."""
         state, removals = self.state, self.state.held.removal_count
         self._failed_turns.clear()  # The reservations may have changed.
         if state.config.rules.head_blocks or not self.are_on:
@@ -88,7 +132,11 @@ class Shortcuts:
     # Placements that need no search.
 
     def cannot_borrow(self, entry: queues.Waiting) -> bool:
-        """Return True if an identical gang was rejected, and too few GPUs are free that are not withheld from it."""
+        """Block a request group that was rejected before, if too few of the free GPUs may be lent to it.
+
+        Returns whether the group is blocked. Returns False at once if it was not rejected, or nothing is withheld from
+        it.
+        """
         shape, free = entry.shape, self.state.snapshot
         if not (self.are_on and shape.refusal and (withheld := lending.withheld(self.state, entry.gang).nodes)):
             return False
@@ -106,12 +154,13 @@ class Shortcuts:
             return placing.place(state, demand)
         depends_on_tenant = state.ledger.tree.by_model or state.ledger.tree.withheld_models or gang.min_member
         request = entry.shape.key.without_run_time if depends_on_tenant else entry.shape.key.request
-        alike = state.snapshot.version, exclusions.against(state, gang, entry.key).nodes, gang.priority, request
-        if alike not in self.refused:
+        excluded_nodes = exclusions.against(state, gang, entry.key).nodes
+        key = _PlacementKey(state.snapshot.version, excluded_nodes, gang.priority, request)
+        if key not in self.refused:
             if isinstance(answer := placing.place(state, demand), placements.Placement):
                 return answer
-            self.refused[alike] = answer
-        return replace(self.refused[alike], gang=gang.name)
+            self.refused[key] = answer
+        return replace(self.refused[key], gang=gang.name)
 
     # Evictions that need no search.
 
@@ -124,24 +173,22 @@ class Shortcuts:
         self._failed_turns.add(self._turn(entry))
 
     def has_equal_failed(self, entry: queues.Waiting) -> bool:
-        """Return True if an equal gang has found no evictions in this walk, and nothing has happened since that helps."""
+        """Return True if an equivalent gang has found no evictions in this walk, and nothing has helped since."""
         return (
             self.are_on
             and self._turn(entry) in self._failed_turns
             and entry.gang.name not in self.state.notices.earlier
         )
 
-    def _turn(self, entry: queues.Waiting) -> object:
+    def _turn(self, entry: queues.Waiting) -> _AttemptKey:
+        """Return the key under which a gang's failure to find evictions stands for equivalent gangs too."""
         state = self.state
-        shares = (
-            state.ledger.tree.has_tenant_objects and state.decisions
-        )  # A start helps other gangs only by changing those.
-        return (
-            entry.equals,
-            queue_walks.bars(state, entry),
-            state.held.removal_count,
-            len(state.notices.postponed),
-            shares,
+        return _AttemptKey(
+            equivalence_class=entry.equals,
+            traits=queue_walks.bars(state, entry),
+            removal_count=state.held.removal_count,
+            notice_count=len(state.notices.postponed),
+            decision_count=state.decisions if state.ledger.tree.has_tenant_objects else 0,
         )
 
     def cannot_evict(self, entry: queues.Waiting) -> bool:
@@ -164,23 +211,29 @@ class Shortcuts:
         state, gang, context = self.state, search.request, search.context
         by_workload = gang.name if state.held.past_soft_or_idle_limit or context.paused else ""
         for_share = gang.name in context.claimed_share, context.has_waited, competing_pods.has_waited(state, entry)
-        standing = gang.tenant, gang.priority, for_share, by_workload, context.backfillers, search.awaits_nodes
+        entitlement = gang.tenant, gang.priority, for_share, by_workload, context.backfillers, search.awaits_nodes
         against = exclusions.against(state, entry.gang, entry.key).reservations
-        limits = (
-            *((each.purpose, each.owner.name) for each in against),
-            max(state.now, one_model.waits_until(state, entry)),
-            state.now < unlent_swaps.allowed_from(state, entry),
+        key = _VictimSearchKey(
+            request=(entry.shape.key.without_run_time, gang.roles, gang.policy),
+            entitlement=entitlement,
+            restrictions=(
+                *((each.purpose, each.owner.name) for each in against),
+                max(state.now, one_model.waits_until(state, entry)),
+                state.now < unlent_swaps.allowed_from(state, entry),
+            ),
+            state_version=(state.decisions, state.held.removal_count, tuple(state.notices.victims())),
+            against_longer_jobs=self._has_longer_jobs(entry) and (entry.shape.lasts_s, queue_walks.bars(state, entry)),
         )
-        version = state.decisions, state.held.removal_count, tuple(state.notices.victims())
-        as_shorter = self._has_longer_jobs(entry) and (entry.shape.lasts_s, queue_walks.bars(state, entry))
-        question = entry.shape.key.without_run_time, gang.roles, gang.policy, standing, limits, version, as_shorter
-        proposal = None if question in self._in_vain else preemptions.of_gangs(search)
+        proposal = None if key in self._in_vain else preemptions.of_gangs(search)
         if proposal is None and self.are_on:
-            self._in_vain.add(question)
+            self._in_vain.add(key)
         return proposal
 
     def _evicts_any(self) -> bool:
-        """Return whether others than backfillers and resumable gangs may be evicted, or an earlier leader's eviction goes on."""
+        """Return whether gangs other than backfillers and resumable ones may be evicted.
+
+        Also True while an eviction that the previous leader began may still be in progress.
+        """
         state = self.state
         if state.now < state.notices.takes_ending_until:
             return True
@@ -196,9 +249,9 @@ class Shortcuts:
             return False
         if state.ledger.quotas or state.ledger.tree.has_tenant_objects or state.held.resumable:
             return True
-        if self._outranks is None or self._outranks[0] != state.held.removal_count:
-            self._outranks = state.held.removal_count, _outranks_any(state)
-        return self._outranks[1]
+        if self._outranks is None or self._outranks.version != state.held.removal_count:
+            self._outranks = _Cached(state.held.removal_count, _outranks_any(state))
+        return self._outranks.value
 
     def _has_willing_victims(self) -> bool:
         """Return False if no running job is resumable, or is a backfiller of a starving gang."""
@@ -217,24 +270,27 @@ class Shortcuts:
         return self._has_longer_jobs(entry) or bool(self.mover.candidates(entry))
 
     def _has_longer_jobs(self, entry: queues.Waiting) -> bool:
-        """Return False if no resumable job yields to a gang, or to its equals, for its length."""
+        """Return False if no resumable job may be preempted for its longer run time, by this gang or an equivalent one."""
         state = self.state
         if not (state.config.preempt and state.held.resumable):
             return False
         version = state.decisions, state.held.removal_count
-        if self._longer is None or self._longer[0] != version:
-            self._longer = version, longer_jobs.LongerJobs(state)
-        return self._longer[1].may_yield_to(entry)
+        if self._longer is None or self._longer.version != version:
+            self._longer = _Cached(version, longer_jobs.LongerJobs(state))
+        return self._longer.value.may_yield_to(entry)
 
     def _may_any_evict_resumable(self, shapes: Iterable[queues.Shape], tenant: str = "") -> bool:
-        """Apply `_may_evict_resumable` to the first gangs of some shapes, and to the starving gangs of one or any tenant."""
+        """Return whether `_may_evict_resumable_gangs` holds for a starving gang, or the head of a request group.
+
+        With a `tenant`, only that tenant's starving gangs count.
+        """
         owners = (each.owner for each in self.state.reservations.starving if tenant in ("", each.owner.tenant))
         starving = (self.state.queue.waiting.get(each.name) for each in owners)
         entries = filter(None, itertools.chain(starving, (each.head() for each in shapes)))
         return self._has_willing_victims() and any(map(self._may_evict_resumable, entries))
 
     def _may_any_evict(self, line: queues.Line, milli: int) -> bool:
-        """Return False if no gang of a line that needs at least `milli` of quota would search for victims."""
+        """Return False if no gang in a tenant's queue that needs at least `milli` of quota would search for victims."""
         if self._may_any_evict_resumable(line.shapes, line.tenant):
             return True
         if replica_moves.are_possible(self.state, line.tenant, milli):
@@ -259,12 +315,13 @@ class Shortcuts:
         )
 
     def _current_prospects(self) -> prospects.Prospects:
+        """Return the `VictimPrecheck` for the current state. It is built again after each decision or removal."""
         state = self.state
         version = state.decisions, state.held.removal_count
-        if self._prospects is None or self._prospects[0] != version:
+        if self._prospects is None or self._prospects.version != version:
             claimed, exempt = state.records.claimed_share, exclusions.out_of_others_reach(state)
-            self._prospects = version, prospects.of(state.ledger, state.held, state.now, claimed, exempt)
-        return self._prospects[1]
+            self._prospects = _Cached(version, prospects.of(state.ledger, state.held, state.now, claimed, exempt))
+        return self._prospects.value
 
 
 def _outranks_any(state: StateView) -> bool:
@@ -274,5 +331,5 @@ def _outranks_any(state: StateView) -> bool:
     top, foreign = first.gang.priority, min(state.foreign.least, state.foreign.least_on_plugins)
     if min(state.queue.lowest_priority(), state.held.lowest_priority()) < top:
         return True
-    heads = (each.head() for each in state.queue.shapes.values())  # The gangs of a shape have one `pod_priority`.
+    heads = (each.head() for each in state.queue.shapes.values())  # A request group has one `pod_priority`.
     return foreign < math.inf and any(foreign < each.gang.kube_priority for each in heads if each)

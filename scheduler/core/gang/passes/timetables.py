@@ -37,12 +37,12 @@ class Timetable:
             start = short + 1
 
     def shortage(self, gang: gangs.Gang, start: int = 0) -> int | None:
-        """Return the first time step with too few GPUs for a gang that starts at step `start`, or None if it fits."""
+        """Return the first time step with too few GPUs for a gang that starts at `start_step`, or None if it fits."""
         needed, stop = gpu_milli(gang), bisect.bisect_left(self.times, self._end(gang, start))
         return next((step for step in range(start, stop) if self.free[step] < needed), None)
 
     def take(self, gang: gangs.Gang, start: int = 0) -> None:
-        """Subtract a gang's GPUs from step `start` on, for its declared run time."""
+        """Subtract a gang's GPUs from `start_step` on, for its declared run time."""
         needed, end = gpu_milli(gang), self._end(gang, start)
         stop = bisect.bisect_left(self.times, end)
         if end < math.inf and (stop == len(self.times) or self.times[stop] > end):
