@@ -1,4 +1,4 @@
-"""`check` is the one function that says whether a proposal may be committed.
+"""`find_objection` is the one function that says whether a proposal may be committed.
 
 What excludes a gang from a node is in its request already. The rules here concern a proposal as a whole.
 """
@@ -35,13 +35,13 @@ ONE_MODEL, COMPETITORS = "one model", "competitors"
 
 
 def check(trial: Trial, proposal: Proposal) -> Objection | None:
-    """Return the first objection to a proposal in its `Proposal.trial`, or None."""
+    """Return why a proposal may not be committed, or None if it may. `trial` is from `Proposal.simulate_evictions`."""
     rules = _quota, _one_model, _competitors, _capacity, _rules_between_pods, _moved_gangs
     return next(filter(None, (rule(trial, proposal) for rule in rules)), None)
 
 
 def _quota(trial: Trial, proposal: Proposal) -> Objection | None:
-    """The gang has quota once its victims are gone, and they are a fair choice together."""
+    """Object unless the gang has quota once its victims are gone, and it may preempt all of them together."""
     state, demand = trial.state, proposal.demand
     after = Trial(state, proposal.victims).view if proposal.moves else trial.view  # Moved gangs keep their quota.
     if refusal := after.ledger.refusal(demand.gang) if demand.entry else exclusions.beyond_quota(after, demand.gang):
@@ -59,7 +59,7 @@ def _quota(trial: Trial, proposal: Proposal) -> Objection | None:
 
 
 def _one_model(trial: Trial, proposal: Proposal) -> Objection | None:
-    """A gang waits for one GPU model, unless it would lose what was set aside for it."""
+    """Object if the gang should wait for a single GPU model, unless it would lose the capacity set aside for it."""
     entry = proposal.demand.entry
     if entry is None or proposal.way is Way.HANDOVER or not declines_mix(trial.state, entry, proposal.placement):
         return None
@@ -81,7 +81,7 @@ def declines_mix(state: StateView, entry: queues.Waiting, placement: placements.
 
 
 def _competitors(trial: Trial, proposal: Proposal) -> Objection | None:
-    """Nobody is evicted for devices that pending pods would take first."""
+    """Object if the devices that the evictions free would go to other pending pods first."""
     state = trial.state
     if proposal.insists or all(state.held[each.gang.name].ending for each in trial.victims):
         return None
@@ -91,7 +91,7 @@ def _competitors(trial: Trial, proposal: Proposal) -> Objection | None:
 
 
 def _capacity(trial: Trial, proposal: Proposal) -> Objection | None:
-    """What a gang leaves is not free if it is a tainted GPU, or if non-gang pods overcommit the node."""
+    """Object if what the victims leave will not be free: a tainted GPU, or a node that non-gang pods overcommit."""
     capacity = trial.state.capacity
     if not (trial.victims or proposal.way is Way.PREEMPTION) or is_free(trial, proposal):
         return None
@@ -100,11 +100,15 @@ def _capacity(trial: Trial, proposal: Proposal) -> Objection | None:
 
 
 def is_free(trial: Trial, proposal: Proposal) -> bool:
+    """Return whether all grants that a proposal needs are free in `trial`, and available to its gang."""
     return bulk.are_free(trial.view.capacity.open_to(proposal.demand.gang, proposal.demand.vacated), proposal.needed)
 
 
 def _rules_between_pods(trial: Trial, proposal: Proposal) -> Objection | None:
-    """The search for moves knows neither the gang's spread and affinity, nor its pods without devices."""
+    """Object if moves break the gang's spread or affinity, or leave no node for its pods without devices.
+
+    The search for moves knows neither of these.
+    """
     state, gang, own = trial.state, proposal.request, proposal.placement
     if proposal.moves and gang.companions:
         after = replace(trial, taken=[grant for each in proposal.moves for grant in each.placement.grants]).view
@@ -115,7 +119,7 @@ def _rules_between_pods(trial: Trial, proposal: Proposal) -> Objection | None:
 
 
 def _moved_gangs(trial: Trial, proposal: Proposal) -> Objection | None:
-    """Moved gangs lose no speed, and keep the disruption budgets that they share."""
+    """Object if a moved gang would run slower, or if the moves together violate a shared disruption budget."""
     state = trial.state
     for new in (each.placement for each in proposal.moves):
         old = state.held[new.gang.name].placement

@@ -19,7 +19,7 @@ from scheduler.core.model import gangs
 
 
 def next_taker(state: StateView, proposal: Proposal | None) -> str:
-    """Return the waiting gang that would at once evict the gang which a proposal starts by preemption, or ""."""
+    """Return the name of a waiting gang that would at once evict the gang which a proposal starts by preemption, or ""."""
     if not (proposal and proposal.victims and proposal.demand.entry):
         return ""
     if host := _host_that_could_start(state, proposal):
@@ -29,7 +29,7 @@ def next_taker(state: StateView, proposal: Proposal | None) -> str:
     gang, after = proposal.demand.gang, replace(proposal.trial(state), taken=proposal.needed).view
     placement = followed_gangs.leaders(gang, proposal.placement, state.scoring, state.tiers)
     started = holdings.Holding(gang, placement, state.queue.waiting[gang.name].number, state.decisions + 1, state.now)
-    after.held.add(started)  # A trial with victims has its own holdings, and its own ledger if there are quotas.
+    after.held.add(started)  # A trial with victims has its own placed gangs, and its own ledger if there are quotas.
     if after.ledger.quotas:
         after.ledger.charge(started.counted(), +1)
 
@@ -47,7 +47,10 @@ def _would_borrow(state: StateView, gang: gangs.Gang) -> bool:
 
 
 def _host_that_could_start(state: StateView, proposal: Proposal) -> str:
-    """Return a starving gang for which the gang would backfill, and that can start without the victims, or ""."""
+    """Return the name of a starving gang that fits once the victims are gone, and on whose nodes the gang would backfill.
+
+    Returns "" if there is none.
+    """
     entry = state.queue.waiting[proposal.demand.gang.name]
     for name in exclusions.hosts_at(state, entry, proposal.placement):
         if name in evictable_backfill.hosts(state, entry):
@@ -61,8 +64,8 @@ def _host_that_could_start(state: StateView, proposal: Proposal) -> str:
 
 
 def _rivals(state: StateView, started: holdings.Holding) -> Iterable[queues.Waiting]:
-    """Return the first of each group of equal waiting gangs, unless it certainly cannot preempt a new start."""
-    firsts = (order[0][2] for order in state.queue.equals.values())
+    """Return the first waiting gang of each equivalence class, unless it certainly cannot preempt the `started` gang."""
+    firsts = (entry for order in state.queue.equals.values() for _, _, entry in order[:1])
     able = (
         each
         for each in firsts

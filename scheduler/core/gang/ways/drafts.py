@@ -18,7 +18,10 @@ Result = Proposal | Objection | None
 
 
 def finish(state: StateView, draft: Proposal) -> Proposal | Objection:
-    """Place the gang and the moved ones in the draft's trial. The search's nodes stay only if others fail the check."""
+    """Return a draft as a checked proposal, with each gang on the nodes that it prefers, or else the check's objection.
+
+    A gang stays on the nodes that the search chose only if its preferred ones fail the check.
+    """
     trial, everybody = draft.trial(state), range(1 + len(draft.moves))
     if preferred := _placed_again(trial, draft, everybody):
         return preferred
@@ -30,7 +33,10 @@ def finish(state: StateView, draft: Proposal) -> Proposal | Objection:
 
 
 def _placed_again(trial: Trial, draft: Proposal, turns: Sequence[int]) -> Proposal | None:
-    """Place some of a draft's gangs again beside the others, and check the result. Turn 0 is the demand's."""
+    """Place some of a draft's gangs again by their preferences, and return the result if it passes the check.
+
+    Index 0 is the demand's gang, and the moved gangs follow.
+    """
     before = [draft.placement, *(each.placement for each in draft.moves)]
     placed = {turn: each for turn, each in enumerate(before) if turn not in turns}
     for turn in turns:
@@ -47,7 +53,10 @@ def _placed_again(trial: Trial, draft: Proposal, turns: Sequence[int]) -> Propos
 
 
 def on_accepted_models(state: StateView, request: gangs.Gang, search: Callable[[gangs.Gang], Result]) -> list[Proposal]:
-    """Return the proposal of a search, or one for each GPU model if the gang declines a mix."""
+    """Run a search and return its proposal, if any.
+
+    If the gang declines a mix of GPU models, search on each model instead.
+    """
     if isinstance(first := search(request), Proposal):
         return [first]
     # While a mix is free, a search for any models sees no need for evictions.

@@ -1,4 +1,4 @@
-"""The ways that evict no gang: place the demand, and check the result."""
+"""The strategies that evict no gang: place the demand, and check the result."""
 
 from collections.abc import Callable, Set
 
@@ -16,7 +16,10 @@ from scheduler.core.placement import placements
 def propose(
     state: StateView, way: Way, demand: Demand, request: gangs.Gang | None = None, pods: Set[str] = frozenset()
 ) -> Proposal | None:
-    """Propose capacity that is free, or will be once some non-gang `pods` are gone. See `placing.place` for `request`."""
+    """Propose capacity that is free, or will be once the non-gang `removed_pods` are gone; return None if there is none.
+
+    See `placing.place_demand` for `request`.
+    """
     trial = Trial(state, gone_pods=frozenset(pods))
     found = _checked(trial, way, demand, placing.place(trial.view, demand, request))
     return found if isinstance(found, Proposal) else None
@@ -25,7 +28,10 @@ def propose(
 def propose_or_refuse(
     state: StateView, way: Way, demand: Demand, place: Callable[[StateView, Demand], Answer] = placing.place
 ) -> Proposal | reasons.Rejection:
-    """Propose free devices, if need be with the CPUs of pods that kube-scheduler would preempt. `place` may add a cache."""
+    """Propose free devices, or return why there are none. `place` may add a cache.
+
+    If necessary, the proposal counts on the CPUs of pods that kube-scheduler would preempt.
+    """
     trial, answer = Trial(state), place(state, demand)
     if isinstance(answer, reasons.Rejection) and (pods := state.capacity.preemptible(demand.gang, state.held)):
         trial = Trial(state, gone_pods=pods)
@@ -34,6 +40,7 @@ def propose_or_refuse(
 
 
 def _checked(trial: Trial, way: Way, demand: Demand, answer: Answer) -> Proposal | reasons.Rejection:
+    """Turn a placement into a proposal that has passed `checks.find_objection`, or return the rejection."""
     if isinstance(answer, reasons.Rejection):
         return answer
     proposal = Proposal(way, demand, answer.gang, answer, trial.gone_pods)

@@ -26,9 +26,9 @@ class Mover:
 
     Attributes
     ----------
-    searches, full_searches : int
+    failed_search_count, full_search_count : int
         The number of failed searches among resumable gangs or replicas so far, and of searches among all gangs.
-    again_at : float
+    retry_at : float
         When time alone may allow a move that is not allowed now, or infinity.
     """
 
@@ -39,13 +39,19 @@ class Mover:
     _in_the_way: dict[object, list[holdings.Holding]] = field(default_factory=dict)
 
     def may_search(self, entry: queues.Waiting) -> bool:
-        """Return whether a gang may search for moves. Only the first of equal gangs does, so they share its pauses."""
+        """Return whether a gang may search for moves.
+
+        Only the first of equivalent gangs does, so they share its pauses.
+        """
         notices, equals = self.state.notices, (each for _, _, each in self.state.queue.equals[entry.equals])
         first = next((each for each in equals if not (each.absent or each.gang.name in notices.postponed)), entry)
         return first is entry or entry.gang.name in notices.earlier
 
     def candidates(self, entry: queues.Waiting) -> list[holdings.Holding]:
-        """Return the resumable gangs to search among for a gang that does not fit, or none if that is not worth it now."""
+        """Return the resumable gangs whose move may let a waiting gang fit, or none if a search is not worthwhile now.
+
+        If time alone may change the answer, `retry_at` is set to that time.
+        """
         state, gang, shape = self.state, entry.gang, entry.shape
         if not (state.held.resumable and 1 < shape.whole_gpus <= state.snapshot.free_gpus):
             return []
@@ -66,11 +72,12 @@ class Mover:
         return found
 
     def may_defragment(self, search_after: float, has_notice: bool = False) -> bool:
+        """Return whether defragmentation is enabled, the gang's pause is over, and this pass may still search for it."""
         has_searches = has_notice or self.full_searches < move_search.SEARCHES
         return self.state.config.defragment and self.state.now >= search_after and has_searches
 
     def of_any_gangs(self, entry: queues.Waiting) -> Proposal | None:
-        """Propose to defragment, unless non-gang pods overcommit a node, and would take the freed capacity."""
+        """Propose moves among all gangs, unless non-gang pods overcommit a node and would take the freed capacity."""
         state = self.state
         if state.foreign.short or not self.may_defragment(entry.search_after, entry.gang.name in state.notices.earlier):
             return None
@@ -80,7 +87,10 @@ class Mover:
         return proposal
 
     def of_resumable_gangs(self, entry: queues.Waiting) -> Proposal | None:
-        """Propose to move some of the `candidates`."""
+        """Propose to move some gangs from `find_movable_gangs`.
+
+        A failed search is recorded, so that it is not repeated.
+        """
         state, found, closed = self.state, self.candidates(entry), exclusions.closed_to_moves(self.state, entry)
         among = [describe(state, each, closed, state.records.of(each.gang.name).restarts_on) for each in found]
         if proposal := propose(state, entry, among):
@@ -92,6 +102,7 @@ class Mover:
         return None
 
     def _question(self, entry: queues.Waiting, found: Sequence[holdings.Holding]) -> object:
+        """Return the inputs of a search for moves. A failed search is not repeated while they stay the same."""
         state = self.state
         able = tuple(state.records.of(each.gang.name) for each in found), tuple(state.disruptions.allowed.values())
         return state.snapshot.version, exclusions.closed_to_moves(state, entry), able, state.disruptions.competitors
@@ -99,7 +110,7 @@ class Mover:
     def _count(
         self, entry: queues.Waiting, closed: frozenset[str], no_target: frozenset[str]
     ) -> list[holdings.Holding]:
-        """Return the gangs that may move for a waiting one and are in its way, if counts of GPUs say that this may suffice."""
+        """Return the movable gangs that block a waiting one, or none if moving them would free too few GPUs."""
         state, gang, fleet = self.state, entry.gang, self.state.scoring.topology
         free = np.bitwise_count(state.snapshot.free_mask).astype(np.int64) * quotas.WHOLE * state.snapshot.up
         usable, holes = state.usable(gang).nodes & state.snapshot.up, free.copy()
@@ -138,7 +149,10 @@ class Mover:
 def describe(
     state: StateView, holding: holdings.Holding, closed: frozenset[str], ties: node_constraints.NodeConstraints | None
 ) -> victim_search.Running:
-    """Describe for the search a gang that loses no work or speed by a move. Its cost is its size, until it has notice."""
+    """Describe a placed gang as a candidate for the move search, restricted to nodes on which it runs no slower.
+
+    It loses no work by the move, so its cost is its size, or 1 once it has notice.
+    """
     name, fleet = holding.gang.name, state.scoring.topology
     closed |= exclusions.against(state, replace(holding.gang, name="")).nodes
     speed = gpu_speeds.of_nodes(fleet, state.scoring.for_gang(holding.gang).policy.spec.run_time.speeds)

@@ -19,11 +19,15 @@ from scheduler.core.placement.evictions import victim_search
 
 
 def propose(search: VictimSearch) -> Proposal | None:
+    """Propose to preempt gangs or, if that is not enough, gangs together with non-gang pods."""
     return of_gangs(search) or with_other_pods(search)
 
 
 def of_gangs(search: VictimSearch) -> Proposal | None:
-    """Propose to preempt gangs. Non-gang pods of a lower priority go instead of the highest victims, if they can."""
+    """Propose to preempt gangs.
+
+    If non-gang pods of a lower priority can replace the highest victims, they are chosen.
+    """
     state, found = search.state, _uncontested(search.state, search.propose())
     if found is None or not found.victims:
         return found
@@ -43,11 +47,12 @@ def with_other_pods(search: VictimSearch) -> Proposal | None:
 
 
 def _uncontested(state: StateView, found: Proposal | None) -> Proposal | None:
-    """Return a proposal, unless it starts a gang that would lose the GPUs of its victims at once."""
+    """Return the proposal, or None if another waiting gang would at once evict the gang that it starts."""
     return None if contested_starts.next_taker(state, found) else found
 
 
 def _with_ever_more_pods(search: VictimSearch) -> Iterator[Proposal | None]:
+    """Yield the results of victim searches that count on the removal of more and more kinds of non-gang pods."""
     state, demand = search.state, search.demand
     if pods := _preemptible(search):
         yield VictimSearch(state, demand, pods).propose()
@@ -66,7 +71,7 @@ def _preemptible(search: VictimSearch) -> frozenset[str]:
 
 
 def of_unplanned_pods(search: VictimSearch, below: float = math.inf) -> Proposal | None:
-    """Propose nodes on which kube-scheduler preempts unplanned pods with devices, `below` a priority. No gang is evicted."""
+    """Propose nodes on which kube-scheduler will preempt unplanned pods with devices. No gang is evicted."""
     if (
         not unplanned_victims.are_possible(search.state, search.request)
         or search.context.quota_blocked
@@ -88,9 +93,10 @@ def _fewest_unplanned(search: VictimSearch, victims: Candidates, below: float = 
 
 
 def of_terminating_pods(search: VictimSearch) -> Proposal | None:
-    """Propose the capacity of terminating pods if lower priorities would take each piece of it, only to be preempted.
+    """Propose to claim now the capacity that terminating pods will free, if lower priorities are waiting.
 
-    Running elastic gangs count among those, because the scheduling pass does not see their pending pods.
+    They would otherwise take each piece of it, only to be preempted. Running elastic gangs count among them, because
+    the scheduling pass does not see their pending pods.
     """
     state, request = search.state, search.request
     elastic = (each for each in state.held if each.gang.min_member or each.gang.division.min_pods)
@@ -108,7 +114,10 @@ def _on_nodes_of(state: StateView, draft: Proposal, pods: Iterable[str]) -> set[
 
 @dataclass(eq=False)
 class _WithMembers(VictimSearch):
-    """Also counts the pods without devices of gangs whose GPUs are needed anyway. `members` has the gang of each pod."""
+    """A victim search that also counts on the removal of the victims' pods without devices.
+
+    Victims are still chosen only for their GPUs. `gang_by_pod` has the gang of each pod without devices.
+    """
 
     members: Mapping[str, str] = field(default_factory=dict)
 
@@ -130,7 +139,7 @@ class _WithMembers(VictimSearch):
 
 
 class _ForMembers(_WithMembers):
-    """Also evicts gangs just to remove their pods without devices."""
+    """A victim search that also evicts gangs just to remove their pods without devices."""
 
     def draft(self, request: gangs.Gang, weaker: Candidates, pods: frozenset[str]) -> Proposal | None:
         state, theirs, pods = self.state, defaultdict(list), self.with_terminating(pods)
@@ -154,7 +163,7 @@ class _ForMembers(_WithMembers):
 
 
 class _OverUnplanned(VictimSearch):
-    """Evicts gangs on nodes where kube-scheduler also preempts unplanned pods with devices."""
+    """A victim search on nodes where kube-scheduler also preempts unplanned pods with devices."""
 
     def counts(self) -> None:
         return None  # Which of those pods go depends on the candidates.
@@ -175,7 +184,10 @@ class _OverUnplanned(VictimSearch):
         return frozenset(unplanned_victims.candidates(self.state, self.request, set(victim_search.grants_of(victims))))
 
     def _with_neighbours(self, found: Proposal, weaker: Candidates) -> Candidates:
-        """Add the victims that kube-scheduler might take in place of the unplanned pods; return none if that is too little."""
+        """Return the victims, with the gangs on the same nodes that kube-scheduler might preempt instead of unplanned pods.
+
+        Returns none if even these free too little.
+        """
 
         def suffice(*some: victim_search.Running) -> bool:
             free = self.free(self._unplanned_without(some) | self.state.foreign.ending, victim_search.grants_of(some))

@@ -16,7 +16,10 @@ from scheduler.core.snapshot import snapshots
 
 
 class Way(enum.Enum):
-    """How a demand gets its devices. ``tests/core/gang/test_every_way.py`` fails for a way that is not in its table."""
+    """How a demand gets its devices.
+
+    ``tests/core/gang/test_every_way.py`` fails for a strategy that is not in its table.
+    """
 
     START = "a waiting gang takes free capacity in its turn"
     BACKFILL = "a job that can restart takes nodes that are reserved for a starving one"
@@ -31,17 +34,17 @@ class Way(enum.Enum):
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Proposal:
-    """A placement for a demand, and all that has to give way to it. Valid while the state does not change.
+    """A placement for a demand, with all evictions and moves that it needs. Valid while the state does not change.
 
     Attributes
     ----------
     request, placement
         The gang as it was placed, and where. Both may include followers, which get no devices yet.
-    gone_pods : frozenset of str
-        The non-gang pods that count as gone: they terminate, go with a victim, or kube-scheduler preempts them.
+    removed_pods : frozenset of str
+        The non-gang pods that count as removed: they terminate, go with a victim, or kube-scheduler preempts them.
     victims, reason, candidates
         The gangs that lose pods, why, and all gangs among which they were chosen.
-    insists : bool
+    ignores_competitors : bool
         Whether the gang evicts although pending pods may take the freed devices; see `competing_pods`.
     later_moves : tuple of str, or None
         Set if only the `moves` happen now, and the gang keeps waiting. It names the replicas that are to follow.

@@ -1,4 +1,4 @@
-"""The ways in which a running gang gets devices for new pods, and the questions that others ask about them."""
+"""The strategies by which a running gang gets devices for new pods, and queries about whether such pods would fit."""
 
 import itertools
 from collections.abc import Collection, Iterable
@@ -28,7 +28,7 @@ def on_free_capacity(state: StateView, demand: Demand, event: events.GangChanged
 
 
 def by_preemption(state: StateView, demand: Demand, may_evict: bool = True) -> Proposal | None:
-    """Propose victims for a gang's new pods. Unless it `may_evict` gangs, they are unplanned pods."""
+    """Propose victims for a running gang's new pods. Without `may_evict`, only unplanned pods can be victims."""
     if not (state.config.preempt and demand.gang.preempts) or len(demand.kept) == demand.gang.size:
         return None
     if may_evict and not exclusions.quota_against_growth(state, demand.gang):
@@ -40,7 +40,7 @@ def by_preemption(state: StateView, demand: Demand, may_evict: bool = True) -> P
 def _beside_terminating(state: StateView, demand: Demand, event: events.GangChanged) -> Proposal | None:
     """Propose other devices for replacements while the pods that they replace are still terminating.
 
-    Until that is `overdue`, the gang rather waits for its old devices than span a larger domain, or lose bandwidth.
+    Until the event is `overdue`, the gang waits for its old devices rather than span a larger domain or lose bandwidth.
     """
     before, levels = state.held[demand.gang.name].placement, state.scoring.topology.tree.levels
     in_use = {*event.stays, *event.ending}
@@ -72,7 +72,7 @@ def _on_former_nodes(state: StateView, demand: Demand) -> Proposal | None:
 
 
 def fits(state: StateView, demand: Demand, without: holdings.Holding | None = None) -> bool:
-    """Return whether a running gang's new pods fit on free capacity, or would `without` another gang."""
+    """Return whether a running gang's new pods fit on free capacity, counting that of `evicted_gang` as free."""
     gone, freed = ((without.gang.name,), without.placement.grants) if without else ((), ())
     choice = preferences.Choice(state, demand, state.capacity.open_to(demand.gang, (*demand.vacated, *freed)), gone)
     return isinstance(choice.fit(placing.request_of(state, demand, gone)), placements.Placement)
@@ -93,10 +93,10 @@ def should_move(state: StateView, demand: Demand) -> bool:
 
 
 def fits_without(state: StateView, gang: gangs.Gang, stays: tuple[int, ...], gone: Collection[str]) -> bool:
-    """Return whether all pods of `gang` would fit if the gangs named in `gone` freed their devices. Changes nothing.
+    """Return whether all pods of `gang` would fit if the `evicted_gangs` freed their devices. Changes nothing.
 
-    `gone` names gangs that were created to join its leader pods, or the gang itself, which is then placed from scratch.
-    `stays` has each pod's previous rank, or -1 for a new pod.
+    `evicted_gangs` names gangs that were created to join its leader pods, or the gang itself, which is then placed from
+    scratch. `previous_ranks` has each pod's previous rank, or -1 for a new pod.
     """
     own = state.held[gang.name].placement.grants if gang.name in state.held else ()
     if own and gang.name not in gone and (demand := demands.of_running(state, gang, stays)).kept:

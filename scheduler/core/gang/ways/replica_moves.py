@@ -1,4 +1,4 @@
-"""Proposes to move the replicas of services out of the way of a gang that its tenant's quota covers.
+"""Proposes to move the replicas of services off the nodes that a waiting gang needs, if its tenant's quota covers it.
 
 A plan has all the moves that the gang needs, beside the preemptions that it has a right to. Only one replica of each
 service is moved at once. When these services have recovered, the rest is planned anew.
@@ -36,8 +36,12 @@ def are_possible(state: StateView, tenant: str, milli: int) -> bool:
 def propose(mover: moves.Mover, entry: queues.Waiting, preemptor: victims.VictimSearch) -> Proposal | None:
     """Propose the next moves for a gang that preemption alone cannot start."""
     state = mover.state
-    if not are_possible(state, entry.gang.tenant, entry.shape.least_milli) or _awaits_services(mover, entry):
+    if not are_possible(state, entry.gang.tenant, entry.shape.least_milli):
         return None
+    if _are_moved_services_recovering(state, entry):
+        mover.again_at = min(mover.again_at, entry.replicas_sought_at + pool_replicas.STARTUP_S)
+        return None
+    entry.moved_services = ()
     if (plan := _search(mover, entry, preemptor)) is None:
         return None
     step: dict[gangs.ServiceName, defragmentation.Move] = {}
@@ -53,15 +57,12 @@ def propose(mover: moves.Mover, entry: queues.Waiting, preemptor: victims.Victim
     return replace(plan, victims=(), moves=chosen, later_moves=later if later or plan.victims else None)
 
 
-def _awaits_services(mover: moves.Mover, entry: queues.Waiting) -> bool:
+def _are_moved_services_recovering(state: StateView, entry: queues.Waiting) -> bool:
     """Return whether the services of a gang's last moves have yet to recover. A plan without them would waste those."""
-    state, until = mover.state, entry.replicas_sought_at + pool_replicas.STARTUP_S
+    if state.now >= entry.replicas_sought_at + pool_replicas.STARTUP_S:
+        return False
     names = (_intact(state, service) for service in entry.moved_services)
-    if state.now < until and not all(each and state.records.broken_budgets.keys().isdisjoint(each) for each in names):
-        mover.again_at = min(mover.again_at, until)
-        return True
-    entry.moved_services = ()
-    return False
+    return not all(each and state.records.broken_budgets.keys().isdisjoint(each) for each in names)
 
 
 def _intact(state: StateView, service: gangs.ServiceName) -> list[str]:
@@ -72,9 +73,10 @@ def _intact(state: StateView, service: gangs.ServiceName) -> list[str]:
 
 
 def _search(mover: moves.Mover, entry: queues.Waiting, preemptor: victims.VictimSearch) -> Proposal | None:
-    """Return a plan, preferably the rest of the last one, and one without preemption.
+    """Return a plan of all the replica moves that a gang needs, or None.
 
-    A failed search is repeated only after a change and a pause.
+    The rest of the last plan is preferred, and so is a plan without preemption. A failed search is repeated only after
+    a change and a pause.
     """
     state = mover.state
     has_notice = entry.gang.name in state.notices.earlier  # Skipping this search would withdraw it.
@@ -112,7 +114,7 @@ def _candidates(mover: moves.Mover, own: rights.Rights) -> list[holdings.Holding
 
 
 def _plan(state: StateView, entry: queues.Waiting, able: Held, gone: Held, gang: gangs.Gang) -> drafts.Result:
-    """Plan the moves with which a gang fits once it has preempted `gone`. No replacement counts on their nodes."""
+    """Plan the moves with which a gang fits once the `preempted_gangs` are evicted. No replica moves to their nodes."""
     context, demand = state.eviction_context(state.now), demands.of_waiting(entry)
     preempted = [context.running(each.gang) for each in gone]
     free = state.capacity.open_soon(gang, freed := victim_search.grants_of(preempted))
@@ -141,7 +143,10 @@ def _plan(state: StateView, entry: queues.Waiting, able: Held, gone: Held, gang:
 
 
 def _clear_of_others(state: StateView, move: defragmentation.Move, every: Moves) -> defragmentation.Move:
-    """Keep a replica's preferences from taking it to a node that the other moves leave or need, maybe much later."""
+    """Return a move whose replica may not use the nodes that the other moves leave or need, maybe much later.
+
+    Its preferences could otherwise take it there.
+    """
     nodes_of, own = state.capacity.nodes_of, move.placement
     used = {node for each in every for node in nodes_of((*each.running.grants, *each.placement.grants))}
     return replace(move, placement=replace(own, gang=gangs.closed_to(own.gang, used.difference(nodes_of(own.grants)))))
@@ -162,7 +167,7 @@ def _describe(
 
 
 def _keeping_redundancy(state: StateView, gang: gangs.Gang, earlier: Moves) -> gangs.Gang:
-    """Exclude the domains in which a replica would make its service less redundant, after some `earlier` moves."""
+    """Return a replica that may not use the domains where its service would be less redundant, after `earlier_moves`."""
     assert gang.replica is not None
     moved = {each.running.gang.name: each.placement for each in earlier}
     others = (name for name in state.disruptions.movable[_service(gang)] if name != gang.name)

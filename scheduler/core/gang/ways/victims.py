@@ -30,7 +30,10 @@ Plan = preemption.Preemption
 
 @dataclass(eq=False)
 class VictimSearch:
-    """Finds the gangs to preempt for a demand, without the non-gang `gone_pods`. Valid while the state does not change."""
+    """Finds the gangs to preempt for a demand, as if the non-gang `removed_pods` were gone.
+
+    It is valid while the state does not change.
+    """
 
     state: StateView
     demand: Demand
@@ -60,25 +63,34 @@ class VictimSearch:
         return None
 
     def takes_covered_jobs(self, proposal: Proposal) -> bool:
-        """Return whether a proposal exchanges covered jobs for borrowers. Moves that suffice go before that."""
+        """Return whether a proposal evicts covered jobs in exchange for borrowers. Moves are then tried first."""
         is_reclaim = proposal.reason is effects.Eviction.RECLAIMED and not self.ending_gangs_suffice
         return is_reclaim and bool(proposal.exchanged_victims(self.state))
 
     def _best_among(self, reason: effects.Eviction, weaker: Candidates) -> Proposal | None:
+        """Return the proposal with the least loss among some candidates, over all acceptable GPU models, or None."""
         found = drafts.on_accepted_models(self.state, self.request, partial(self._as_preferred, reason, weaker))
         return min(found, key=self._loss, default=None)
 
     def candidate_sets(
         self, counts: gpu_counts.GpuCounts | None = None
     ) -> Iterator[tuple[effects.Eviction, Candidates]]:
+        """Yield the sets of gangs that the demand may preempt, each with its eviction reason, in the order to try them."""
         config = self.state.config
         sets = candidates.victim_sets(
             self.request, self.context, shrink=config.shrink, without_preemption=not config.preempt, counts=counts
         )
-        return (each for each in sets if each[0] is effects.Eviction.PREEMPTED) if self.awaits_nodes else sets
+        return (
+            ((reason, some) for reason, some in sets if reason is effects.Eviction.PREEMPTED)
+            if self.awaits_nodes
+            else sets
+        )
 
     def counts(self) -> gpu_counts.GpuCounts | None:
-        """Return the counts that rule out hopeless candidates. They must know all GPUs that a `draft` takes to be free."""
+        """Return the check that rules out hopeless candidates by counting GPUs, or None if it does not apply.
+
+        It must know all GPUs that `draft_preemption` takes to be free.
+        """
         if self.demand.entry is None:
             return None
         return gpu_counts.GpuCounts(
@@ -89,7 +101,10 @@ class VictimSearch:
         )
 
     def _as_preferred(self, reason: effects.Eviction, weaker: Candidates, request: gangs.Gang) -> drafts.Result:
-        """Choose victims among `weaker`. Of those that lose exactly as much, take the ones on preferred nodes."""
+        """Choose victims among some candidates.
+
+        Of those that lose exactly as much, take the ones on preferred nodes.
+        """
         found = self._among(reason, weaker, request)
         if not (isinstance(found, Proposal) and (rivals := self._as_cheap(found))):
             return found
@@ -107,14 +122,17 @@ class VictimSearch:
         return found
 
     def _as_cheap(self, found: Proposal) -> Candidates:
-        """Return the candidates that could be part of a tie with a proposal's victims, or none if it has no rival."""
+        """Return the candidates that could lose as little as a proposal's victims, or none without an alternative."""
         (_, highest, cost), held = self._loss(found), self.state.held
         cheap = (each for each in found.candidates if each.price <= cost or held[each.gang.name].can_shrink)
         able = [each for each in cheap if self._importance(each) <= highest]
         return able if len(victim_search.grants_of(able)) > len(victim_search.grants_of(found.victims)) > 0 else ()
 
     def _among(self, reason: effects.Eviction, weaker: Candidates, request: gangs.Gang) -> drafts.Result:
-        """Choose victims among `weaker`, and again without the nodes to which the check objects."""
+        """Choose victims among some candidates.
+
+        If the check objects, search again without the nodes to which it objects.
+        """
         state, excluded = self.state, set[str]()
         last_resort: drafts.Result = None
         for _ in range(CONTESTED_SEARCHES):
@@ -134,7 +152,10 @@ class VictimSearch:
         return last_resort
 
     def draft(self, request: gangs.Gang, weaker: Candidates, pods: frozenset[str]) -> Proposal | None:
-        """Choose victims among `weaker` as if `pods` were gone, and all that victims hold became free."""
+        """Return an unchecked proposal with victims among some candidates, or None.
+
+        It assumes that the `removed_pods` are gone, and that everything allocated to the victims becomes free.
+        """
         pods = self.with_terminating(pods)
         search = self.state.search.on(self.free(pods))
         plan = self.cheapest(search, request, weaker)
@@ -147,7 +168,7 @@ class VictimSearch:
         return Proposal(Way.PREEMPTION, self.demand, request, plan.placement, pods, plan.victims) if plan else None
 
     def cheapest(self, search: searches.Search, request: gangs.Gang, weaker: Candidates) -> Plan | None:
-        """Choose the victims that lose least, for the pods that the demand does not keep."""
+        """Choose the victims that lose least, so that the demand's new pods fit."""
         new = self.new_pods(request)
         plan = eviction_search.preempt(search, new, weaker, self.context)
         if eviction_search.is_uneven(search, new, plan, self.context):
@@ -166,10 +187,15 @@ class VictimSearch:
     def _lessened(
         self, search: searches.Search, new: gangs.Gang, plan: Plan | reasons.Rejection, weaker: Candidates
     ) -> Plan | None:
+        """Return a plan whose victims lose only the pods that are needed, if shrinking is enabled.
+
+        None for a rejection.
+        """
         less = partial_victims.lessened(search, new, plan, weaker, self.context) if self.state.config.shrink else plan
         return less if isinstance(less, Plan) else None
 
     def _beside_kept_pods(self, search: searches.Search, request: gangs.Gang, plan: Plan) -> Plan | None:
+        """Return a plan with a placement for the whole gang, including the pods that it keeps, or None if there is none."""
         gone = {each.gang.name for each in plan.victims if not each.keeps}
         answer = self.fit(request, victim_search.without(search.snapshot, plan.victims), gone)
         return replace(plan, placement=answer) if isinstance(answer, placements.Placement) else None
@@ -177,7 +203,10 @@ class VictimSearch:
     def _by_fit(
         self, search: searches.Search, asked: blocking_gangs.Asked, weaker: Candidates
     ) -> blocking_gangs.LeavingGangs:
-        """Prepare the search for what the engine does not know. Gangs with a disruption budget come last."""
+        """Prepare a victim search that tries full placements, for constraints that the engine's search does not know.
+
+        Gangs with a disruption budget come last.
+        """
         last = 4 * holdings.BELOW_ALL
         order = {each.gang.name: self._importance(each) + last * bool(each.broken) for each in weaker}
         return blocking_gangs.LeavingGangs(
@@ -187,7 +216,7 @@ class VictimSearch:
     def _importance(self, victim: victim_search.Running) -> float:
         return self.context.importance(victim.gang.name, self.request)
 
-    def _loss(self, found: Plan | Proposal) -> tuple[bool, float, int]:
+    def _loss(self, found: Plan | Proposal) -> eviction_search.Loss:
         return eviction_search.loss(found.victims, self.request, self.context)
 
     def _may_suffice(self, reason: effects.Eviction, weaker: Candidates) -> bool:
@@ -197,7 +226,10 @@ class VictimSearch:
         )
 
     def _may_insist(self, draft: Proposal) -> bool:
-        """Return whether an owner has waited for competitors, and could reclaim again for each node that they take."""
+        """Return whether a gang may reclaim its quota although pending pods may take the freed devices.
+
+        It must have waited long enough, and be able to reclaim again for each node that those pods take.
+        """
         if draft.reason is not effects.Eviction.RECLAIMED or not competing_pods.has_waited(
             self.state, self.demand.entry
         ):
@@ -221,7 +253,7 @@ class VictimSearch:
         """
         smaller = Trial(self.state, taken=unlent_nodes.least_useful(self.state, self.request)).view
         other = replace(self, state=smaller)._best_among(reason, found.candidates)
-        return other if other and self._loss(other)[:2] <= self._loss(found)[:2] else found
+        return other if other and self._loss(other).severity <= self._loss(found).severity else found
 
     def _leaves_victims_idle(self, found: Proposal) -> bool:
         """Return whether a victim is evicted only so that its GPUs become the unlent ones; see `unlent_swaps`."""
@@ -230,7 +262,7 @@ class VictimSearch:
         return any(taken.isdisjoint(grant.node for grant in each.grants) for each in running)
 
     def _beside_larger_victims(self, found: Proposal) -> Proposal:
-        """Keep a gang that only lacks quota off the nodes of larger victims, so that they can return there."""
+        """Move a gang that only lacks quota off the nodes of larger victims if possible, so that they can return there."""
         needs = sum(grant.gpu_milli for grant in found.needed)
         is_smaller = any(sum(grant.gpu_milli for grant in each.grants) > needs for each in found.victims)
         if not (self.context.quota_blocked and is_smaller) or self.request.has_pod_rules:
@@ -249,10 +281,12 @@ class VictimSearch:
         return self.state.ledger.trimmed_to_quota(request, own=True) if self.demand.entry else request
 
     def new_pods(self, request: gangs.Gang) -> gangs.Gang:
+        """Return the part of a request that needs devices, without the pods that the demand keeps."""
         kept = self.demand.kept
         return replacements.missing(self.state.scoring.topology, request, kept) if kept else request
 
     def free(self, pods: Set[str], freed: Sequence[snapshots.Grant] = ()) -> snapshots.Snapshot:
+        """Return the capacity that the demand may use once the `removed_pods` are gone, and the grants `freed` are free."""
         return self.state.capacity.open_without(self.demand.gang, pods, (*self.demand.vacated, *freed))
 
     def fit(self, request: gangs.Gang, free: snapshots.Snapshot, gone: Collection[str] = ()) -> Answer:
@@ -270,7 +304,7 @@ class VictimSearch:
         return isinstance(answer, placements.Placement) and not checks.declines_mix(state, entry, answer)
 
     def with_terminating(self, pods: frozenset[str]) -> frozenset[str]:
-        """Add the terminating pods to those that count as gone, unless the gang only lacks quota, or has followers."""
+        """Return `pods` with the terminating pods added, unless the gang fits without that, or has followers."""
         ending = self.state.foreign.ending
         return pods if not ending or self.has_followers or self.fits(self.free(pods)) else pods | ending
 
