@@ -12,6 +12,7 @@ The imbalance must also be large and have lasted: the gang has waited for `Queue
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import quotas
@@ -50,7 +51,8 @@ class Claim:
         loss = milli - quotas.gpu_milli(stays) if stays else milli
         if (alike := (victim.tenant, held, milli, loss)) not in self._answers:
             if len(held) == 1:
-                ahead = self.is_ahead_of(victim.tenant, held[0][0], loss)
+                [(model, _)] = held
+                ahead = self.is_ahead_of(victim.tenant, model, loss)
             else:
                 self._count(victim, stays, -1)
                 ahead = self.is_ahead_of(victim.tenant)
@@ -59,9 +61,10 @@ class Claim:
         return self._answers[alike]
 
     def most_gpus(self, held: Mapping[str, int], model: str) -> dict[str, int]:
-        """Return upper bounds on the whole GPUs that can be taken fairly from each `side`, of those `held` by tenants.
+        """Take as many whole GPUs as could be fair from each `compared_subtree`, and return these upper bounds.
 
-        This uses up the simulation. Near sides come first, since their losses lower the shares of the gang's ancestors.
+        This uses up the simulation. Near subtrees come first, since their losses lower the shares of the gang's
+        ancestors.
         """
         sides, found = defaultdict[str, list[str]](list), {}
         for tenant in held:
@@ -77,10 +80,11 @@ class Claim:
         return found
 
     def side(self, tenant: str) -> str:
-        """Return the candidate's tenant, or the ancestor, whose share is compared with that on the gang's side."""
-        return self.ledger.tree.sides(self.gang.tenant, tenant)[1][-1]
+        """Return the candidate's tenant, or its ancestor, whose share is compared with the preemptor's subtree."""
+        return self.ledger.tree.sides(self.gang.tenant, tenant).other[-1]
 
     def _count(self, victim: gangs.Gang, stays: gangs.Gang | None, sign: int) -> None:
+        """Remove from the simulation the usage that a victim loses if `sign` is -1, or put it back if it is +1."""
         self._trial.charge(victim, sign)
         if stays is not None:
             self._trial.charge(stays, -sign)
@@ -88,7 +92,8 @@ class Claim:
     def is_ahead_of(self, tenant: str, model: str = ANY, loss: int = 0) -> bool:
         """Return whether the preemptor's subtree borrows no more, relative to its weight, than the subtree of `tenant`.
 
-        That tenant is taken to have lost `loss` milli-GPUs of `model`.
+        That tenant is taken to have lost `loss` milli-GPUs of `model`. The imbalance must also be large and have
+        lasted.
         """
         tree = self.ledger.tree
         own, other = tree.sides(self.gang.tenant, tenant)
@@ -113,24 +118,27 @@ def may_claim(ledger: quotas.Ledger, gang: gangs.Gang, claimed_share: Collection
     return ledger.tree[gang.tenant].is_object and gang.name not in claimed_share and may_borrow
 
 
-Offer = tuple[gangs.Gang, gangs.Gang | None]
-"""A running gang and the part of it that would keep running after preemption, or None for a full eviction."""
+class VictimLoss(NamedTuple):
+    """A running gang `before` a preemption, and the part that keeps running `after` it, or None for a full eviction."""
+
+    before: gangs.Gang
+    after: gangs.Gang | None
 
 
-def victim_sets(claim: Claim, offers: Iterable[Offer]) -> Iterator[list[gangs.Gang]]:
+def victim_sets(claim: Claim, offers: Iterable[VictimLoss]) -> Iterator[list[gangs.Gang]]:
     """Yield growing sets of fair-share preemption candidates, starting with the tenant that has the highest share.
 
-    Each of the `offers` must be fair on its own. The caller must still check that the victims it picks are fair together.
+    Each of the `losses` must be fair on its own. The caller must still check that its victims are fair together.
     """
     ledger, gang, now, tree = claim.ledger, claim.gang, claim.now, claim.ledger.tree
     each = list(offers)
 
     def rank(tenant: str) -> list[float]:
-        return [ledger.shares.share(ledger.use, name, now) for name in reversed(tree.sides(gang.tenant, tenant)[1])]
+        return [ledger.shares.share(ledger.use, name, now) for name in reversed(tree.sides(gang.tenant, tenant).other)]
 
     ranks = {tenant: rank(tenant) for tenant in {other.tenant for other, _ in each}}
-    each.sort(key=lambda offer: ranks[offer[0].tenant], reverse=True)
-    together = [offer[0] for offer in each if claim.take(*offer)]
+    each.sort(key=lambda loss: ranks[loss.before.tenant], reverse=True)
+    together = [loss.before for loss in each if claim.take(*loss)]
     highest = [other for other in together if other.tenant == together[0].tenant]
     yield highest
     if len(together) > len(highest):

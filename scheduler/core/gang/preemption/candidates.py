@@ -60,6 +60,7 @@ def victim_sets(
 def _in_order(
     able: _Candidates, gang: gangs.Gang, context: EvictionContext, without_preemption: bool
 ) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
+    """Yield the sets of `generate_candidate_sets`, including those that free too few GPUs."""
     if first := able.of(Ground.TIME_LIMIT) + able.of(Ground.BACKFILL):
         yield effects.Eviction.PREEMPTED, first
     if without_preemption:
@@ -96,7 +97,7 @@ def _in_order(
 
 
 class _Candidates:
-    """The gangs that a preemptor has a right to evict, by its ground, in the form that the search takes."""
+    """The gangs that a preemptor has a right to evict, grouped by the ground for that, as inputs of the victim search."""
 
     def __init__(self, own: rights.Rights) -> None:
         self._rights, self._gang, self._context = own, own.gang, own.context
@@ -117,9 +118,10 @@ class _Candidates:
 
     @cached_property
     def _exchanges(self) -> tuple[set[str], dict[str, int]]:
-        """The gangs that `is_fair` accepts only in exchange, wherever the gang goes, and what their tenants may lose.
+        """The covered gangs that may only be exchanged for borrowers, and the milli-GPUs each tenant may then lose.
 
-        The rights of a service, and those under quotas by model, also depend on the nodes that a search is trying.
+        Both are empty for a service and under quotas by model, whose rights also depend on the nodes that a search is
+        trying.
         """
         own, context = self._rights, self._context
         able = () if self._gang.serves or context.ledger.tree.by_model else self._by_ground[Ground.EXCHANGE]
@@ -135,7 +137,7 @@ class _Candidates:
         return self._named(each.gang.name for each in self._by_ground[ground])
 
     def before_borrowers(self, lower: Candidates) -> Candidates:
-        """Return those of the tenant's lower priorities that go before any other tenant's borrower."""
+        """Return those of the tenant's own lower-priority gangs that are preempted before any other tenant's borrower."""
         gang, context, own = self._gang, self._context, self._rights.standing
         if context.quota_blocked is not None and context.scope.node == gang.tenant:
             return lower
@@ -160,7 +162,7 @@ class _Candidates:
         return self._named(each.gang.name for each in outside if not each.user_protected)
 
     def reclaim_sets(self) -> Iterator[Candidates]:
-        """Yield the borrowers, adding one priority at a time, and last those that users protect."""
+        """Yield growing sets of borrowers, adding one priority at a time, and last the gangs that their users protect."""
         ranks = {
             each.gang.name: (each.user_protected and not self._keeps[each.gang.name], each.gang.victim_priority)
             for each in self._by_ground[Ground.RECLAIM]
@@ -203,7 +205,7 @@ class _Candidates:
         return list(filter(None, found))
 
     def _describe(self, holding: holdings.Holding, keeps: int) -> victim_search.Running | None:
-        """Describe a gang but for `keeps` of its pods, or return None if it cannot shrink now."""
+        """Describe a gang as a candidate that keeps `kept_pod_count` pods, or return None if it cannot shrink now."""
         other, as_if = holding.gang, None
         if not other.preemptible or other.priority >= self._gang.priority:  # The engine would spare it.
             as_if = replace(other, priority=min(other.priority, self._gang.priority - 1), preemptible=True)
@@ -234,7 +236,7 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], context:
     if own.exchanges.overdrawn(victims, own.exchanged(lent)):
         return False
     ledger = context.ledger_without(each for each in victims if not context.is_others_work(each, gang))
-    others = sorted(map(context.parted, lent), key=lambda other: ledger.need(other[0]) * (other[1] is None))
+    others = sorted(map(context.parted, lent), key=lambda other: ledger.need(other.before) * (other.after is None))
     if any(held[other.name].expires == math.inf for other, _ in others):  # A plan makes no running gang a borrower.
         taken = {each.gang.name for each in victims}
         for plan in (each for each in held.unconfirmed() if each.gang.name not in taken):
@@ -251,7 +253,7 @@ def is_fair(gang: gangs.Gang, victims: Sequence[victim_search.Running], context:
 
 
 def _are_borrowed(
-    trial: quotas.Ledger, victims: Iterable[borrowers.Offer], from_tenant: str | None, claims: Sequence[str]
+    trial: quotas.Ledger, victims: Iterable[borrowers.VictimLoss], from_tenant: str | None, claims: Sequence[str]
 ) -> bool:
     """Take the victims out of a scratch ledger one by one, and return whether `Ledger.is_borrowed` holds for each."""
     for before, after in victims:
@@ -266,7 +268,7 @@ def _are_borrowed(
 def may_suffice_fairly(
     free: snapshots.Snapshot, gang: gangs.Gang, weaker: Sequence[victim_search.Running], context: EvictionContext
 ) -> bool:
-    """Return False if counts of whole GPUs prove that no fair-share victims which let `gang` fit pass `is_fair` together."""
+    """Return False if counting whole GPUs proves that `gang` cannot fit without taking more than fair sharing allows."""
     ledger, pod = context.ledger, gang.roles[0].request
     models = {model for each in weaker for model, _ in ledger.on_models.get(each.gang.name, ())}
     grants = [(each.gang.tenant, grant) for each in weaker for grant in each.grants if grant.gpu_milli]

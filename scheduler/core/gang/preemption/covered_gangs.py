@@ -27,7 +27,7 @@ class CoveredGangs:
         return self._of(gang.tenant).pods.get(gang.name, 0)
 
     def nearly_covered_pods(self, gang: gangs.Gang) -> int:
-        """Return `pods` as if small services and protected gangs could borrow instead of a large gang too."""
+        """Return how many pods of a gang would be covered if small services and protected gangs borrowed instead."""
         if gang.tenant not in self._nearly:
             demands, nominal = self._of(gang.tenant).demands, self._nominal(gang.tenant)
             differs = not all(each.can_borrow for each in demands)
@@ -35,7 +35,10 @@ class CoveredGangs:
         return max(self.pods(gang), self._nearly[gang.tenant].get(gang.name, 0))
 
     def is_open_to(self, tenant: str, victim: gangs.Gang) -> bool:
-        """Return whether a running job is a tenant's own, or only has a loan. A nearly covered job would reclaim at once."""
+        """Return whether a running job belongs to `tenant`, or runs only on borrowed quota.
+
+        A nearly covered job of another tenant does not count, because it would reclaim its GPUs at once.
+        """
         if not self.ledger.quotas or victim.tenant == tenant:
             return True
         return self.ledger.is_borrowed(victim, tenant) and not self.nearly_covered_pods(victim)
@@ -45,7 +48,7 @@ class CoveredGangs:
         return self._of(tenant).is_provisional
 
     def with_gang(self, gang: gangs.Gang, model: str, *, any_gives_way: bool = False) -> Mapping[str, int]:
-        """Return the covered pods of a tenant's gangs, once `gang` runs with all its pods on a GPU model."""
+        """Count the covered pods of each of the tenant's gangs, once `gang` runs with all its pods on a GPU model."""
         is_running = gang.name in self.held
         start = _start(self.held[gang.name]) if is_running else (math.inf, 0)
         # Protection gives a waiting gang no cover, or users could reclaim with it beyond their quota.
@@ -79,6 +82,7 @@ class CoveredGangs:
         return self._by_tenant[tenant]
 
     def _assign(self, tenant: str, hidden: Iterable[gang_memory.Hidden]) -> quota_cover.Assignment:
+        """Decide which pods of a tenant's running gangs its nominal quota covers."""
         demands = [
             demand._replace(tier=quota_cover.FIXED, can_borrow=False)
             for each in hidden

@@ -20,7 +20,7 @@ BUDGET_GPU_S = 1 << 32
 
 @dataclass(frozen=True, slots=True, eq=False)
 class EvictionContext:
-    """The input of a victim search: the gangs that hold devices, with their quotas and disruption budgets.
+    """The input of a victim search: the placed gangs, with their quotas and disruption budgets.
 
     Attributes
     ----------
@@ -41,8 +41,9 @@ class EvictionContext:
     overran, paused
         See `DisruptionLimits`.
     claimed_share : collection of str
-        The gangs that have preempted for their fair share or by `Standing.displaces_higher`, and may not do so again.
-    out_of_reach : callable
+        The gangs that have preempted for their fair share or by `QuotaEntitlement.displaces_higher_priority`, and may not
+        do so again.
+    find_unreachable_gangs : callable
         Returns the running gangs that a gang may not preempt, because it could not use their booked nodes.
     has_waited : bool
         Whether the preemptor has waited long enough to preempt for its fair share.
@@ -50,8 +51,8 @@ class EvictionContext:
         Whether Muster has evicted the preemptor before.
     backfillers : frozenset of str
         The jobs that have started on reserved nodes, and that the preemptor may evict; see `evictable_backfill`.
-    is_longer : callable
-        Returns whether a resumable job yields to the preemptor because it has much longer to run; see `longer_jobs`.
+    is_much_longer_job : callable
+        Returns whether a resumable job may be preempted because it has much longer to run; see `longer_jobs`.
     node_gpus : callable
         Returns the number of GPUs of the node in a row.
     """
@@ -117,7 +118,10 @@ class EvictionContext:
         return gang.name in self.held or self.ledger.guarantor(gang) != tenant_trees.ROOT
 
     def importance(self, name: str, gang: gangs.Gang) -> float:
-        """Return `Holding.importance` as `gang` sees it: `is_own_work` comes after all borrowers."""
+        """Return how reluctant `gang` is to preempt the named gang; lower values are preempted first.
+
+        This is `Holding.importance`, raised above all borrowers if `is_own_quota_protected_work` holds.
+        """
         return self.held[name].importance + holdings.BELOW_ALL * self.is_own_work(name, gang)
 
     def _gives_back(self, gang: gangs.Gang) -> int:
@@ -132,7 +136,7 @@ class EvictionContext:
         return self._frees(self.held[gang.name].counted())
 
     def _frees(self, part: gangs.Gang) -> int:
-        """Return what some running pods count for under the limit that blocks the preemptor."""
+        """Return the milli-GPUs that some running pods count for under the limit that blocks the preemptor."""
         milli = self.ledger.on_model(part, self.scope.model)
         lacks_devices = self._pool_lacks or (self.scope.milli and self.ledger.use.counts_devices(self.scope.node))
         return milli - quotas.blocked_part(part, milli) if lacks_devices else milli
@@ -153,7 +157,7 @@ class EvictionContext:
         return max(holding.min_pods, holding.gang.protected_pods, victim.least_pods)
 
     def divisible(self, victim: victim_search.Running) -> spare_pods.Divisible | None:
-        """Return what a candidate can lose while its other pods keep running, or None if it can only go whole.
+        """Return the pods that a candidate can lose while its others keep running, or None if it can only be evicted whole.
 
         A candidate with only some of its gang's grants may lose other pods instead, but never all.
         """
@@ -182,14 +186,14 @@ class EvictionContext:
         return divisible if divisible.affordable(divisible.units) else None
 
     def share_of(self, victim: victim_search.Running, gpu_s: int) -> int:
-        """Return how much of its gang's work `gpu_s` a victim loses: that of its lost pods, if the others work on."""
+        """Return how much of the work `gpu_s` a victim loses: all, or the lost pods' share if the others continue."""
         holding = self.held[victim.gang.name]
         if self.pods_left(victim) < holding.gang.working_minimum:
             return gpu_s
         return spare_pods.share(gpu_s, victim.weight, replace(victim, grants=holding.placement.grants).weight)
 
     def lacking(self, weaker: Sequence[victim_search.Running]) -> int:
-        """Return how much quota the victims among `weaker` must free, so that no limit blocks the preemptor."""
+        """Return how many milli-GPUs of quota the victims must free, so that no limit blocks the preemptor."""
         from_pool = self._pool_lacks and any(each.gang.tenant != self.scope.node for each in weaker)
         return self._pool_lacks if from_pool else self.scope.milli
 
@@ -203,10 +207,12 @@ class EvictionContext:
         """Return how many pods a victim keeps, or 0 if the whole gang is evicted."""
         return len(self.held[victim.gang.name].placement.grants) - len(victim.grants)
 
-    def parted(self, victim: victim_search.Running) -> borrowers.Offer:
+    def parted(self, victim: victim_search.Running) -> borrowers.VictimLoss:
         """Return the victim's gang as charged to quota before and after preemption; the latter is None if no pod remains."""
         holding = self.held[victim.gang.name]
-        return holding.counted(), gangs.subset(holding.gang, victim.keeps) if victim.keeps else None
+        return borrowers.VictimLoss(
+            holding.counted(), gangs.subset(holding.gang, victim.keeps) if victim.keeps else None
+        )
 
     def ledger_without(self, victims: Iterable[victim_search.Running]) -> quotas.Ledger:
         """Return a scratch copy of the quota ledger as it would be after preempting `victims`."""

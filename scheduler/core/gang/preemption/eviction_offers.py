@@ -16,16 +16,16 @@ class Offer:
 
     Attributes
     ----------
-    gone : tuple of Holding
+    evicted_gangs : tuple of PlacedGang
         The gangs that would be evicted, or restarted elsewhere.
     moves : tuple of Move
         Their new placements, in the order of allocation. Empty for ``preempt``.
     placement : Placement
         The placement of the waiting gang.
     lost_gpu_s : tuple of int
-        The unsaved work of each gang in `gone`; see `EvictionContext.lost_gpu_s`.
+        The unsaved work of each of the `evicted_gangs`; see `EvictionContext.unsaved_work_gpu_s`.
     keeps : tuple of int
-        How many pods each gang in `gone` would keep, 0 for a full eviction. Empty if no gang keeps any.
+        How many pods each of the `evicted_gangs` would keep, 0 for a full eviction. Empty if no gang keeps any.
     """
 
     way: queue_config.OfferKind

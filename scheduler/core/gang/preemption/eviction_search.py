@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 from scheduler.core.gang.constraints import followed_gangs, label_values, mixed_gangs, separate_roles, spread_placement
 from scheduler.core.gang.parts import holdings, shared_budgets
@@ -20,10 +21,23 @@ BUDGET_TRIES = 3
 """How often the victim search is retried when the chosen victims together violate a disruption budget."""
 
 
+class Loss(NamedTuple):
+    """What a preemption loses, with the fields in the order in which preemptions are compared. Less is better."""
+
+    violates_budget: bool
+    highest_importance: float
+    cost: int
+
+    @property
+    def severity(self) -> tuple[bool, float]:
+        """The fields that count before the cost."""
+        return self.violates_budget, self.highest_importance
+
+
 def preempt(
     search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], context: EvictionContext
 ) -> preemption.Preemption | reasons.Rejection:
-    """Choose victims among `weaker` so that `gang` fits, minimizing first their highest priority, then their cost.
+    """Choose victims among some candidates so that `gang` fits, minimizing first their highest priority, then their cost.
 
     As in kube-scheduler, disruption budgets come before priority: protected gangs are spared if the others suffice.
     """
@@ -44,15 +58,13 @@ def preempt(
     return first if _excess(plan, context.shared) else plan
 
 
-def loss(
-    victims: Sequence[victim_search.Running], gang: gangs.Gang, context: EvictionContext
-) -> tuple[bool, float, int]:
-    """Rank the results of several searches as `preempt` does: by disruption budgets, highest priority, and cost."""
+def loss(victims: Sequence[victim_search.Running], gang: gangs.Gang, context: EvictionContext) -> Loss:
+    """Return what a preemption loses, for ranking the results of several searches as `choose_victims` does."""
     names = [each.gang.name for each in victims]
     lost = {each.gang.name: len(each.grants) for each in victims if each.keeps}
     breaks = any(each.broken and not each.keeps for each in victims) or context.shared.excess(names, lost) > 0
     highest = max((context.importance(name, gang) for name in names), default=0)
-    return breaks, highest, sum(each.price for each in victims)
+    return Loss(breaks, highest, sum(each.price for each in victims))
 
 
 def _least_important(
@@ -95,10 +107,10 @@ def _least_important(
 
 
 def decisive(cost: int, restarts: int, highest: float, importance: float) -> int:
-    """Return the part of a victim's `cost` that is compared first, if the most important victim has `highest`.
+    """Return the part of a victim's `cost` that is compared first, given the importance of the most important victim.
 
-    Of a lower priority only the `restarts` count, as kube-scheduler counts the pods of all priorities. Nothing counts
-    of gangs that go first for another reason, such as a time limit or a loan.
+    Of a lower priority only the `restart_cost` counts, as kube-scheduler counts the pods of all priorities. Nothing
+    counts of gangs that are preempted first for another reason, such as a time limit or borrowed quota.
     """
     if importance == highest:
         return cost
@@ -199,6 +211,7 @@ def preempt_evenly(
 def _on_each_value(
     search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], context: EvictionContext
 ) -> Iterator[preemption.Preemption]:
+    """Yield a valid preemption for each value of the node label that the gang's pods must share, where there is one."""
     for confined in label_values.on_each_value(search.snapshot.topology, gang):
         plan = preemption.preempt(search.snapshot, confined, search.score, weaker, search.tiers)
         plan = preemption.with_quota(search, confined, weaker, plan, context.lacking(weaker))

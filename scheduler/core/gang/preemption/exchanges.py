@@ -22,7 +22,10 @@ Victims = Sequence[victim_search.Running]
 
 @dataclass(eq=False)
 class Exchanges:
-    """The exchanges that are open to `owner`, a gang that its quota will cover. Valid while the state does not change."""
+    """Decides which small covered jobs `owner` may evict in place of their tenants' borrowers.
+
+    `owner` is a gang that its own quota will cover. The answers are valid while the state does not change.
+    """
 
     owner: gangs.Gang
     context: EvictionContext
@@ -57,12 +60,12 @@ class Exchanges:
         return None
 
     def most_loss(self, tenant: str) -> int:
-        """Return the milli-GPUs of quota beyond which a tenant is `overdrawn`, if one of its jobs is exchanged."""
+        """Return the most milli-GPUs that a tenant can lose and keep its guarantee, if one of its jobs is exchanged."""
         ledger = self.context.ledger
         return max(0, ledger.use.of(tenant) - ledger.tree[tenant].limit().nominal) + quotas.WHOLE - 1
 
     def nodes_to_avoid(self, victims: Victims, exchanged: Collection[str], candidates: Victims) -> set[int]:
-        """Return the rows of the nodes that the next search should leave out, because these victims overdraw a tenant.
+        """Return the rows of the nodes that the next search should leave out, because a tenant would lose its guarantee.
 
         The tenant can afford some of the chosen nodes. The next one is too much, and so is any other node on which it
         runs as much.
@@ -96,6 +99,7 @@ class Exchanges:
         return quotas.gpu_milli(holding.counted()) < node_milli
 
     def _small_borrowers(self, tenant: str) -> list[gangs.Gang]:
+        """Return a tenant's uncovered gangs that are smaller than a node, and neither terminating nor past a time limit."""
         if tenant not in self._successors:
             every = self.context.held.of_tenant(tenant)
             lasting = (each for each in every if not (each.ending or each.past_soft_or_idle_limit))
@@ -105,11 +109,11 @@ class Exchanges:
         return self._successors[tenant]
 
     def _lost_quota(self, tenant: str, victims: Victims) -> int:
-        """Return the most milli-GPUs of a quota that would become unused, of the tenant or an ancestor of its own."""
+        """Return the most milli-GPUs of nominal quota that would become unused, of the tenant or of an ancestor."""
         before, after = self.context.ledger, self.context.ledger_without(victims)
         return max(
             min(before.use.of(name, model), before.tree[name].limit(model).nominal) - after.use.of(name, model)
-            for name in {tenant, *before.tree.sides(self.owner.tenant, tenant)[1]}
+            for name in {tenant, *before.tree.sides(self.owner.tenant, tenant).other}
             for model in {ANY, *before.tree[name].stated}
         )
 
@@ -129,8 +133,8 @@ class Exchanges:
 
 
 def _unusable_milli(jobs: Iterable[gangs.Gang]) -> int:
-    """Return the largest rest of a quota that is less than a GPU, and holds none of some jobs.
+    """Return the largest remainder of a quota that is less than a GPU, and too small for each of some jobs.
 
-    Charges for blocked GPUs are rounded fractions, so such a rest remains even if a tenant has all its nodes.
+    Charges for blocked GPUs are rounded fractions, so such a remainder exists even if a tenant has all its nodes.
     """
     return min(quotas.WHOLE, *map(quotas.gpu_milli, jobs)) - 1

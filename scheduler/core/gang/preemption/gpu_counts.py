@@ -1,6 +1,6 @@
 """Proves from counts of GPUs that some candidates cannot free enough for a gang, which saves a search among them.
 
-In a full cluster, most waiting gangs have a right to preempt somebody, but on no node to all that are in the way.
+In a full cluster, most waiting gangs may preempt somebody, but on no node all the gangs that block them.
 """
 
 from collections import defaultdict

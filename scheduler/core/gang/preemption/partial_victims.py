@@ -1,7 +1,7 @@
 """Revises a preemption so that its victims lose only the pods whose capacity is needed.
 
-The search among whole gangs settles the highest priority that has to yield. It is then repeated up to that priority,
-with each pod or segment of a divisible gang as a candidate of its own.
+The search among whole gangs settles the highest priority that has to be preempted. It is then repeated up to that
+priority, with each pod or segment of a gang that can shrink as a candidate of its own.
 """
 
 import itertools
@@ -66,7 +66,7 @@ def lessened(
 
 @dataclass(slots=True, eq=False)
 class _Revision:
-    """One search for smaller losses than those of the `first` victims."""
+    """One search for a preemption that loses less than the `first_victims` do, by taking only some pods of a gang."""
 
     search: searches.Search
     gang: gangs.Gang
@@ -109,11 +109,15 @@ class _Revision:
         )
 
     def _decisive(self, name: str, part: Running, cost: int) -> int:
+        """Return the part of a `cost` that is compared first; see `eviction_search.primary_cost`."""
         restarts = self.context.restarts_gpu_s(name, len(part.grants))
         return eviction_search.decisive(cost, restarts, self._highest, self._importance[name])
 
     def _least_decisive(self, victim: Running) -> int:
-        """Return a lower bound of `_decisive` for any loss of a candidate. Most cost more than all first victims."""
+        """Return a lower bound of `_primary_cost` for any loss of a candidate.
+
+        Most cost more than all first victims.
+        """
         context, name = self.context, victim.gang.name
         if not context.held[name].can_shrink:
             return self._decisive(name, victim, context.cost_of(victim))
@@ -142,9 +146,10 @@ class _Revision:
         return self._importance[victim.gang.name], victim.price / victim.weight, victim.gang.name
 
     def _among_pods(self) -> Iterator[list[Running]]:
-        """Yield choices among the units of divisible gangs and all other candidates. One that failed is empty.
+        """Yield lists of victims, chosen among single pods or segments of gangs that can shrink, and among all other gangs.
 
-        The search knows no minimums. If it takes too much of a gang, that gang either offers less, or only its whole.
+        A failed search yields an empty list. The search knows no minimum sizes. If it takes too much of a gang, that
+        gang then either offers fewer pods, or can only be evicted whole.
         """
         able = [each for each in self.weaker if self._importance[each.gang.name] <= self._highest]
         excess, most, *_ = self._loss(self.first)
@@ -177,7 +182,7 @@ class _Revision:
         return []
 
     def _divided(self, able: Sequence[Running]) -> dict[str, Divisible]:
-        """Return the candidates that work on with fewer pods, each limited to what its disruption budgets allow."""
+        """Return the candidates that keep working with fewer pods, each limited to what its disruption budgets allow."""
         chosen, divided = {each.gang.name for each in self.first}, dict[str, Divisible]()
         for victim in sorted(able, key=self._cheapest_first):
             name = victim.gang.name

@@ -7,6 +7,7 @@ import itertools
 import math
 from collections.abc import Collection
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from scheduler.core.gang.parts import holdings, queues
 from scheduler.core.gang.preemption import borrowers, rights
@@ -16,20 +17,28 @@ from scheduler.core.gang.tenants.tenant_trees import ROOT
 from scheduler.core.model import gangs
 
 
+class _ShareAfterLoss(NamedTuple):
+    """A borrowing tenant's share after its smallest possible loss, without and with its past usage."""
+
+    present: float
+    with_past: float
+    tenant: str
+
+
 @dataclass(slots=True, eq=False)
 class Prospects:
     """A summary of the preemptible gangs, used to skip hopeless victim searches. Valid until a gang starts or finishes.
 
     Attributes
     ----------
-    lowest : dict of tenant to float
+    lowest_priorities : dict of tenant to float
         The lowest priority among each tenant's preemptible gangs.
     last_ranks : dict of tenant to Rank
         See `Preemptible.last_rank`.
     lowest_elastic, lowest_placeholder : float
         The lowest priority of any elastic gang, and of any placeholder.
-    shares : dict of parent tenant to list of (float, float, str)
-        The share that a borrowing child would still have after its smallest loss, without and with history, and its name.
+    shares : dict of parent tenant to list of _ShareAfterLoss
+        The share that each borrowing child would still have after its smallest loss.
     overrun : set of str
         The tenants that may have victims of any priority, such as a gang past its soft time limit, with `ROOT` for all.
     """
@@ -41,7 +50,7 @@ class Prospects:
     last_ranks: dict[str, quota_cover.Rank] = field(default_factory=dict)
     lowest_elastic: float = math.inf
     lowest_placeholder: float = math.inf
-    shares: dict[str, list[tuple[float, float, str]]] = field(default_factory=dict)
+    shares: dict[str, list[_ShareAfterLoss]] = field(default_factory=dict)
     overrun: set[str] = field(default_factory=set)
     _answers: dict[tuple[str, int, bool], bool] = field(default_factory=dict)
 
@@ -67,23 +76,29 @@ class Prospects:
         return borrowers.may_claim(self.ledger, gang, self.claimed_share) and self.is_below_share(gang, later)
 
     def is_below_share(self, gang: gangs.Gang, later: bool) -> bool:
-        """Return whether its tenant's share leaves a gang a claim. The answer holds for its equals too."""
+        """Return whether a gang's tenant would stay below its fair share with the gang.
+
+        Equivalent gangs get the same answer. With `later`, past usage and the size of the imbalance are ignored,
+        because time can change them.
+        """
         least = quotas.minimum(gang)
         return self._is_below_share(gang.tenant, self.ledger.dearest_model(least), quotas.gpu_milli(least), later)
 
     def may_any_have_victims(self, line: queues.Line, milli: int) -> bool:
-        """Return False only if `may_have_victims` does for all gangs of a line that need at least `milli`."""
+        """Return False only if `may_have_victims` does for all gangs in a tenant's queue that need at least `milli`."""
         tenant, priority = line.tenant, line.priority
         if self._has_weaker(tenant, priority) or self.ledger.may_be_entitled(tenant, milli):
             return True
-        if self._outranks(tenant, (-priority, not line.serves, not line.serves, 0.0)):
+        if self._outranks(tenant, quota_cover.Rank(-priority, not line.serves, not line.serves, 0.0)):
             return True
         return any(self._is_below_share(tenant, model, milli) for model in (ANY, *self.ledger.tree.models.gpus))
 
     def _outranks(self, tenant: str, rank: quota_cover.Rank) -> bool:
+        """Return whether a gang of this `rank` gets quota cover before some preemptible gang of its own tenant."""
         return rank < self.last_ranks.get(tenant, rank)
 
     def _has_weaker(self, tenant: str, priority: int) -> bool:
+        """Return whether a placeholder or a gang of the tenant has a lower priority, or a gang is past a time limit."""
         lowest = min(self.lowest.get(tenant, math.inf), self.lowest_placeholder)
         return lowest < priority or tenant in self.overrun or ROOT in self.overrun
 
@@ -114,7 +129,7 @@ def of(
     claimed_share: Collection[str],
     exempt: Collection[str] = (),
 ) -> Prospects:
-    """Build the summary of preemption candidates from those of the tenants. No other tenant may preempt `exempt`."""
+    """Summarize the preemptible gangs of all tenants. The gangs in `exempt` may not be preempted by another tenant."""
     found, tree, use = Prospects(ledger, now, claimed_share), ledger.tree, ledger.use
     for each in (held[name] for name in held.past_soft_or_idle_limit):
         found.overrun.add(ROOT if each.past_idle_limit or ledger.borrows(each.gang.tenant) else each.gang.tenant)
@@ -133,6 +148,6 @@ def of(
                     least[name, model] = min(milli, least.get((name, model), milli))
     for (name, model), milli in least.items():
         found.shares.setdefault(tree[name].parent, []).append(
-            (*ledger.shares.as_if(use, name, now, model, -milli), name)
+            _ShareAfterLoss(*ledger.shares.as_if(use, name, now, model, -milli), name)
         )
     return found

@@ -157,9 +157,10 @@ class Rights:
         return victim.resumable or is_own or self.standing.is_entitled or not self.cover.pods(other)
 
     def may_move_replica(self, victim: holdings.Holding) -> bool:
-        """Return whether a replica yields its nodes to a larger, covered gang. Priority counts only within a tenant.
+        """Return whether a replica may be moved for the gang, which must be larger and covered by its quota.
 
-        The replica must be covered too, and its tenant within its limits, or the replacement might get no quota.
+        Priority counts only within a tenant. The replica must be covered too, and its tenant within its limits, or the
+        replacement might get no quota.
         """
         gang, other = self.gang, victim.gang
         if not self.standing.is_covered or self._is_barred or quotas.gpu_milli(other) >= quotas.least_milli(gang):
@@ -176,6 +177,7 @@ class Rights:
         return self.context.ledger.confines(other) and bool(self.cover.pods(other))
 
     def _is_movable(self, victim: holdings.Holding) -> bool:
+        """Return whether a gang's protection, disruption budgets and constraints allow a move, whoever it is moved for."""
         other, ledger = victim.gang, self.context.ledger
         if not victim.may_move or self.context.broken.get(other.name):
             return False
@@ -187,7 +189,7 @@ class Rights:
         return not (is_mixed or other.name in self._warm)
 
     def _may_lose(self, tenant: str) -> bool:
-        """Return False if `over` finds no right over any gang of a tenant that is within its time limits."""
+        """Return False if the gang may preempt none of a tenant's gangs that are within their time limits."""
         ledger = self.context.ledger
         if (
             not ledger.quotas
@@ -205,11 +207,11 @@ class Rights:
     # The grounds.
 
     def _may_end(self, victim: holdings.Holding, is_own: bool) -> bool:
-        """Return whether a gang past its soft or idle time limit yields.
+        """Return whether the gang may preempt one that is past its soft or idle time limit.
 
-        Another tenant's must be borrowing, and others must have no higher priority, or they would return at once. None
-        yields to a workload that has overrun itself, or two long jobs would take turns for ever. An idle gang yields to
-        any other workload, because it is then paused.
+        Another tenant's gang must be borrowing, and others must have no higher priority, or they would return at once.
+        A workload that has overrun itself may not preempt, or two long jobs would take turns for ever. Any other
+        workload may preempt an idle gang, because that is then paused.
         """
         gang, other, workload = self.gang, victim.gang, run_limits.workload(self.gang)
         if victim.past_idle_limit:  # A service gains nothing if one of its replicas replaces another.
@@ -224,6 +226,7 @@ class Rights:
         return has_quota and self.cover.pods(other) < len(victim.placement.grants)
 
     def _by_priority(self, victim: holdings.Holding, ground: Ground) -> Right | None:
+        """Return the right over a gang of a lower priority, except for the pods that its user protects, or None."""
         other = victim.gang
         if other.victim_priority >= self.gang.priority:
             return None
@@ -232,7 +235,10 @@ class Rights:
         return Right(ground, other.protected_pods) if other.protected_pods and not victim.cooldown else None
 
     def _as_borrower(self, victim: holdings.Holding) -> Right | None:
-        """Return the right over what another tenant's gang borrows. Its user's protection only gave it cover first."""
+        """Return the right to preempt the borrowed pods of another tenant's gang, or None.
+
+        Its user's protection does not count here: that only made the quota cover it before other gangs.
+        """
         other = victim.gang
         covered = 0 if self._lacks_quota_for_model(other) else self._covered_pods(other)
         # A plan can shrink only once its pods have started.
@@ -247,12 +253,16 @@ class Rights:
         return None
 
     def _in_exchange(self, victim: holdings.Holding) -> Right | None:
+        """Return the right to evict a small covered job in exchange for a borrower, or None; see `exchanges`."""
         if not (self.standing.is_covered and self._uses_claimed_quota(victim.gang)):
             return None
         return Right(Ground.EXCHANGE) if self.exchanges.allows(victim) else None
 
     def _uses_claimed_quota(self, other: gangs.Gang) -> bool:
-        """Return `Ledger.is_borrowed` for the gang's claims. It is the same for a tenant's gangs on equal devices."""
+        """Return whether `other` borrows quota that the gang may reclaim.
+
+        A tenant's gangs on equal devices share the answer.
+        """
         ledger = self.context.ledger
         alike = other.tenant, ledger.on_models.get(other.name), ledger.on_cards.get(other.name)
         if alike not in self._claimed:
@@ -260,7 +270,11 @@ class Rights:
         return self._claimed[alike]
 
     def _covered_pods(self, other: gangs.Gang) -> int:
-        """In a shortage, an owner lacks GPUs that are missing. It takes no large gang for a loan of less than a pod."""
+        """Return how many pods of `other` its quota protects from being reclaimed.
+
+        If quotas exceed the usable GPUs, nearly covered pods count too. The preemptor then lacks GPUs that do not
+        exist, and must not evict a large gang that borrows less than one pod.
+        """
         return self.cover.nearly_covered_pods(other) if self.standing.is_oversubscribed else self.cover.pods(other)
 
     def _can_shrink_to(self, victim: holdings.Holding, pods: int) -> bool:
@@ -268,7 +282,7 @@ class Rights:
         return self.shrink and context.divisible(replace(context.running(victim.gang), least_pods=pods)) is not None
 
     def may_reclaim(self, borrower: gangs.Gang) -> bool:
-        """Return whether the gang has a claim against a borrower.
+        """Return whether the gang may reclaim its tenant's quota from a borrower.
 
         One that will borrow itself needs a higher priority, or must be nearly covered while the other is not. Otherwise
         two such gangs would take turns. A gang that makes a job of a higher priority borrow spares nearly covered gangs
@@ -282,7 +296,7 @@ class Rights:
         return borrower.victim_priority < self.gang.priority
 
     def _lacks_quota_for_model(self, other: gangs.Gang) -> bool:
-        """Return whether the preemptor's quota names a model that a gang holds only under a quota for all models."""
+        """Return whether `other` uses a GPU model that the preemptor's quota names, and its own tenant's quota does not."""
         ledger = self.context.ledger
         if not ledger.tree.by_model:
             return False
@@ -300,7 +314,7 @@ class Rights:
         )
 
     def _limited(self, victim: holdings.Holding, right: Right) -> Right | None:
-        """Apply what restricts the grounds: Kueue's policy, the size of a surge, and whether the victim can shrink."""
+        """Restrict a right by Kueue's policy, a rollout's surge and the victim's ability to shrink; None if it ends."""
         if victim.ending:
             return Right(right.ground)
         if right.ground is not Ground.TIME_LIMIT and not kueue_policies.allows(self.gang, victim.gang):
@@ -310,11 +324,11 @@ class Rights:
             right = right._replace(keeps=max(right.keeps, pods - pods * quotas.least_milli(self.gang) // has))
         return right if not right.keeps or (self.shrink and right.keeps < pods) else None
 
-    def least_loss(self, victim: holdings.Holding) -> borrowers.Offer:
+    def least_loss(self, victim: holdings.Holding) -> borrowers.VictimLoss:
         """Return a victim as it is charged, and after the smallest possible preemption."""
         gang, context = victim.counted(), self.context
         divisible = context.divisible(context.running(gang)) if self.shrink and victim.can_shrink else None
-        return context.parted(divisible.smallest()) if divisible else (gang, None)
+        return context.parted(divisible.smallest()) if divisible else borrowers.VictimLoss(gang, None)
 
     # What restricts the preemptor, whoever the victim is.
 
@@ -327,7 +341,7 @@ class Rights:
 
     @cached_property
     def _is_optional_surge(self) -> bool:
-        """Whether the gang is a replica beyond those with which its service's rollout proceeds."""
+        """Whether the gang is a new replica of a service that already has enough replicas for its rollout to proceed."""
         replica, held = self.gang.replica, self.context.held
         if replica is None or not replica.enough or any(name in held for name in (self.gang.name, *self.gang.parents)):
             return False

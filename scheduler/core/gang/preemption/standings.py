@@ -1,4 +1,4 @@
-"""A preemptor's standing in its own tenant's quota, from which `rights` derives whom it may preempt."""
+"""What its own tenant's quota entitles a preemptor to, from which `rights` derives whom it may preempt."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -36,6 +36,7 @@ class Standing:
 
     @cached_property
     def _claimed_models(self) -> list[str]:
+        """The GPU models on which the gang has a claim to its tenant's quota, even if the quota does not name them."""
         gang, ledger, held = self._asked, self.context.ledger, self.context.held
         if gang.tenant not in ledger.quotas:
             return []
@@ -68,7 +69,7 @@ class Standing:
 
     @cached_property
     def displaces_higher(self) -> bool:
-        """Whether a waiting gang's claim rests on a small job of a higher priority borrowing instead.
+        """Whether the quota covers a waiting gang only if a small job of a higher priority borrows in its place.
 
         It may use such a claim only once. That job can be reclaimed and then preempt it, which would go on for ever.
         """
@@ -109,10 +110,12 @@ class Standing:
 
     @cached_property
     def _asked(self) -> gangs.Gang:
+        """The gang with all its pods if it is running, or at its minimum size if it is waiting."""
         return self.gang if self.gang.name in self.context.held else quotas.minimum(self.gang)
 
     @cached_property
     def share(self) -> borrowers.Claim | None:
+        """The simulation with which the gang preempts for its tenant's fair share, or None if it may not, or need not."""
         gang, context = self.gang, self.context
         by_own_limit = context.quota_blocked is not None and context.scope.node == gang.tenant
         if by_own_limit or gang.name in context.held or self.is_covered:
