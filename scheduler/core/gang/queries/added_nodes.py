@@ -31,7 +31,10 @@ def are_awaited(state: StateView, pending: gangs.Gang) -> bool:
 
 
 def is_exempt(state: StateView, name: str) -> bool:
-    """Return whether a gang has stopped waiting for nodes, unlike its equals. One whose victims have notice has."""
+    """Return whether a gang no longer waits for the autoscaler, although equivalent gangs may.
+
+    That is so if it got no nodes, or if its victims already have notice of eviction.
+    """
     notices = state.notices
     return state.supply.autoscaled and (
         name in notices.postponed or name in notices.earlier or name in state.supply.unserved
@@ -39,9 +42,9 @@ def is_exempt(state: StateView, name: str) -> bool:
 
 
 def requested_groups(state: StateView, pending: gangs.Gang) -> dict[NodeGroup, int]:
-    """Return the groups in which some pods lack nodes, or else all their groups with `NodeGroup.fits`.
+    """Return the node groups in which a gang needs new nodes, each with the devices that a new node must have at least.
 
-    Each comes with the devices that a new node must have at least.
+    If none of its pods lack nodes, all their groups are returned, with `NodeGroup.fits` set.
     """
     lacking = list(lacking_pods(state, state.snapshot, pending))
     pods = sorted(lacking or _pods(pending), key=lambda pod: -pod.gpus)

@@ -21,8 +21,8 @@ NEAR_ENDS = 15
 class Shadow:
     """The backfill reservation of the gang at the head of the queue.
 
-    `time` is its expected start, infinite if too few running gangs declare a run time. `at_start` is the capacity that
-    will be free then, if no other gang starts.
+    `time` is its expected start (the "shadow time"), infinite if too few running gangs declare a run time.
+    `free_at_start` is the capacity that will be free then, if no other gang starts.
     """
 
     head: gangs.Gang
@@ -62,8 +62,8 @@ def shadow(
 class Candidate:
     """A cached backfill placement for gangs with identical requests, valid for one pass and one queue head.
 
-    `version` is the version of the snapshot that it was computed on, so any start invalidates it. `harmless` is whether
-    the head can start on time even if this gang is still running, or None until that is computed.
+    `version` is the version of the snapshot that it was computed on, so any start invalidates it. `leaves_head_on_time`
+    is whether the head can start on time even if this gang is still running, or None until that is computed.
     """
 
     version: int
@@ -72,7 +72,7 @@ class Candidate:
 
 
 def admit(state: StateView, gang: gangs.Gang, candidate: Candidate, ahead: Shadow) -> bool:
-    """Return whether a gang can start without delaying the head of the queue, and count it in `ahead` if so."""
+    """Return whether a gang can start without delaying the head of the queue, and if so count it in the reservation."""
     is_admitted = may_admit(state, gang, candidate, ahead)
     if is_admitted and not _ends_before(state, gang, ahead):
         bulk.take_all(ahead.at_start, candidate.placement.grants)

@@ -38,10 +38,12 @@ def of(state: state_views.StateView, gang: gangs.Gang) -> Iterator[tuple[Competi
 
 
 def has_waited(state: state_views.StateView, entry: queues.Waiting | None) -> bool:
+    """Return whether there are competitors, and a gang has waited long enough to reclaim its quota despite them."""
     return bool(state.disruptions.competitors) and entry is not None and entry.since + PATIENCE_S <= state.now
 
 
 def wanted_nodes(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+    """Return the nodes on which both the gang and one of its competitors could run."""
     return {node for _, nodes in of(state, gang) for node in nodes}
 
 
@@ -73,7 +75,10 @@ def lost_nodes(state: state_views.StateView, gang: gangs.Gang, freed: Grants, ne
 
 
 def _ahead_of(state: state_views.StateView, gang: gangs.Gang) -> list[Competitor]:
-    """Leave out the gang's own pods, and those that kube-scheduler would preempt for it. A quota may protect them."""
+    """Return the pending pods that would get freed devices before the gang does.
+
+    These are neither its own pods nor those that kube-scheduler would preempt for it, unless a quota may protect them.
+    """
 
     def yields(each: Competitor) -> bool:
         is_weaker = state.config.preempt and gang.preempts and each.priority < gang.kube_preempts_below
@@ -87,6 +92,7 @@ def _slots(state: state_views.StateView, free: snapshots.Snapshot, competitor: C
 
 
 def _with(free: snapshots.Snapshot, grants: Grants) -> snapshots.Snapshot | None:
+    """Return a copy of `free` in which the grants are allocated, or None if they are not all free."""
     rest = free.copy()
     try:
         bulk.take_all(rest, grants)

@@ -1,4 +1,4 @@
-"""What a gang asks for. A new gang, a missing pod, growth and a moved gang differ only in these fields."""
+"""What a gang requests. A new gang, a missing pod, growth and a moved gang differ only in these fields."""
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -19,12 +19,12 @@ class Demand:
 
     Attributes
     ----------
-    entry : Waiting or None
+    entry : QueueEntry or None
         Its position in the queue, which decides what is reserved against it. A running gang has none.
     kept, chosen
         By rank, the grants of the pods that stay in place, and the request alternatives that they got.
     vacated : sequence of Grant
-        What it still holds for pods that are gone. That counts as free for it.
+        What is still allocated to it for pods that are gone. That counts as free for it.
     hosts : collection of str
         The starving gangs on whose reserved nodes it may backfill.
     """
@@ -47,14 +47,17 @@ def of_waiting(entry: queues.Waiting, hosts: Collection[str] = ()) -> Demand:
 
 
 def of_running(state: StateView, gang: gangs.Gang, stays: Sequence[int]) -> Demand:
-    """Return the demand of a running gang whose pods have changed. `stays` has each pod's previous rank, or -1."""
+    """Return the demand of a running gang whose pods have changed. `previous_ranks` has -1 for a new pod."""
     before, kept, old = state.held[gang.name].placement, refilling.staying(state, gang, stays), set(stays)
     vacated = [grant for rank, grant in enumerate(before.grants) if rank not in old]
     return Demand(gang, None, kept, replacements.choices(before, kept), vacated)
 
 
 def eviction_context(state: StateView, demand: Demand) -> EvictionContext:
-    """Return the running gangs as possible victims of a demand. A running gang asks for the quota of all its pods anew."""
+    """Return the running gangs as possible victims of a demand.
+
+    A running gang requests the quota of all its pods anew.
+    """
     if demand.entry is not None:
         context, taken = state.eviction_context(state.now, demand.gang), state.notices.victims()
         return replace(context, out_of_reach=lambda gang: {*context.out_of_reach(gang), *taken}) if taken else context

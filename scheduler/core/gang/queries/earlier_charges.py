@@ -1,4 +1,4 @@
-"""Which gangs keep a former charge, because they have been running since before today's came into force."""
+"""Which gangs are still charged to quota by a former rule, because they started before the current rule took effect."""
 
 import math
 

@@ -45,9 +45,10 @@ def hosts(state: state_views.StateView, entry: queues.Waiting, tenant: str = "")
 
 
 def hosts_within_quota(state: state_views.StateView, entry: queues.Waiting) -> list[str]:
-    """Return the `hosts` of a job's own tenant, if the job is within its quota. It may even preempt on their nodes.
+    """Return the starving gangs of a job's own tenant on whose nodes it may start, if the job is within its quota.
 
-    A team could otherwise not reclaim its quota from the borrowers on nodes that are reserved for its own large gang.
+    It may even preempt there. A team could otherwise not reclaim its quota from the borrowers on nodes that are
+    reserved for its own large gang.
     """
     own = hosts(state, entry, entry.gang.tenant) if state.config.preempt and state.ledger.quotas else []
     return own if own and state.ledger.entitled(entry.gang) else []
@@ -99,7 +100,10 @@ def _would_lose_its_turn(state: state_views.StateView, host: gangs.Gang, backfil
 
 @functools.lru_cache(1 << 14)
 def alias(name: str) -> str:
-    """Return what stands for a gang on the pods of another namespace that backfill for it. An alias stays as it is."""
+    """Return the hash that stands for a gang's name on backfilling pods of other namespaces.
+
+    A hash is returned unchanged.
+    """
     return f"sha256-{hashlib.sha256(name.encode()).hexdigest()[:16]}" if "/" in name else name
 
 
@@ -121,7 +125,7 @@ def backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
 
 
 def _is_any_waiting(state: state_views.StateView, names: Collection[str]) -> bool:
-    """Return whether any of some hosts is still waiting. A new leader has read some of their names as an `alias`."""
+    """Return whether any of the named hosts is still waiting. A new leader knows some only by `hash_gang_name`."""
     waiting, aliases = state.queue.waiting, {name for name in names if "/" not in name}
     return any(name in waiting for name in names) or (bool(aliases) and not aliases.isdisjoint(map(alias, waiting)))
 

@@ -38,7 +38,9 @@ def against(
     at: float | None = None,
     hosts: Collection[str] = (),
 ) -> Against:
-    """Return what is reserved against a gang. Whatever gives nodes to a gang, predicts that or explains it asks here.
+    """Return the reservations and nodes that a gang may not use.
+
+    All code that gives nodes to a gang, predicts that or explains it calls this function.
 
     Parameters
     ----------
@@ -99,9 +101,10 @@ def _borrows_from(state: state_views.StateView, reserved: Reservation, owner: ga
 
 
 def completes_leaders(state: state_views.StateView, gang: gangs.Gang) -> bool:
-    """Return whether a gang has the followers of a running gang.
+    """Return whether a gang consists of the followers of a running gang.
 
-    It then yields to no waiting gang, which may need the devices that the leaders hold until their followers have run.
+    No reservation of a starving gang then excludes it. That gang may need the devices which the leaders keep until
+    their followers have run.
     """
     return any(role.followers for name in gang.parents if name in state.held for role in state.held[name].gang.roles)
 
@@ -128,7 +131,7 @@ def out_of_reach(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
 
 
 def out_of_others_reach(state: state_views.StateView) -> set[str]:
-    """Return gangs that are `out_of_reach` for every waiting gang of another tenant: they run on their own booked nodes."""
+    """Return the gangs that run entirely on nodes booked for their own tenant, so that no other tenant can preempt them."""
     active = (each for each in state.reservations.of(Purpose.CALENDAR).values() if each.needed_at <= state.now)
     own = (each for each in active if not state.ledger.tree[each.owner.tenant].has_children)
     return {name for each in own for name in _entirely_on(state, [each]) if each.is_for(state.held[name].gang)}
@@ -142,20 +145,25 @@ def _entirely_on(state: state_views.StateView, reserved: Iterable[Reservation]) 
 
 
 def against_move(state: state_views.StateView, entry: queues.Waiting, moved: gangs.Gang) -> frozenset[str]:
-    """Return the nodes that are reserved against a gang which would move for a waiting one.
+    """Return the nodes that a gang may not use if it is moved for a waiting one.
 
-    It takes nodes in that gang's turn, and does not end with it. The calendar treats it as a gang that starts again.
+    It gets nodes at the waiting gang's position in the queue, but may run for longer than that gang. Advance
+    reservations treat it as a gang that starts again.
     """
     return _closed_in_turn(state, entry) | against(state, replace(moved, name="")).nodes
 
 
 def closed_to_moves(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:
-    """Return where no resumable gang moves for a waiting one. Any other starving gang would evict it from its nodes."""
+    """Return the nodes to which no resumable gang may move for a waiting one.
+
+    They include the nodes of all other starving gangs, which would evict it again.
+    """
     others = (each.nodes for each in state.reservations.starving if not each.is_for(entry.gang))
     return _closed_in_turn(state, entry).union(*others)
 
 
 def _closed_in_turn(state: state_views.StateView, entry: queues.Waiting) -> frozenset[str]:
+    """Return the nodes that are reserved against a waiting gang if it cannot backfill, ignoring advance reservations."""
     in_turn = against(state, entry.gang, entry.key, lasts_s=0).reservations
     return frozenset(node for each in in_turn if each.purpose is not Purpose.CALENDAR for node in each.nodes)
 

@@ -67,7 +67,10 @@ def split(state: state_views.StateView, free: Counts, unqueued: Unqueued = ()) -
 
 
 def _claims(state: state_views.StateView, left: Counts, unqueued: Unqueued) -> Iterator[Part]:
-    """Yield parts of `left`, from which the caller subtracts each before it takes the next."""
+    """Yield the groups of idle GPUs in the order of their reasons.
+
+    The caller subtracts each from `remaining_gpus` at once.
+    """
     yield Part(Why.EXCLUDED, left * ~state.snapshot.up)
     heads = sorted(filter(None, (shape.head() for shape in state.queue.shapes.values())), key=lambda entry: entry.key)
     yield from _reserved(state, left, heads)
@@ -97,6 +100,7 @@ def _claims(state: state_views.StateView, left: Counts, unqueued: Unqueued) -> I
 
 
 def _lacks_unlent(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether a gang is within its limits, but would need free GPUs that other tenants do not lend."""
     had = state.held[gang.name].counted() if gang.name in state.held else None
     return state.ledger.is_within_limits(gang, had) and not state.ledger.allows(gang, had)
 

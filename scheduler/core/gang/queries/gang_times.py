@@ -53,7 +53,8 @@ def backfill_s(state: state_views.StateView, gang: gangs.Gang, own_s: float) -> 
 def allows_backfill(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether gangs that should finish in time may use what is reserved for a waiting gang.
 
-    They may not if it goes before a sweep, whose jobs were mostly queued before any had run, with a guessed run time.
+    They may not if the gang goes ahead of a sweep. Most jobs of a sweep were queued before any had run, so their run
+    times are guesses.
     """
     return state.deadline_percent(gang) >= sweeps.USUAL_PERCENT
 

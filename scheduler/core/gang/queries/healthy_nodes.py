@@ -33,31 +33,35 @@ def preferred(
     """
     if not state.faults:
         return placed
-    gang, healthiest = placed[0], _healthiest(state, placed, place, kept)
+    (gang, _), healthiest = placed, _healthiest(state, placed, place, kept)
     if kept or not (gang.replica and gang.replica.spread):
         return healthiest
     # A service gives up surviving the loss of a node or zone only for faults that the kubelet confirms.
     confirmed = {node for signal in CONFIRMED for node in state.faults.nodes_with(signal)}
-    wider = gangs.closed_to(gang, confirmed.difference(state.capacity.nodes_of(healthiest[1].grants))), healthiest[1]
+    _, placement = healthiest
+    wider = gangs.closed_to(gang, confirmed.difference(state.capacity.nodes_of(placement.grants))), placement
     search = state.search.on(state.capacity.open_to(gang))
-    return max(
-        (healthiest, wider),
-        key=lambda each: replicas.redundancy(state, replicas.preferred(state, search, each[0], each[1], place)),
-    )
+
+    def score_redundancy(option: Placed) -> list[int]:
+        request, answer = option
+        return replicas.redundancy(state, replicas.preferred(state, search, request, answer, place))
+
+    return max((healthiest, wider), key=score_redundancy)
 
 
 def _healthiest(
     state: state_views.StateView, placed: Placed, place: Callable[[gangs.Gang], Answer], kept: Collection[int]
 ) -> Placed:
-    fleet = state.scoring.topology
+    """Place a gang again away from failing nodes and, where that makes it no slower, from suspect and repaired ones."""
+    fleet, (request, answer) = state.scoring.topology, placed
 
     def as_many(gang: gangs.Gang) -> placements.Placement | None:
         other = place(gang)
-        return other if isinstance(other, placements.Placement) and len(other.grants) == len(placed[1].grants) else None
+        return other if isinstance(other, placements.Placement) and len(other.grants) == len(answer.grants) else None
 
     def as_good(gang: gangs.Gang) -> placements.Placement | None:
         """Accept no slower placement: most such nodes do not fail, but a lower bandwidth costs for sure."""
-        other, answer, levels = as_many(gang), placed[1], fleet.tree.levels
+        other, levels = as_many(gang), fleet.tree.levels
         if other is None or other.choices != answer.choices or not other.is_as_well_linked(answer):
             return None
         wanted = min(levels.index(answer.level), fleet.tree.level_index(gang.constraint.preferred) or 0)
@@ -66,19 +70,19 @@ def _healthiest(
     def is_up(node: str) -> bool:
         return node in fleet.row and bool(state.snapshot.up[fleet.row[node]])
 
-    placed = _avoiding(state, placed, sorted(filter(is_up, state.faults.failing(fleet))), as_many, kept)
+    request, answer = _avoiding(state, placed, sorted(filter(is_up, state.faults.failing(fleet))), as_many, kept)
     for signal in sorted(state.faults.widespread(fleet)):
         # All or none: excluding as many as possible would leave the weaker preferences no choice.
-        if other := as_good(without := gangs.closed_to(placed[0], filter(is_up, state.faults.nodes_with(signal)))):
-            placed = without, other
+        if other := as_good(without := gangs.closed_to(request, filter(is_up, state.faults.nodes_with(signal)))):
+            request, answer = without, other
     recent = state.faults.recent(state.now)
     repaired = sorted(filter(is_up, recent), key=lambda node: (-recent[node], node))
-    if repaired and not kept and _goes_first(state, placed):
+    if repaired and not kept and _goes_first(state, (request, answer)):
         free = [node for node in repaired if state.snapshot.gpu_free[fleet.row[node]].any()]
         for some in filter(None, (free[:1], free[1:])):
-            if other := as_good(confined := gangs.closed_to(placed[0], fleet.row.keys() - some)):
+            if other := as_good(confined := gangs.closed_to(request, fleet.row.keys() - some)):
                 return confined, other
-    return _avoiding(state, placed, repaired, as_good, kept)
+    return _avoiding(state, (request, answer), repaired, as_good, kept)
 
 
 def _goes_first(state: state_views.StateView, placed: Placed) -> bool:

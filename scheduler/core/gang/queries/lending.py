@@ -19,7 +19,10 @@ NOTHING = Withheld()
 def without_unlent(
     state: state_views.StateView, gang: gangs.Gang, answer: placements.Placement | reasons.Rejection
 ) -> placements.Placement | reasons.Rejection:
-    """Correct the engine's answer for a waiting gang by the free GPUs that other tenants do not lend."""
+    """Return the engine's answer for a waiting gang, or a rejection if it needs free GPUs that other tenants do not lend.
+
+    If the engine has rejected the gang already, those GPUs are added to the missing ones.
+    """
     if (refusal := state.ledger.refusal_for_unlent(gang)) is None:
         return answer
     if isinstance(answer, placements.Placement) or (refusal.permanent and not answer.permanent):
@@ -43,9 +46,10 @@ def owners_behind(state: state_views.StateView, head: gangs.Gang) -> Iterator[qu
 
 
 def withheld(state: state_views.StateView, gang: gangs.Gang) -> Withheld:
-    """Return what is withheld from a waiting gang at its minimum size, or from a running one that grows to `gang`.
+    """Return the nodes and quota that a gang may not borrow, because their owners are waiting for them.
 
-    A workload that has started in part may always complete itself, and replace the pods that it has lost.
+    A waiting gang counts at its minimum size, and a running one as it grows to `gang`. A workload that has started in
+    part may always complete itself, and replace the pods that it has lost.
     """
     if not state.reservations.of(Purpose.NOMINAL) or any(name in state.held for name in gang.parents):
         return NOTHING
@@ -74,15 +78,15 @@ def as_borrower(state: state_views.StateView, gang: gangs.Gang, guarantor: str =
 
 
 def ledger_beside(state: state_views.StateView, gang: gangs.Gang, against: Withheld) -> quotas.Ledger:
-    """Return the ledger in which the owners' quota counts as used under the limits that they share with a borrower."""
+    """Return a ledger in which the `withheld` quota counts as used, under the limits that its owners share with `gang`."""
     ledger = state.ledger
     if not against.load:
         return ledger
     path = ledger.tree[gang.tenant].path
     ledger = ledger.trial()
-    for key, milli in against.load:
-        if key[0] in path:
-            ledger.use.set_aside(key, milli)
+    for (tenant, model), milli in against.load:
+        if tenant in path:
+            ledger.use.set_aside((tenant, model), milli)
     return ledger
 
 

@@ -1,8 +1,8 @@
-"""Which resumable jobs yield to a waiting job because they have much longer to run.
+"""Which resumable jobs a waiting job may preempt because they have much longer to run.
 
-No order of the queue helps a short job while long ones hold the nodes. So, as its last kind of preemption, a job that
+No order of the queue helps a short job while long ones occupy the nodes. So, as its last kind of preemption, a job that
 has never been evicted may preempt resumable jobs of its priority or below that have had their undisturbed time, and
-that belong to its tenant or borrow. The victims have been evicted then, so they displace nobody in turn.
+that belong to its tenant or borrow. The victims then count as evicted, so they cannot do the same in turn.
 They keep their positions in the queue, like any victim.
 """
 
@@ -24,7 +24,7 @@ three and six.
 """
 
 UNDISTURBED_S = 3600.0
-"""How long a job runs after its first start before it yields, so that a restart costs it only a small part of its time.
+"""How long a job runs after its first start before it is a victim, so that a restart costs it little of its time.
 
 The time doubles with each eviction. A job that saves only periodically therefore reaches its checkpoints in the end,
 however far apart they are.
@@ -39,13 +39,16 @@ Beyond that, the time grows in proportion to the victim's size, as does the work
 
 @dataclass(eq=False)
 class LongerJobs:
-    """The running jobs that yield to waiting ones. Answers are computed on demand, and hold until the state changes."""
+    """Finds the running jobs that shorter waiting ones may preempt.
+
+    Answers are cached, and hold until the state changes.
+    """
 
     state: state_views.StateView
     _longest_s: dict[str, float] = field(default_factory=dict)
 
     def yields_to(self, gang: gangs.Gang, victim: holdings.Holding, at: float = -math.inf) -> bool:
-        """Return whether a running job yields to a waiting gang now, or will `at` a later time if nothing changes."""
+        """Return whether a waiting gang may preempt a much longer job now, or `at` a later time if nothing changes."""
         state = self.state
         if not victim.resumable or (entry := state.queue.waiting.get(gang.name)) is None:
             return False
@@ -58,7 +61,7 @@ class LongerJobs:
         return self._cover.is_open_to(gang.tenant, victim.gang) and not _awaits_nodes(state, entry)
 
     def may_yield_to(self, entry: queues.Waiting) -> bool:
-        """Return False only if no job yields to a waiting gang, or to any gang with the same request and run time."""
+        """Return False only if no gang with this request and run time may preempt any of the longer jobs."""
         if not (entry.shape.lasts_s and self._able):
             return False
         if (tenant := entry.gang.tenant) not in self._longest_s:
@@ -68,7 +71,7 @@ class LongerJobs:
 
     @cached_property
     def _able(self) -> list[tuple[float, gangs.Gang]]:
-        """The jobs that may be restarted now, each after its remaining run time, the longest first."""
+        """The jobs that may be restarted now, as pairs of remaining run time and gang, the longest first."""
         every = (self.state.held[name] for name in self.state.held.resumable)
         able = ((left_s, each.gang) for each in every if (left_s := self._left_s(each, self.state.now)))
         return sorted(able, key=lambda each: -each[0])
@@ -86,14 +89,14 @@ class LongerJobs:
 
 
 def may_displace(state: state_views.StateView, entry: queues.Waiting) -> bool:
-    """Return whether a waiting gang is a job with an expected end that Muster has never evicted."""
+    """Return whether a waiting gang may preempt longer jobs: it is a job with an expected end, and was never evicted."""
     gang = entry.gang
     has_end = 0 < entry.shape.lasts_s < deadlines.NO_END_S and not (gang.serves or gang.resident)
     return has_end and not (gang.keeps_order or state.records.of(gang.name).evictions)
 
 
 def yielding_times(state: state_views.StateView, gang: gangs.Gang) -> dict[str, float]:
-    """Return the jobs that yield to a waiting gang now or at the end of their undisturbed time, each with that time."""
+    """Return the longer jobs that a waiting gang may preempt now or later, each with the time from which it may."""
     entry, longer = state.queue.waiting.get(gang.name), LongerJobs(state)
     if entry is None or not may_displace(state, entry):
         return {}
@@ -104,7 +107,7 @@ def yielding_times(state: state_views.StateView, gang: gangs.Gang) -> dict[str, 
 
 
 def _undisturbed_until(state: state_views.StateView, job: holdings.Holding, gpus: int) -> float:
-    """Return from when a job yields to a gang of so many GPUs. An elastic job gives up its surplus pod by pod."""
+    """Return from when a gang of so many GPUs may preempt a longer job. An elastic job counts at its minimum size."""
     least = job.gang.gpus * job.gang.minimum / job.gang.size
     doublings = min(state.records.of(job.gang.name).evictions, gang_memory.DOUBLINGS)
     return job.started_at + UNDISTURBED_S * max(float(1 << doublings), least / (TIMES_AS_LARGE * max(1, gpus)))
@@ -116,7 +119,7 @@ def _awaits_nodes(state: state_views.StateView, entry: queues.Waiting) -> bool:
 
 
 def next_review(state: state_views.StateView) -> float:
-    """Return the first time at which a job may come to yield although nothing has happened, or infinity."""
+    """Return the first time at which a longer job may become preemptible although nothing has happened, or infinity."""
     if not (state.config.preempt and state.held.resumable and state.config.rules.by_deadline):
         return math.inf
     shapes = [each for each in state.queue.shapes.values() if 0 < each.lasts_s < deadlines.NO_END_S]

@@ -1,4 +1,7 @@
-"""Which waiting gangs compete for the same nodes. Sets of nodes are bit masks, since each pass compares every shape."""
+"""Which waiting gangs compete for the same nodes.
+
+Sets of nodes are integers with one bit for each node's row, since each pass compares every request group.
+"""
 
 from collections.abc import Collection, Iterable
 
@@ -28,7 +31,7 @@ def compete(state: state_views.StateView, entry: queues.Waiting, other: queues.W
 
 
 def lowest_priority(state: state_views.StateView, nodes: int) -> float:
-    """Return the lowest priority among the waiting gangs that can use one of `nodes`. There must be such a gang."""
+    """Return the lowest priority among the waiting gangs that can use one of `node_mask`. There must be such a gang."""
     return next(each.gang.priority for each in state.queue.last_first() if usable(state, each.shape) & nodes)
 
 

@@ -1,4 +1,4 @@
-"""`place` is the one function that chooses a demand's nodes and devices. Nothing is allocated.
+"""`place_demand` is the one function that chooses a demand's nodes and devices. Nothing is allocated.
 
 A *request* is a gang as the engine gets it: trimmed to its quota, and with the nodes excluded that it may not have.
 """
@@ -54,7 +54,7 @@ def _all_pods(choice: preferences.Choice, request: gangs.Gang) -> Answer:
 
 
 def _on_models_with_quota(choice: preferences.Choice, request: gangs.Gang) -> Answer:
-    """Borrow another GPU model only if the models in the gang's own quota are full."""
+    """Place a gang on the GPU models of its own quota, and on borrowed models only if those are full."""
     state, gang = choice.state, choice.demand.gang
     answer = _all_pods(choice, own := state.ledger.restricted(request, own=True))
     if isinstance(answer, reasons.Rejection) and own is not request:
@@ -83,6 +83,7 @@ def _beside_kept_pods(choice: preferences.Choice, request: gangs.Gang) -> Answer
 
 
 def _as_preferred(choice: preferences.Choice, request: gangs.Gang) -> Answer:
+    """Place a request, on nodes that are reserved for it if possible, and then apply each soft preference in turn."""
     reserved = None if choice.demand.kept else _on_planned_nodes(choice, request) or _on_booked_nodes(choice, request)
     request, answer = reserved or (request, choice.fit(request))
     if isinstance(answer, placements.Placement) and len(answer.grants) > len(choice.demand.kept):
@@ -113,6 +114,7 @@ def _on_booked_nodes(choice: preferences.Choice, request: gangs.Gang) -> Placed 
 
 
 def _on_nodes(choice: preferences.Choice, request: gangs.Gang, nodes: Set[str]) -> Placed | None:
+    """Return the request confined to `nodes` with a placement for all its pods, or None if they do not fit there."""
     confined = gangs.closed_to(request, choice.free.topology.row.keys() - nodes)
     if gangs.is_plain(request) and not has_capacity(choice.state, choice.free, confined):
         return None  # A rejection would take long to explain.
@@ -128,7 +130,7 @@ def has_capacity(state: StateView, free: snapshots.Snapshot, request: gangs.Gang
 
 
 def fits(state: StateView, free: snapshots.Snapshot, request: gangs.Gang, gone: Collection[str] = ()) -> bool:
-    """Return whether all pods of a request fit in `free` under its hard constraints, without the gangs named in `gone`."""
+    """Return whether all pods of a request fit in `free` under its hard constraints, ignoring the `evicted_gangs`."""
     may_fit = has_capacity(state, free, request)
     if may_fit and (request.has_pod_rules or request.companions):
         return isinstance(refilling.fill(state, free, request, {}, gone=gone), placements.Placement)
@@ -136,7 +138,7 @@ def fits(state: StateView, free: snapshots.Snapshot, request: gangs.Gang, gone: 
 
 
 def request_of(state: StateView, demand: Demand, gone: Collection[str] = ()) -> gangs.Gang:
-    """Return a demand's request, as it is once the gangs named in `gone` are evicted."""
+    """Return the gang that the engine should place for a demand, as it is once the `evicted_gangs` are gone."""
     if demand.entry is None:
         return restricted_request(state, demand.gang, gone=gone)
     return request_of_waiting(state, demand.entry, gone, demand.hosts)
@@ -161,7 +163,7 @@ def restricted_request(
         when it grows beyond its minimum.
     lasts_s : int, optional
         `Shape.lasts_s`. By default it is looked up in the queue.
-    gone : collection of str
+    evicted_gangs : collection of str
         Gangs to treat as evicted, so that they exclude nothing.
     hosts : collection of str
         See `exclusions.against`.

@@ -1,4 +1,4 @@
-"""The soft preferences. `placing.place` applies all of them, whichever way a gang gets its nodes.
+"""The soft preferences. `placing.place_demand` applies all of them, whichever strategy gives a gang its nodes.
 
 A preference gets a request and its placement, and may place a narrower request instead. It returns that request too,
 so that weaker preferences do not undo its choice. To add one, write such a function and list it in `PREFERENCES`.
@@ -28,7 +28,7 @@ from scheduler.core.snapshot import snapshots
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Choice:
-    """The capacity among which a demand chooses. The gangs named in `gone` count for no rule between pods."""
+    """A demand and the free capacity on which to place it. The `evicted_gangs` count for no rule between pods."""
 
     state: StateView
     demand: Demand
@@ -103,7 +103,10 @@ def _separate_shares(choice: Choice, request: gangs.Gang, answer: placements.Pla
 
 
 def faster_nodes(choice: Choice, request: gangs.Gang, answer: placements.Placement) -> Placed:
-    """Avoid a crossing or a mix of GPU models. `Choice.fit` does that by itself, but a search for victims does not."""
+    """Avoid crossing network domains, and mixing GPU models.
+
+    `PlacementContext.place_under_hard_constraints` does that by itself, but a search for victims does not.
+    """
 
     def slowness(placement: placements.Placement) -> tuple[int, float]:
         wants_one = one_model.is_wanted(choice.state.config, choice.free.topology, request)

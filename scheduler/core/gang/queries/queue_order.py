@@ -42,7 +42,7 @@ def in_turn(state: QuotaView, entries: Iterable[queues.Waiting]) -> Iterator[que
     """Reorder queue entries so that, within each priority, gangs that must borrow quota come last, by fair share."""
     borrowers: list[queues.Waiting] = []
     for entry in entries:
-        if borrowers and borrowers[0].key[0] < entry.key[0]:
+        if borrowers and borrowers[0].negated_priority < entry.negated_priority:
             yield from _by_share(state, borrowers)
             borrowers = []
         if standing(state, entry.gang, entry.key) > entry.key:
@@ -60,10 +60,10 @@ def lines_in_turn(
         borrowers
     ),
 ) -> Iterator[queues.Waiting]:
-    """Yield gangs in the order of `in_turn`, reading a tenant's borrowers only in its turn. It needs Tenant objects.
+    """Yield gangs as `in_scheduling_order` does, but read a tenant's borrowers only in its turn.
 
-    `entries` yields the gangs of a line that take part, sorted by `position`. `select` may leave out borrowers, which
-    does not change the order of the others.
+    It needs Tenant objects. `entries` yields the gangs of a tenant's queue that take part, sorted by `position`.
+    `select` may leave out borrowers, which does not change the order of the others.
     """
     for _, lines in sorted(state.queue.lines.items(), reverse=True):
         owners = set[queues.Waiting]()
@@ -104,29 +104,41 @@ def _within_quota(
 
 
 def heads_in_turn(state: state_views.StateView) -> Iterator[queues.Waiting]:
-    """Yield gangs in the order of `in_turn`, but skip a group of identical gangs once one of them has not started."""
+    """Yield gangs as `in_scheduling_order` does, but skip the rest of a request group once one of them has not started."""
     heads = state.queue.heads(state.snapshot.free_gpus)
 
     def line(own: list[queues.Head], priority: int) -> Iterator[queues.Waiting]:
-        while own and own[0][0][0] == priority:
+        while own and _first_negated_priority(own) == priority:
             shape = heapq.heappop(own)[-1]
             entry = shape.head()
             if entry is not None and not shape.is_still_refused(state.snapshot.free_gpus):
                 yield entry
                 if entry.gone and (following := shape.head()) is not None:
                     place = following.rank, following.turn, shape
-                    heapq.heappush(own if following.key[0] == priority else heads, place)
+                    heapq.heappush(own if following.negated_priority == priority else heads, place)
 
     while heads:
-        priority, borrowers = heads[0][0][0], dict[str, list[queues.Head]]()
+        priority, borrowers = _first_negated_priority(heads), dict[str, list[queues.Head]]()
         for entry in line(heads, priority):
             if standing(state, entry.gang, entry.key) > entry.key:
                 borrowers.setdefault(_sharer(state, entry), []).append((entry.rank, entry.turn, entry.shape))
             else:
                 yield entry
         if borrowers:
-            lines = {tenant: (own[0][0][2:], line(own, priority)) for tenant, own in borrowers.items()}
+            lines = {
+                tenant: (_first_deadline_and_number(own), line(own, priority)) for tenant, own in borrowers.items()
+            }
             yield from state.ledger.shares.in_turn(state.ledger.use, lines, state.now)
+
+
+def _first_negated_priority(heads: list[queues.Head]) -> int:
+    (negated_priority, _, _, _), _, _ = heads[0]
+    return negated_priority
+
+
+def _first_deadline_and_number(heads: list[queues.Head]) -> tuple[float, int]:
+    (_, _, deadline, number), _, _ = heads[0]
+    return deadline, number
 
 
 def _by_share(state: QuotaView, borrowers: Sequence[queues.Waiting]) -> Iterator[queues.Waiting]:
@@ -154,17 +166,18 @@ def beside_starving(
     """
     if not state.ledger.quotas:
         return key
+    priority, _, number = key
     first = None if state.config.rules.head_blocks else state.queue.waiting.get(starving.owner.name)
     if first is not None and gang.tenant == first.gang.tenant and key > first.key:
-        return key[0], math.inf, key[2]
+        return priority, math.inf, number
     own = standing(state, gang, key)
     if state.ledger.lends_to(gang, starving.owner) or state.ledger.is_within_unlent(gang):
         return min(own, starving.key)
     if own == key:
         return own
     if has_fairer_claim(state, gang, starving.owner):
-        return key[0], AFTER_OWNERS_S / 2, key[2]
-    return (key[0], math.inf, key[2]) if state.ledger.goes_before(starving.owner, gang, state.now) else own
+        return priority, AFTER_OWNERS_S / 2, number
+    return (priority, math.inf, number) if state.ledger.goes_before(starving.owner, gang, state.now) else own
 
 
 def has_fairer_claim(state: state_views.StateView, gang: gangs.Gang, starving: gangs.Gang) -> bool:

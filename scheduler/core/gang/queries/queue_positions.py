@@ -48,7 +48,10 @@ def of(state: state_views.StateView, now: float) -> Iterator[Position]:
 
 
 def _in_rounds(trial: _Trial, entries: list[queues.Waiting]) -> Iterator[queues.Waiting]:
-    """Walk as mode ``fifo`` does. Quota is reserved for each tenant's first gang, so later ones await the next round."""
+    """Yield entries in the order of mode ``fifo``.
+
+    Quota is reserved for each tenant's first gang, so its later gangs wait for the next round.
+    """
     for _ in range(ROUNDS):
         lines: dict[str, deque[queues.Waiting]] = {}
         for entry in entries:
@@ -80,6 +83,7 @@ def _numbered(trial: _Trial, in_turn: Iterator[queues.Waiting]) -> Iterator[Posi
 
 
 def _assume_start(trial: _Trial, entry: queues.Waiting) -> None:
+    """Charge a gang to the simulated ledger at its minimum size, if it is within its tenant's limits."""
     ledger, gang = trial.ledger, entry.gang
     if not ledger.quotas:
         return

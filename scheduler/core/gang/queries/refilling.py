@@ -19,7 +19,7 @@ from scheduler.core.snapshot import bulk, snapshots
 def staying(state: state_views.StateView, gang: gangs.Gang, stays: Sequence[int]) -> dict[int, snapshots.Grant]:
     """Return the allocations of a changed gang's remaining pods, by new rank.
 
-    `stays` has each pod's previous rank, or -1 for a new pod.
+    `previous_ranks` has each pod's previous rank, or -1 for a new pod.
     """
     grants = state.held[gang.name].placement.grants
     return {rank: grants[old] for rank, old in enumerate(stays) if 0 <= old < len(grants)}
@@ -111,7 +111,7 @@ def fill(
 ) -> placements.Placement | reasons.Rejection:
     """Place a gang's pods that are not in `kept`, under spread rules that also count other gangs' pods.
 
-    The gangs named in `gone` are not counted. See `replacements.fill`.
+    The `evicted_gangs` are not counted. See `replacements.fill`.
     """
     others = (holding for holding in state.held if holding.gang.name not in gone) if gone else state.held
     if not kept:

@@ -36,7 +36,7 @@ def preferred(
 
 
 def _spares_idle_nodes(state: state_views.StateView, gang: gangs.Gang) -> bool:
-    """Return whether a pod may outlast the pod mix by which the default rule would let it break up an idle node.
+    """Return whether a pod should avoid idle nodes, because it may outlast the pod mix on which the default rule relies.
 
     A service does. Where nodes are guaranteed to tenants, so does what may be a notebook, which nobody can move.
     """

@@ -46,7 +46,7 @@ def movable_at(state: state_views.StateView, holding: holdings.Holding) -> float
 
 
 def gives_way(state: state_views.StateView, gang: gangs.Gang, owner: gangs.Gang) -> bool:
-    """Return whether priorities, disruption budgets and the queue mode let `owner` evict a job that it does not outrank."""
+    """Return whether priorities, budgets and the queue mode let `preemptor` evict `gang`, even at equal priority."""
     if state.config.rules.head_blocks or owner.keeps_order or not owner.preempts:
         return False
     return gang.victim_priority <= owner.priority and gang.name not in state.records.covers

@@ -26,6 +26,7 @@ def next_review(state: state_views.StateView) -> float:
         return math.inf
     changes = any(now < each.at + SETTLED * after_s for each in ledger.shares.past.values())
     found = prospects.of(ledger, state.held, now, state.records.claimed_share)
-    able = (order for order in state.queue.equals.values() if found.is_below_share(order[0][2].gang, later=True))
+    orders = state.queue.equals.values()
+    able = (order for order in orders for _, _, first in order[:1] if found.is_below_share(first.gang, later=True))
     unsettled = (each.gang for order in able for _, _, each in order if changes or now < each.since + after_s)
     return now + after_s / REVIEWS if any(map(found.may_claim_later, unsettled)) else math.inf

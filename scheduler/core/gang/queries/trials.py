@@ -15,7 +15,7 @@ from scheduler.core.snapshot import snapshots
 
 @dataclass(frozen=True, eq=False)
 class Trial:
-    """A state without some `victims` and the non-gang `gone_pods`, in which some grants are `taken`.
+    """A simulated state in which `victims` are evicted, non-gang `removed_pods` are gone, and some grants are `taken`.
 
     It shares all that it does not change, so it is cheap, and valid only while that state stays as it is.
     """
@@ -27,6 +27,7 @@ class Trial:
 
     @cached_property
     def view(self) -> StateView:
+        """The state after these changes, which ordinary queries can read."""
         state = self.state
         if not (self.victims or self.gone_pods or self.taken):
             return state

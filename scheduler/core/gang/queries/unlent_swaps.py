@@ -15,5 +15,8 @@ WAIT_S = 300.0
 
 
 def allowed_from(state: state_views.StateView, entry: queues.Waiting) -> float:
-    """Return the time from which a waiting gang with cover may swap. A service does not wait."""
+    """Return from when a covered gang may start on unlent GPUs, and evict jobs to replace them.
+
+    A service does not wait.
+    """
     return entry.since + WAIT_S if state.ledger.tree.withheld_models and not entry.gang.serves else -math.inf

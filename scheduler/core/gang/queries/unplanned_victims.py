@@ -46,7 +46,7 @@ def unmanaged(state: StateView, gang: gangs.Gang) -> set[str]:
 
 
 def of_other_tenants(state: StateView, gang: gangs.Gang) -> set[str]:
-    """Return the holders that count against other tenants, except for placeholders and what the gang may reclaim."""
+    """Return the pods and claims that other tenants' quotas protect: all but placeholders and what the gang may reclaim."""
     ledger = state.ledger
     if not (ledger.quotas and state.records.hidden):
         return set()
@@ -59,6 +59,7 @@ def of_other_tenants(state: StateView, gang: gangs.Gang) -> set[str]:
 def _on_node(
     state: StateView, gang: gangs.Gang, node: str, covered: Set[str], evicted: Collection[snapshots.Grant]
 ) -> Iterator[tuple[str, int]]:
+    """Yield the pods on a node that kube-scheduler would preempt for a gang and not put back, each with its priority."""
     foreign, row = state.foreign, state.scoring.topology.row[node]
     staying = [
         each.gang.kube_priority
@@ -94,7 +95,8 @@ def fewest(
 ) -> frozenset[str]:
     """Return as few pods of as low a priority as possible over which a gang fits, and the terminating pods.
 
-    `attempt` places it in a trial. The result is empty if victims `below` that priority do not help, or are not needed.
+    `attempt` places it in a simulated state. The result is empty if victims under `below_priority` do not help, or are
+    not needed.
     """
     foreign = state.foreign
     able = {holder: priority for holder, priority in candidates(state, gang).items() if priority < below}

@@ -1,4 +1,4 @@
-"""What the ended replicas of a service still hold, and which of them replacements of another size need."""
+"""The devices still allocated to a service's ended replicas, and which of them replacements of another size need."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -37,7 +37,7 @@ def milli_of(state: state_views.StateView, name: str) -> int:
 
 
 def match(state: state_views.StateView, new: Sequence[gangs.Gang], ended: Sequence[str]) -> Match:
-    """Try the gangs `new` as if all replicas in `ended` were gone. Earlier ones of those are needed first."""
+    """Return how many `new` gangs fit without the `ended` replicas, and which of those they need, earliest first."""
     found = _placements(state, new, ended)
     lacking: Counter[int] = Counter()
     for grant in (grant for each in found for grant in each.grants):

@@ -57,7 +57,7 @@ def calendar_causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[
 
 
 def lending_causes(state: state_views.StateView, gang: gangs.Gang, key: queues.Key | None = None) -> Iterator[Cause]:
-    """Yield the first waiting owner for which idle GPUs are withheld, on nodes that a borrower could use otherwise."""
+    """Yield a cause that names the first waiting gang, if any, for which idle GPUs are withheld from a borrower."""
     against, fleet = exclusions.against(state, gang, key).withheld, state.scoring.topology
     if not against.nodes:
         return
@@ -69,10 +69,10 @@ def lending_causes(state: state_views.StateView, gang: gangs.Gang, key: queues.K
 
 
 def _refusal(state: state_views.StateView, entry: queues.Waiting, asks: bool) -> reasons.Rejection | None:
-    """Return the rejection cached for gangs with identical requests, recomputed if free capacity has changed, or None.
+    """Return the rejection cached for a gang's request group, recomputed if free capacity has changed, or None.
 
-    `asks` marks an outside query. Its result is cached separately and never affects decisions or their messages,
-    because the decision log must replay identically.
+    The result of an external query is cached separately and never affects decisions or their messages, because the
+    decision log must replay identically.
     """
     shape, version = entry.shape, state.snapshot.version
     if shape.refusal is None:
@@ -80,9 +80,10 @@ def _refusal(state: state_views.StateView, entry: queues.Waiting, asks: bool) ->
     if not asks:
         if shape.asked == version:
             return shape.refusal
-        if shape.last_answer[0] != version:
-            shape.last_answer = version, _refusal_now(state, entry, shape.refusal)
-        return shape.last_answer[1]
+        cached_version, refusal = shape.last_answer
+        if cached_version != version:
+            shape.last_answer = version, (refusal := _refusal_now(state, entry, shape.refusal))
+        return refusal
     # Excluded nodes may have been reserved for a gang that has since started.
     reusable = shape.asked == version and shape.refusal.reason is not reasons.Reason.CLOSED
     reserved = exclusions.against(state, entry.gang, entry.key).nodes
@@ -90,9 +91,10 @@ def _refusal(state: state_views.StateView, entry: queues.Waiting, asks: bool) ->
         return shape.refusal
     # Reservations change without a new snapshot version.
     known = version, state.reservations.starving, reserved
-    if shape.last_question[0] != known:
-        shape.last_question = known, _refusal_now(state, entry, shape.refusal)
-    return shape.last_question[1]
+    cached_inputs, refusal = shape.last_question
+    if cached_inputs != known:
+        shape.last_question = known, (refusal := _refusal_now(state, entry, shape.refusal))
+    return refusal
 
 
 def _refusal_now(
