@@ -72,8 +72,10 @@ async def zoom_and_change_the_theme(page: browser.Page) -> None:
     smaller = await cell_width(page)
     await page.click("+", ".tools")
     assert fitted > smaller < await cell_width(page)
+    zoomed_panel = await page.run("scroller.clientWidth")
     await page.click("Fit", ".tools")
     assert await cell_width(page) == fitted
+    assert await page.run("scroller.clientWidth") == zoomed_panel, "the scrollbar changes the width of the map"
     backgrounds = []
     for theme in ("dark", "light", "system"):
         await page.click("Theme", "header")

@@ -18,8 +18,12 @@
       };
     }
     scroller.dispatchEvent(new Event("scroll"));
-    await frame();
-    await frame();
+    // A frame that resizes the map is followed by another, so the shapes are final only after two frames without a change.
+    for (let quiet = 0; quiet < 2; ) {
+      const last = shapes.at(-1);
+      await frame();
+      quiet = shapes.at(-1) === last ? quiet + 1 : 0;
+    }
     for (const name of Object.keys(notes)) delete context[name];
     return shapes;
   },
