@@ -49,7 +49,9 @@ def not_reserved(wait: waits.Wait) -> Iterator[Cause]:
     elif entry.deadline <= machine.now < (until := idle_budget.postponed_until(machine, entry)):
         # While another reservation lasts, its debt is not known yet.
         if machine.ledger.is_within_limits(entry.gang):
-            grows = any(machine.drains.has_begun(each.key[-1]) for each in node_pools.reservations_in(machine, entry))
+            grows = any(
+                machine.drains.has_begun(each.submission_number) for each in node_pools.reservations_in(machine, entry)
+            )
         else:
             grows = any(tenant == entry.gang.tenant for _, tenant in idle_budget.idle_gpus(machine))
         if not grows:

@@ -684,9 +684,6 @@ GangLifecycleEvent = (
 )
 """A gang is submitted, starts, is found running, has to give up its devices, or ends."""
 
-TimerEvent = Tick | QueueAged
-"""Time has passed."""
-
 ForeignPodEvent = Occupied | Vacated | Ending | CompetitorsChanged
 """A pod, claim or device taint outside Muster's gangs appears, changes or is removed."""
 
@@ -740,9 +737,8 @@ RestoredStateEvent = (
 )
 """Restores what an earlier leader knew or had begun."""
 
-Event = (
+UntimedEvent = (
     GangLifecycleEvent
-    | TimerEvent
     | ForeignPodEvent
     | BatchEvent
     | GangPodsEvent
@@ -751,6 +747,9 @@ Event = (
     | ConfigurationEvent
     | RestoredStateEvent
 )
+"""Any event that reports a change, rather than the passing of time."""
+
+Event = UntimedEvent | Tick | QueueAged
 """Any event. The unions above are flattened, so `Event.__args__` lists every event class."""
 
 WithGang = GangSubmitted | GangChanged | GangHidden | Adopted | PodsAwaited | LostPodsRestored

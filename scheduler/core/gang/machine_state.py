@@ -35,7 +35,7 @@ from scheduler.core.gang.parts import (
     sweeps,
 )
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.gang.preemption import covered_gangs, eviction_contexts
+from scheduler.core.gang.preemption import eviction_contexts
 from scheduler.core.gang.queries import (
     earlier_charges,
     evictable_backfill,
@@ -119,7 +119,7 @@ class MachineState:
     read_holdings: holding_tables.Memory = field(default_factory=holding_tables.Memory)
     decisions: int = 0
     now: float = 0.0
-    _best: dict[object, paces.Pace] = field(default_factory=dict)
+    best_pace_cache: dict[object, paces.Pace] = field(default_factory=dict)
     _usable: dict[object, drain_debts.Usable] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -169,9 +169,10 @@ class MachineState:
         """Return whether the named gang is queued, in back-off, or placed."""
         return name in self.held or name in self.queue.waiting or name in self.records.back_offs
 
-    def quota_cover(self) -> covered_gangs.CoveredGangs:
-        """Return which running gangs the nominal quotas cover. The answer is valid until a gang starts, changes or ends."""
-        return covered_gangs.CoveredGangs(self.held, self.ledger, self.records.hidden)
+    def lacks_pods(self, name: str) -> bool:
+        """Return whether a running gang is below its minimum size and waits for capacity for its missing pods."""
+        reserved = self.reservations.of(Purpose.MISSING_PODS).get(name)
+        return reserved is not None and not reserved.absent
 
     def lineage(self, tenant: str) -> tuple[str, ...]:
         """Return a tenant and its ancestors, nearest first."""
@@ -194,11 +195,11 @@ class MachineState:
     def best_pace(self, gang: gangs.Gang) -> paces.Pace:
         """Return how fast a gang would run on its best possible placement. This caches `paces.best`."""
         asks = gang.roles, gang.constraint, gang.min_member, gang.within, self.scoring.for_gang(gang)
-        if asks not in self._best:
-            if len(self._best) >= KNOWN:
-                self._best.clear()
-            self._best[asks] = paces.best(gang, self.scoring, self.tiers)
-        return self._best[asks]
+        if asks not in self.best_pace_cache:
+            if len(self.best_pace_cache) >= KNOWN:
+                self.best_pace_cache.clear()
+            self.best_pace_cache[asks] = paces.best(gang, self.scoring, self.tiers)
+        return self.best_pace_cache[asks]
 
     def charged(self, gang: gangs.Gang, started_at: float | None = None) -> gangs.Gang:
         """Return a gang with its current quota charge, including the GPUs that its CPU and memory requests block.
@@ -271,7 +272,7 @@ class MachineState:
         in_tree = self.config.tenants if assignment.tenants else ()
         self.scoring = self.scoring.assigned(assignment, {each.name: self.lineage(each.name) for each in in_tree})
         self.queue.forget()
-        self._best.clear()
+        self.best_pace_cache.clear()
 
     def set_topology(self, compiled: scorings.Scoring) -> None:
         """Switch scoring and tenants to a new topology. The caller carries the allocations over."""
@@ -279,7 +280,7 @@ class MachineState:
             compiled = compiled.with_mix(self.scoring.target)
         self.scoring = compiled.assigned(self.scoring.assignment, self.scoring.ancestors)
         self.queue.forget()
-        self._best.clear()
+        self.best_pace_cache.clear()
         self._usable.clear()
         for entry in self.queue.waiting.values():
             self.queue.move(entry, entry.at_front, self.is_large(entry.gang))

@@ -18,7 +18,7 @@ from scheduler.core.gang.parts import (
     reserved_capacity,
     run_times,
 )
-from scheduler.core.gang.preemption import covered_gangs, eviction_contexts
+from scheduler.core.gang.preemption import eviction_contexts
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import bandwidths, scorings, searches
@@ -101,8 +101,6 @@ class StateView(Protocol):
     def search(self) -> searches.Search: ...
 
     def knows(self, name: str) -> bool: ...
-
-    def quota_cover(self) -> covered_gangs.CoveredGangs: ...
 
     def lineage(self, tenant: str) -> tuple[str, ...]: ...
 

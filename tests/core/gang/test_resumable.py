@@ -7,7 +7,7 @@ from unittest import mock
 import pytest
 
 from scheduler.core.gang import decision_machine, effects, events
-from scheduler.core.gang.preemption import move_search
+from scheduler.core.gang.preemption import covered_gangs, move_search
 from scheduler.core.model import node_constraints, time_limits
 from tests.core.gang.small_sites import DAY_S, evicted, machine, run_on, submit, under_new_leader
 from tests.core.gang.tenants import teams
@@ -116,7 +116,7 @@ def test_a_gang_moves_whoever_covers_it(nominal, theirs):
 
 
 def covered(core):
-    cover = core.quota_cover()
+    cover = covered_gangs.CoveredGangs.from_state(core)
     return {each.gang.name for each in core.held if cover.pods(each.gang)}
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from scheduler.controller.lifecycle.detectors import resumable_jobs
 from scheduler.controller.lifecycle.views.eviction import retry_limits
+from scheduler.core.gang.preemption import covered_gangs
 from scheduler.core.model import names
 from tests.scenarios.differential import cases, sites
 from tests.support import custom_resources, disruption_budgets, operator_manifests, volumes
@@ -95,7 +96,7 @@ def test_a_moved_job_keeps_its_cover_under_a_new_leader():
 
     def covered(site):
         machine = site.cluster.home.scheduler.loop.machine
-        cover = machine.quota_cover()
+        cover = covered_gangs.CoveredGangs.from_state(machine)
         return {each.gang.name for each in machine.held if cover.pods(each.gang)}
 
     def with_quota(site):

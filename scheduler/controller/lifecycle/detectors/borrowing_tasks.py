@@ -7,6 +7,7 @@ from scheduler.controller.lifecycle.actions import Step
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
+from scheduler.core.gang.preemption import covered_gangs
 
 
 def applies_to(ctx: Context, gang: TrackedGang) -> bool:
@@ -21,7 +22,7 @@ def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if not applies_to(ctx, gang):
         return
     machine, running = ctx.machine, ctx.machine.held[gang.key].gang
-    cover = machine.quota_cover()
+    cover = covered_gangs.CoveredGangs.from_state(machine)
     if machine.ledger.least(running) and (machine.ledger.exceeds_own(running) or not cover.pods(running)):
         gang.status.is_loan_reported = True
         yield Report(gang, Topic.BORROWS_WITHOUT_RESTART)

@@ -192,4 +192,4 @@ def _others(fleet: topologies.Topology, model: int) -> frozenset[str]:
 @fleet_caches.per_fleet(1)
 def _numbers(fleet: topologies.Topology) -> NDArray[np.int64]:
     """Return the index of each node's GPU model, or -1 for a node without GPUs."""
-    return np.where(fleet.gpus > 0, speed_prices.models(fleet)[0], -1)
+    return np.where(fleet.gpus > 0, speed_prices.models(fleet).model_of_node, -1)

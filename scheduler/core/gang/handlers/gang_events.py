@@ -9,6 +9,7 @@ from scheduler.core.gang.constraints import replacements
 from scheduler.core.gang.handlers import commits, replica_handovers
 from scheduler.core.gang.parts import gang_memory, holdings, run_limits
 from scheduler.core.gang.parts.reserved_capacity import Purpose
+from scheduler.core.gang.preemption import covered_gangs
 from scheduler.core.gang.queries import demands, exclusions, gang_times
 from scheduler.core.gang.reservations import calendars
 from scheduler.core.gang.ways import free_capacity
@@ -65,7 +66,7 @@ def confirm(state: machine_state.MachineState, name: str) -> bool:
     holding, ledger = state.held[name], state.ledger
     owners_wait = state.config.preempt and state.reservations.of(Purpose.NOMINAL)
     matters = owners_wait and holding.expires < math.inf and ledger.borrows(holding.gang.tenant)
-    cover = state.quota_cover()
+    cover = covered_gangs.CoveredGangs.from_state(state)
     exposes = bool(matters) and (
         cover.is_provisional(holding.gang.tenant) or 0 < cover.pods(holding.gang) < len(holding.placement.grants)
     )

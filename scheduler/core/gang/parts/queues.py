@@ -49,7 +49,7 @@ RECOVERING = 2 * FRONT
 Rank = tuple[int, bool, float, int]
 """The order in which gangs are tried: a `Key`, with False after the priority for those that are tried first."""
 
-RankedEntry = tuple[Rank, int, "Waiting"]
+type RankedEntry = tuple[Rank, int, Waiting]
 """An item of the queue's sorted lists and heaps: a rank, the `entry_id` that breaks ties, and the queue entry.
 
 This, `Key` and `Rank` are plain tuples, because a scheduling pass builds many, and named tuples are much slower to
@@ -59,7 +59,7 @@ build.
 _entry_of: Callable[[RankedEntry], Waiting] = operator.itemgetter(2)
 _position_of: Callable[[RankedEntry], tuple[Rank, int]] = operator.itemgetter(0, 1)
 
-Equals = tuple["Shape", int, str]
+type Equals = tuple[Shape, int, str]
 """A request group, priority and tenant. Of the gangs that share them, a pass usually tries only the first."""
 
 

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from typing import Protocol, Self
 
 from scheduler.core.gang.parts import gang_memory, holdings
 from scheduler.core.gang.tenant_specs import ANY
@@ -10,6 +11,19 @@ from scheduler.core.gang.tenants import quota_cover, quotas
 from scheduler.core.gang.tenants.quota_cover import Demand
 from scheduler.core.model import gangs
 from scheduler.core.placement.feasibility import refusals
+
+
+class _State(Protocol):
+    """The part of `state_views.StateView`, which imports this package, that decides what the quotas cover."""
+
+    @property
+    def held(self) -> holdings.Holdings: ...
+
+    @property
+    def ledger(self) -> quotas.Ledger: ...
+
+    @property
+    def records(self) -> gang_memory.GangMemory: ...
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -21,6 +35,10 @@ class CoveredGangs:
     hidden: Mapping[str, gang_memory.Hidden]
     _by_tenant: dict[str, quota_cover.Assignment] = field(default_factory=dict)
     _nearly: dict[str, Mapping[str, int]] = field(default_factory=dict)
+
+    @classmethod
+    def from_state(cls, state: _State) -> Self:
+        return cls(state.held, state.ledger, state.records.hidden)
 
     def pods(self, gang: gangs.Gang) -> int:
         """Return how many pods of a running gang its tenant's quota covers."""

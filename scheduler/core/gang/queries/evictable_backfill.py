@@ -120,7 +120,7 @@ def backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
     there = (each for each, own in running if _is_any_waiting(state, own))
     able = (each.gang for each in there if is_eligible(state, each.gang) and resumable_gangs.may_restart(state, each))
     willing = (gang for gang in able if resumable_gangs.gives_way(state, gang, entry.gang))
-    cover = state.quota_cover()
+    cover = covered_gangs.CoveredGangs.from_state(state)
     return frozenset(gang.name for gang in willing if not _is_protected(state, cover, gang, entry.gang))
 
 

@@ -85,7 +85,7 @@ class LongerJobs:
 
     @cached_property
     def _cover(self) -> covered_gangs.CoveredGangs:
-        return self.state.quota_cover()
+        return covered_gangs.CoveredGangs.from_state(self.state)
 
 
 def may_displace(state: state_views.StateView, entry: queues.Waiting) -> bool:

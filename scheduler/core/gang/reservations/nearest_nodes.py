@@ -223,7 +223,7 @@ class NearestNodes:
         state = self.state
         stages: list[list[holdings.Holding]] = [[] for _ in STAGES]
         borrowing = set(filter(state.ledger.borrows, state.ledger.used))
-        cover = state.quota_cover()
+        cover = covered_gangs.CoveredGangs.from_state(state)
         for holding in state.held:
             borrows = holding.gang.tenant in borrowing
             may_lose = borrows and state.config.preempt and holding.reclaimable

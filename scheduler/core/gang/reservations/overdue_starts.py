@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from scheduler.core.gang import machine_state, state_views
 from scheduler.core.gang.parts.reserved_capacity import Reservation
+from scheduler.core.gang.preemption import covered_gangs
 from scheduler.core.gang.queries import evictable_backfill, gang_times
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs
@@ -74,4 +75,4 @@ def _may_overtake(state: state_views.StateView, job: gangs.Gang, starving: gangs
     """Return whether another tenant's quota covers a running job, while the starving gang has to borrow."""
     if not state.ledger.quotas or job.tenant == starving.tenant or state.ledger.entitled(starving):
         return False
-    return bool(state.quota_cover().pods(job))
+    return bool(covered_gangs.CoveredGangs.from_state(state).pods(job))

@@ -1,0 +1,268 @@
+"""Hands each event to the handler for its kind. Every function returns whether a scheduling pass is needed."""
+
+from dataclasses import replace
+from typing import assert_never
+
+from scheduler.core.gang import events
+from scheduler.core.gang.handlers import (
+    cluster_events,
+    gang_events,
+    gang_repairs,
+    gang_starts,
+    notice_periods,
+    quota_charges,
+    replica_handovers,
+)
+from scheduler.core.gang.machine_state import MachineState
+from scheduler.core.gang.queries import (
+    earlier_charges,
+    evictable_backfill,
+    resumable_gangs,
+)
+from scheduler.core.gang.reservations import calendars
+
+
+def apply_event(state: MachineState, event: events.UntimedEvent, now: float) -> bool:
+    """Apply an event to the state, and return whether a scheduling pass is needed."""
+    # The most frequent kinds come first.
+    if isinstance(event, events.GangLifecycleEvent):
+        return _apply_gang_lifecycle_event(state, event, now)
+    if isinstance(event, events.ForeignPodEvent):
+        return _apply_foreign_pod_event(state, event)
+    if isinstance(event, events.BatchEvent):
+        return _apply_batch_event(state, event, now)
+    if isinstance(event, events.GangPodsEvent):
+        return _apply_gang_pods_event(state, event, now)
+    if isinstance(event, events.PreemptionTermsEvent):
+        return _apply_preemption_terms_event(state, event, now)
+    if isinstance(event, events.NodeEvent):
+        return _apply_node_event(state, event, now)
+    if isinstance(event, events.ConfigurationEvent):
+        return _apply_configuration_event(state, event, now)
+    if isinstance(event, events.RestoredStateEvent):
+        return _apply_restored_state_event(state, event, now)
+    assert_never(event)
+
+
+def _apply_gang_lifecycle_event(state: MachineState, event: events.GangLifecycleEvent, now: float) -> bool:
+    """Submit, confirm, adopt, evict or remove a gang."""
+    match event:
+        case events.GangSubmitted():
+            return gang_events.submit(state, event, now)
+        case events.GangFinished(name):
+            gang_events.learn(state, name, now)
+            return gang_events.forget(state, name)
+        case events.Bound(name):
+            return gang_events.confirm(state, name)
+        case events.GangCancelled(name):
+            return gang_events.forget(state, name)
+        case events.GangsWithheld(names):
+            return gang_events.withhold(state, names)
+        case events.BindFailed(name):
+            return gang_events.back_off(state, name, now)
+        case events.EvictionRequested():
+            return gang_events.evict_on_request(state, event, now)
+        case events.Reconsidered(name, yielding):
+            return gang_events.reconsider(state, name, yielding, now)
+        case events.Adopted(holders=holders):
+            left = state.capacity.vacate(holders)
+            return gang_events.adopt(state, event, now) or left
+        case events.GangHidden():
+            return gang_events.hide(state, event, now)
+        case _:
+            assert_never(event)
+
+
+def _apply_foreign_pod_event(state: MachineState, event: events.ForeignPodEvent) -> bool:
+    """Update the pods, claims and device taints outside Muster's gangs."""
+    match event:
+        case events.Occupied():
+            return state.capacity.occupy(event)
+        case events.Vacated(holder, also_gone):
+            return state.capacity.vacate((holder, *also_gone))
+        case events.Ending(holder):
+            state.foreign.end(holder)
+            return False
+        case events.CompetitorsChanged(competitors):
+            state.disruptions.set_competitors(competitors)
+            return bool(state.queue.waiting)
+        case _:
+            assert_never(event)
+
+
+def _apply_batch_event(state: MachineState, event: events.BatchEvent, now: float) -> bool:
+    """Begin or end a series of submissions that defers scheduling."""
+    match event:
+        case events.HandoverBegan(names):
+            replica_handovers.begin(state, names, now)
+            return False
+        case events.HandoverEnded():
+            return False
+        case events.BacklogBegan():
+            state.backlog = state.backlog or []
+            return False
+        case events.BacklogServed():
+            return state.backlog is not None
+        case _:
+            assert_never(event)
+
+
+def _apply_gang_pods_event(state: MachineState, event: events.GangPodsEvent, now: float) -> bool:
+    """React to pods of a gang that are added, lost, expected or terminating."""
+    match event:
+        case events.GangChanged():
+            return gang_repairs.change(state, event, now)
+        case events.PodsAwaited():
+            return gang_repairs.await_pods(state, event, now)
+        case events.ReservationUnusable(name, ranks):
+            return gang_repairs.free_lost(state, name, ranks, now)
+        case events.FollowersAwaited(name, starting):
+            gang_starts.await_followers(state, name, now, starting)
+            return False
+        case events.RecoveryChanged():
+            return gang_events.set_recovery(state, event)
+        case events.EndsExpected(names):
+            for name in names:
+                state.endings.expect(name, now)
+            return False
+        case events.GangEnding(name, is_terminating):
+            changes = name in state.held and state.held[name].ending != is_terminating
+            if changes:
+                state.held.ends(name, is_terminating)
+            return changes and not is_terminating  # Gangs that waited for its capacity may preempt now.
+        case _:
+            assert_never(event)
+
+
+def _apply_preemption_terms_event(state: MachineState, event: events.PreemptionTermsEvent, now: float) -> bool:
+    """Record whether a gang may preempt, be preempted or be moved."""
+    match event:
+        case events.BudgetAllows(budget, pods):
+            state.disruptions.allow(budget, pods)
+            return any(resumable_gangs.restarts_for_equals(state, name) for name in state.records.covers)
+        case events.BudgetsChanged(name, broken, cover):
+            known = state.knows(name)
+            state.records.set_budgets(name, broken if known else 0, cover if known else ())
+            is_replica = any(name in each for each in state.disruptions.movable.values())
+            return is_replica or resumable_gangs.restarts_for_equals(state, name)
+        case events.CheckpointWritten(name, ago_s):
+            if name in state.held:
+                state.held.saved(name, now - ago_s)
+            return name in state.notices.victims()
+        case events.GangLacksRetries(name, lacks):
+            if name in state.held:
+                state.held.set_lacks_retries(name, lacks, state.lacks_pods(name))
+            return (state.config.defragment or resumable_gangs.restarts_for_equals(state, name)) and not lacks
+        case events.RestartChecked(name, nodes):
+            state.records.set_restarts_on(name, nodes if state.knows(name) else None)
+            if (entry := state.queue.waiting.get(name)) is None:
+                return bool(state.queue.waiting) and resumable_gangs.restarts_for_equals(state, name)
+            return evictable_backfill.may_gain(state, entry)
+        case events.ServiceChecked(service, replicas, vacated):
+            state.disruptions.set_movable(service, replicas, vacated)
+            return bool(replicas and state.queue.waiting)
+        case events.AdmissionChanged():
+            return gang_events.set_admission(state, event)
+        case events.ActivityChanged():
+            return gang_events.set_activity(state, event, now)
+        case events.GangHangs(name, hangs, cooldown):
+            changes = name in state.held and (state.held[name].hangs, state.held[name].cooldown) != (hangs, cooldown)
+            if changes:
+                state.held.hang(name, hangs, cooldown)
+            return changes and (cooldown or not hangs)
+        case events.PreemptionPaused(workload, preemptor):
+            return state.disruptions.set_paused(workload, preemptor) or bool(state.reservations)
+        case _:
+            assert_never(event)
+
+
+def _apply_node_event(state: MachineState, event: events.NodeEvent, now: float) -> bool:
+    """Apply a change in the cluster's nodes and devices, or in their health."""
+    match event:
+        case events.NodeCordoned(node, entrance):
+            changed = state.capacity.health.set_entrance(node, entrance)
+            return cluster_events.mark_down(state, node, "cordoned", now) or changed
+        case events.NodeUncordoned(node):
+            return cluster_events.mark_up(state, node, "cordoned")
+        case events.NodeFailed(node):
+            return cluster_events.mark_down(state, node, "failed", now)
+        case events.NodeRepaired(node):
+            return cluster_events.mark_up(state, node, "failed")
+        case events.NodeSignalsChanged(node, signals, repaired):
+            state.faults.set_signals(node, signals, repaired, state.scoring.topology, now)
+            return False
+        case events.LastRepairChanged(node, ago_s):
+            state.faults.set_repaired(node, None if ago_s is None else now - ago_s)
+            return False
+        case events.DeviceFailed(node, gpu, evict):
+            return cluster_events.device_failed(state, node, gpu, evict, now)
+        case events.DeviceRepaired(node, gpu):
+            return cluster_events.device_repaired(state, node, gpu)
+        case events.TopologyChanged(compiled, cordoned):
+            return cluster_events.topology_changed(state, compiled, now, cordoned)
+        case events.NodeSupplyChanged(supply):
+            return cluster_events.supply_changed(state, supply)
+        case _:
+            assert_never(event)
+
+
+def _apply_configuration_event(state: MachineState, event: events.ConfigurationEvent, now: float) -> bool:
+    """Switch to new quotas, tenants, scoring settings or advance reservations."""
+    match event:
+        case events.QuotasChanged(quotas):
+            state.config = replace(state.config, quotas=quotas)
+            quota_charges.update(state)
+            state.count_tenants()
+            return True
+        case events.TenantsChanged(tenants):
+            state.config = replace(state.config, tenants=tenants)
+            state.notices.check_all()
+            quota_charges.update(state)
+            state.count_tenants()
+            if state.scoring.assignment.tenants:
+                state.assign(state.scoring.assignment)
+            for holding in list(state.held):
+                state.held.retime(state.under_settings(holding))
+            return True
+        case events.PoliciesChanged(assignment):
+            state.assign(assignment)
+            return True
+        case events.PodMixChanged(mix):
+            state.scoring = state.scoring.with_mix(mix)
+            state.best_pace_cache.clear()
+            return False
+        case events.CalendarChanged(wanted, epoch_s):
+            calendars.update(state, wanted, epoch_s)
+            return True
+        case _:
+            assert_never(event)
+
+
+def _apply_restored_state_event(state: MachineState, event: events.RestoredStateEvent, now: float) -> bool:
+    """Restore the state of an earlier leader."""
+    match event:
+        case events.LostPodsRestored():
+            gang_repairs.restore_lost(state, event)
+            return False
+        case events.StartRestored(name, ago_s):
+            gang_events.restore_start(state, name, now - ago_s)
+            if earlier_charges.of(state, name) and quota_charges.update(state):
+                state.count_tenants()
+            return False
+        case events.NoticeRestored():
+            notice_periods.restore(state, event, now)
+            return False
+        case events.EvictionRestored():
+            notice_periods.restore_eviction(state)
+            return False
+        case events.PastUseRestored(past):
+            state.ledger.shares.restore(past, now)
+            return False
+        case events.RunTimesRestored(known):
+            state.runs.restore(known)
+            return False
+        case events.DrainsRestored(drains):
+            state.drains.restore(drains)
+            return False
+        case _:
+            assert_never(event)
