@@ -9,13 +9,13 @@ from typing import Any
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.core.model import names, requests
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines, recognition
+from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators, recognition
 
 EIGHT = requests.PodRequest(gpus=8)
 
 
 @dataclass
-class Objects(outlines.Objects):
+class Objects(gang_specs.Objects):
     """A cluster that is written down: objects by kind, namespace and name, and the answers to the other questions."""
 
     items: dict[tuple[str, str, str], Any] = field(default_factory=dict)
@@ -214,4 +214,4 @@ def counts(observed_gang: observed_gangs.ObservedGang) -> dict[str, int]:
     return {role.name: role.count for role in observed_gang.gang.roles}
 
 
-NotYet = outlines.NotYet
+NotYet = gang_specs.NotYet

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from scheduler.core.model import annotations, gangs, names
 from scheduler.inputs.objects import kueue
-from scheduler.inputs.workloads import identities, outlines, roles
+from scheduler.inputs.workloads import gang_specs, identities, roles
 from scheduler.inputs.workloads.groups import group_labels
 
 
@@ -47,7 +47,7 @@ def _with_minimums(gang: gangs.Gang, sets: Mapping[str, kueue.PodSet]) -> gangs.
         return gang
 
     def foreseen(role: gangs.Role) -> roles.Role:
-        part = outlines.RoleOutline(role.name, f"pod set {role.name}", range(role.count), (), full=role.count)
+        part = gang_specs.RoleSpec(role.name, f"pod set {role.name}", range(role.count), (), full=role.count)
         spare = max(0, role.count - (least[role.name] or role.count))
         return roles.Role(role.name, role.count, part, {0: sets[role.name].template}, role.request, spare=spare)
 

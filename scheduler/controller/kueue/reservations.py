@@ -15,7 +15,7 @@ from scheduler.core.model import gangs, node_constraints
 from scheduler.inputs.claims import needs
 from scheduler.inputs.cluster import caches, fleet, gaps, mirror
 from scheduler.inputs.objects import kueue
-from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines
+from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators
 
 NOT_YET_S = patience.BEHIND_S
 """How long to wait for an object that a Workload needs to reach the cache, and also the Retry delay after that.
@@ -199,11 +199,11 @@ class Reservations:
             return
         try:
             if cause := gaps.of_check(self.cache.store, workload):
-                raise outlines.NotYet(step_messages.text(cause))
+                raise gang_specs.NotYet(step_messages.text(cause))
             gang = workload_gang.of(workload, self.loop.view, self.loop.compiled)
             if cause := self.loop.view.suspension(gang.identity):
-                raise outlines.NotYet(step_messages.text(cause))
-        except outlines.NotYet as missing:
+                raise gang_specs.NotYet(step_messages.text(cause))
+        except gang_specs.NotYet as missing:
             self._wait(workload, until, reservation_answer.Wait(f"waiting for {missing}", NOT_YET_S))
             return
         except needs.RequestError as problem:

@@ -14,11 +14,11 @@ from scheduler.inputs.node_rules import dynamic_resources, registry
 from scheduler.inputs.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.inputs.workloads import (
     gang_builder,
+    gang_specs,
     identities,
     kueue_domains,
     observed_gangs,
     operators,
-    outlines,
     recognition,
     roles,
     topology_requests,
@@ -63,7 +63,7 @@ def of(asked: kueue.Workload, view: gang_views.GangView, compiled: fleet.Compile
     """
     raw = _raw(asked, view)
     if raw is None:
-        raise outlines.NotYet(f"Workload {asked.key}")
+        raise gang_specs.NotYet(f"Workload {asked.key}")
     try:
         return _gang(asked, raw, view, compiled)
     except bad_input.BadInput as problem:
@@ -122,7 +122,7 @@ def _naming(asked: kueue.Workload, view: gang_views.GangView) -> JsonObject | No
     """Find the job that references a prebuilt Workload, and return an owner reference to it, or None."""
     for watch in (each.watches[0] for each in operators.registry().workloads.values() if each.is_job):
         for (namespace, name), item in view.cache.store[watch.store].items():
-            named = outlines.annotations(item).get(kueue.PREBUILT) or outlines.labels(item).get(kueue.PREBUILT)
+            named = gang_specs.annotations(item).get(kueue.PREBUILT) or gang_specs.labels(item).get(kueue.PREBUILT)
             if (namespace, named) == (asked.namespace, asked.name) and "deletionTimestamp" not in item["metadata"]:
                 uid = item["metadata"]["uid"]
                 return {
@@ -195,7 +195,7 @@ def _reservable(
 def _check_annotated(identity: observed_gangs.Identity, asked: kueue.Workload, view: gang_views.GangView) -> None:
     """Raise if the job's existing pods lack the gang annotation: `NotYet` before admission, and `NoGang` after it."""
     if message := unannotated_pods.text(view.cache, identity, asked):
-        raise NoGang(message) if asked.admitted else outlines.NotYet(message)
+        raise NoGang(message) if asked.admitted else gang_specs.NotYet(message)
 
 
 def _with_pod_details(
@@ -225,16 +225,16 @@ def _of_pod_sets(
     item = operator.owner(identity, view.objects) if operator else None
     if identity.kind == identities.ANNOTATED:
         item = operators.of(identity).described(identity, view.objects)
-        above = annotations.read(outlines.annotations(item), f"{asked.owner.kind} {asked.owner.name}", whole=False)
+        above = annotations.read(gang_specs.annotations(item), f"{asked.owner.kind} {asked.owner.name}", whole=False)
         gang = annotated_sets.as_planned(gang, sets)
         if above.required or above.preferred:
             gang = replace(gang, constraint=gangs.TopologyConstraint(above.required, above.preferred))
     owner = asked.owner if asked.owner.uid else pods.Owner()
-    outline = outlines.GangOutline(identity, owner, f"Workload {asked.key}", (), item or {})
+    gang_spec = gang_specs.GangSpec(identity, owner, f"Workload {asked.key}", (), item or {})
     # Kueue copies only the specs of plain pods.
     plain = view.cache.gangs.members(identity.key) if identity.kind in PLAIN else ()
     coming = [pod for pod in plain if pod.has_devices and not (pod.gone or pod.deleting)]
-    gang = gang_builder.as_foreseen(gang, outline, coming or [each.template for each in asked.podsets], view.objects)
+    gang = gang_builder.as_foreseen(gang, gang_spec, coming or [each.template for each in asked.podsets], view.objects)
     templates = {role.name: (sets.get(role.name) or sets[roles.origin(role.name)]).template for role in gang.roles}
     return _bound(observed_gangs.ObservedGang(identity, owner, gang), templates, asked, view, compiled)
 
@@ -540,7 +540,7 @@ def _flavored(
     for name in podset.flavors:
         flavor: kueue.Flavor | None = view.cache.store[kueue.FLAVORS].get(("", name))
         if flavor is None:
-            raise outlines.NotYet(f"ResourceFlavor {name}")
+            raise gang_specs.NotYet(f"ResourceFlavor {name}")
         added.append(flavor.nodes)
     return functools.reduce(node_selection.both, added, own)
 
@@ -618,5 +618,5 @@ def _role(
         asked.owner.kind not in operators.registry().unwatched_jobs or count < 2
     ):  # for other owners, a segment may span pod sets
         return role
-    own = topology_requests.of_role(pod.annotations, {}, outlines.RoleOutline(podset.name, where, (), ()), count)
+    own = topology_requests.of_role(pod.annotations, {}, gang_specs.RoleSpec(podset.name, where, (), ()), count)
     return replace(role, segment=role.segment or own.segment, spread=own.spread)

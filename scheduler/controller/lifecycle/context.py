@@ -26,7 +26,7 @@ from scheduler.core.model import health_signals, names, node_constraints
 from scheduler.core.model.causes import Cause
 from scheduler.inputs.cluster import caches, fleet, foreign_usage
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import identities, observed_gangs, outlines, plans, well_known
+from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, plans, well_known
 
 
 class Writes(Protocol):
@@ -177,7 +177,7 @@ class Context:
     # These methods implement `holds.ClusterView` for operators.
 
     @property
-    def objects(self) -> outlines.Objects:
+    def objects(self) -> gang_specs.Objects:
         return self.view.objects
 
     def stored(self, kind: str) -> Mapping[tuple[str, str], Any]:

@@ -216,7 +216,7 @@ class LostPods:
         if not operators.of(gang).has_templates or all(pod.has_devices for pod in members):
             return False
         try:  # A JobSet that restarts deletes its other pods, and then waits for this one.
-            stages = operators.of(gang).outline(gang, members, self.cache.gangs.objects)
+            stages = operators.of(gang).build_gang_specs(gang, members, self.cache.gangs.objects)
         except ValueError:
             return False
         return any(part.claims for stage in stages for part in stage.parts)

@@ -28,7 +28,7 @@ from scheduler.core.snapshot import node_masks
 from scheduler.inputs.cluster import ownership, shared_claims
 from scheduler.inputs.node_rules import binding_limits, framework, inter_pod_affinity, pod_topology_spread, registry
 from scheduler.inputs.objects import pod_spreading, pods, volumes
-from scheduler.inputs.workloads import outlines
+from scheduler.inputs.workloads import gang_specs
 
 REPLICA_SETS = ("ReplicaSet", "StatefulSet", "ReplicationController")
 """The owners whose pods kube-scheduler spreads over nodes and zones by default."""
@@ -71,7 +71,7 @@ def _choose(ctx: Context, action: Ungate, failed: Mapping[str, int], now: float)
         return ""
     try:
         wanted = _constrained(ctx, pod)
-    except outlines.NotYet as awaited:
+    except gang_specs.NotYet as awaited:
         yield WakeAt(gang, now + patience.BEHIND_S)
         yield from _report_once(ctx, pod, Condition.HELD, Cause.of("PodAwaits", what=str(awaited)))
         return ""
@@ -110,7 +110,7 @@ def _constrained(ctx: Context, pod: pods.Pod) -> pods.Pod:
     registry.pre_enqueue(pod, cache)
     claims = [cache.claim(pod.namespace, ref.claim) for ref in pod.claims]
     if pod.plugin_devices or any(claim is None or claim.rows is None for claim in claims):
-        raise outlines.NotYet("its devices")
+        raise gang_specs.NotYet("its devices")
     return registry.filter_nodes(pod, ctx.view.context(ctx.compiled))
 
 

@@ -18,7 +18,7 @@ from scheduler.core.model.causes import Cause
 from scheduler.core.model.queue_controls import HELD, QueueStop
 from scheduler.inputs.cluster import control_targets
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import identities, outlines, services
+from scheduler.inputs.workloads import gang_specs, identities, services
 from scheduler.inputs.workloads.observed_gangs import ObservedGang
 
 
@@ -125,7 +125,7 @@ def allowed_part(ctx: Context, gang: TrackedGang, wanted: ObservedGang) -> Obser
     if gang.withheld is None or gang.plan is None or wanted.gang is None:
         return wanted
     ranked = set(gang.ranked)
-    count = sum(not (pod and outlines.has_succeeded(pod)) for pod in map(ctx.cache.pod_of, gang.ranked))
+    count = sum(not (pod and gang_specs.has_succeeded(pod)) for pod in map(ctx.cache.pod_of, gang.ranked))
     if not count:
         return None
     count = max(count, wanted.gang.minimum, gang.count_ranked(wanted))

@@ -11,7 +11,7 @@ from scheduler.controller.lifecycle.views.eviction import last_checkpoints
 from scheduler.core.model import annotations, names
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.node_rules import served_pools
-from scheduler.inputs.workloads import observed_gangs, operators, outlines, well_known
+from scheduler.inputs.workloads import gang_specs, observed_gangs, operators, well_known
 from scheduler.inputs.workloads.groups import unread_keys
 
 WHERE_IT_FITS = frozenset({names.REQUIRED_LEVEL, names.SEGMENT_SIZE, names.SPREAD_LEVEL, names.ALIKE})
@@ -35,9 +35,9 @@ def unread(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) ->
 def _not_copied(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> Iterator[str]:
     """Yield a warning for each requirement on a job from MultiKueue, whose Workload has only the pod templates."""
     item = operators.of(workload.identity).described(workload.identity, cache.gangs.objects)
-    if well_known.KUEUE_ORIGIN in outlines.labels(item):
+    if well_known.KUEUE_ORIGIN in gang_specs.labels(item):
         on_pods = {key for member in workload.members for key in member.pod.annotations}
-        for key in sorted(WHERE_IT_FITS.intersection(outlines.annotations(item)) - on_pods):
+        for key in sorted(WHERE_IT_FITS.intersection(gang_specs.annotations(item)) - on_pods):
             yield (
                 f"MultiKueue has chosen this cluster without considering {key}: put that annotation on the pod template"
             )

@@ -25,7 +25,7 @@ from scheduler.core.snapshot import topologies
 from scheduler.inputs import policies
 from scheduler.inputs.cluster import fleet
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import operators, outlines
+from scheduler.inputs.workloads import gang_specs, operators
 
 SPARED = {
     "": "it had the least to lose",
@@ -84,13 +84,13 @@ def older_pods(gang: tracked_gangs.TrackedGang) -> str:
     template has no effect.
     """
     members = [member.pod for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]
-    name = "" if gang.plan is not None or outlines.latest(members) else outlines.updated_deployment(members)
+    name = "" if gang.plan is not None or gang_specs.latest(members) else gang_specs.updated_deployment(members)
     error = gang.workload.error
-    if not name or (isinstance(error, bad_input.BadInput) and error.remedy is outlines.END_UPDATE):
+    if not name or (isinstance(error, bad_input.BadInput) and error.remedy is gang_specs.END_UPDATE):
         return ""
     return (
         f"; Deployment {name} keeps the pods of its older template, and they count towards the gang: "
-        f"{outlines.END_UPDATE}"
+        f"{gang_specs.END_UPDATE}"
     )
 
 
@@ -112,7 +112,7 @@ def incomplete(gang: tracked_gangs.TrackedGang, why: str = "") -> str:
 
 def without_group(gang: tracked_gangs.TrackedGang) -> str:
     """Return advice for pods whose PodGroup does not exist, else ""."""
-    if not isinstance(gang.workload.error, outlines.MissingGroup):
+    if not isinstance(gang.workload.error, gang_specs.MissingGroup):
         return ""
     return "that PodGroup does not exist: create it, or recreate the pods without its name"
 
@@ -211,7 +211,7 @@ def after_others(everyone: Sequence[pods.Pod]) -> str:
     """Return a warning suffix if new pods start after their peers have succeeded, since they might wait forever."""
     living = [pod for pod in everyone if not pod.gone]
     made = max((pod.created for pod in living), default="")
-    done = sum(outlines.has_succeeded(pod) and not (pod.ended and pod.ended <= made) for pod in everyone)
+    done = sum(gang_specs.has_succeeded(pod) and not (pod.ended and pod.ended <= made) for pod in everyone)
     if not done or any(pod.started for pod in living):
         return ""
     ended = reasons.counted(done, "pod of its gang has", "pods of its gang have")

@@ -6,7 +6,7 @@ from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.controller.lifecycle.phases import missing_pods
 from scheduler.core.model import reasons
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import operators, outlines, well_known
+from scheduler.inputs.workloads import gang_specs, operators, well_known
 
 ROLLING_UPDATE = (
     "in a rolling update a Deployment creates more pods only when these are running: set maxSurge: 100% or the "
@@ -16,7 +16,7 @@ ROLLING_UPDATE = (
 
 
 def failed_without_group(
-    gang: tracked_gangs.TrackedGang, everyone: Sequence[pods.Pod], objects: outlines.Objects
+    gang: tracked_gangs.TrackedGang, everyone: Sequence[pods.Pod], objects: gang_specs.Objects
 ) -> str:
     """Return a message if a gang keeps running although a pod has failed and its PodGroup is deleted, else ""."""
     failed = sorted(pod.name for pod in everyone if pod.phase == "Failed")

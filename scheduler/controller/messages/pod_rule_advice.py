@@ -10,7 +10,7 @@ from scheduler.core.snapshot import node_masks, topologies
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.node_rules import inter_pod_affinity
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import outlines
+from scheduler.inputs.workloads import gang_specs
 
 wording.define(
     TopologyKeyMissing="its {rule} allows only nodes with the label {label}, its topologyKey",
@@ -53,7 +53,7 @@ def _of_rollout(members: list[pods.Pod], cache: caches.ClusterCache) -> Iterator
     others = [other for term in terms for other in cache.indexed.selected(term.pods) if other.node and not other.gone]
     if any(other.deleting for other in others):
         yield Cause("AntiAffinityToTerminating", Source.POD_ANTI_AFFINITY)
-    elif any(outlines.updated_deployment((waiting[0], other)) for other in others):
+    elif any(gang_specs.updated_deployment((waiting[0], other)) for other in others):
         yield Cause("RolloutBlocked", Source.POD_ANTI_AFFINITY)
 
 

@@ -10,7 +10,7 @@ from scheduler.core.gang.queries import exclusions
 from scheduler.core.gang.tenants import tenant_trees
 from scheduler.core.model import causes, gangs, names, reasons
 from scheduler.core.model.causes import Cause
-from scheduler.inputs.workloads import operators, outlines
+from scheduler.inputs.workloads import gang_specs, operators
 
 wording.define(
     UnknownTenant="--quotas names no tenant {tenant}: add it there, or choose another with the label " + names.TENANT,
@@ -40,7 +40,7 @@ def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the tenant label of the pods or their owner is ignored, because the namespace may not use it."""
     identity = wait.workload.identity
     namespace, owner = identity.namespace, operators.of(identity).described(identity, wait.objects)
-    labelled = outlines.labels(owner), *(member.pod.labels for member in wait.workload.members)
+    labelled = gang_specs.labels(owner), *(member.pod.labels for member in wait.workload.members)
     labels = {each.get(names.TENANT) or gang.tenant for each in labelled}
     for label in sorted(labels - {gang.tenant, wait.cache.tenant(namespace)})[:1]:
         if not wait.cache.may_name(namespace, label):

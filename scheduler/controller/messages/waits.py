@@ -11,7 +11,7 @@ from scheduler.core.model.causes import Cause
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.cluster import caches, fleet
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import observed_gangs, outlines
+from scheduler.inputs.workloads import gang_specs, observed_gangs
 
 FEW_RUNNING, FIRST = 128, 4
 """Beside more running gangs than this, victims are examined only for the first waiting gangs of a tenant and priority."""
@@ -52,7 +52,7 @@ class Wait:
     cache: caches.ClusterCache
     machine: decision_machine.MachineView
     compiled: fleet.Compiled
-    objects: outlines.Objects
+    objects: gang_specs.Objects
     workload: observed_gangs.ObservedGang
     refusal: reasons.Rejection
     planned: bool

@@ -19,7 +19,7 @@ from scheduler.controller.writer import annotated_jobs, background_writes, fence
 from scheduler.controller.writer.annotated_jobs import Job
 from scheduler.inputs.cluster import caches, suspended_owners
 from scheduler.inputs.objects import job_suspensions, pods
-from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines
+from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators
 
 CONTROLLER_S = 10.0
 """How long the controller gets to act on a suspension. Muster then deletes the remaining pods itself, and resumes."""
@@ -71,7 +71,7 @@ def job_of(
 
 def _is_suspended_by_others(cache: caches.ClusterCache, item: JsonObject) -> bool:
     """Return whether Kueue, or an operator that has created a job, decides on its ``spec.suspend``."""
-    is_queued = suspended_owners.QUEUE_NAME in outlines.labels(item) or bool(suspended_owners.workloads(cache, item))
+    is_queued = suspended_owners.QUEUE_NAME in gang_specs.labels(item) or bool(suspended_owners.workloads(cache, item))
     return is_queued or pods.controller(item["metadata"]).kind not in ("", "CronJob")
 
 

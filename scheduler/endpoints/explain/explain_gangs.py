@@ -30,7 +30,7 @@ from scheduler.endpoints.explain.queue import grounds, podless_gangs
 from scheduler.inputs.claims import needs
 from scheduler.inputs.cluster import caches, ownership, shared_claims
 from scheduler.inputs.objects import claims, node_selection, nodes, pods
-from scheduler.inputs.workloads import observed_gangs, outlines, plans
+from scheduler.inputs.workloads import gang_specs, observed_gangs, plans
 
 STANDBY = (
     "this replica is a standby and reports only what it sees in the API; only the leader knows the queue, the "
@@ -429,7 +429,7 @@ class Explain:
             return "", problem
         try:
             asked = self.loop.view.wanted(pod, self.loop.compiled)
-        except (outlines.NotYet, needs.RequestError) as problem:
+        except (gang_specs.NotYet, needs.RequestError) as problem:
             return "", str(problem)
         return (gang_messages.asks(asked), "") if asked.gpus or asked.nics or asked.accelerators else ("", "")
 

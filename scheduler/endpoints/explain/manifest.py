@@ -21,7 +21,7 @@ from scheduler.inputs.cluster import caches, fleet, mirror, mirrored_objects, un
 from scheduler.inputs.node_rules import inter_pod_affinity, registry
 from scheduler.inputs.objects import claims, pod_defaults, pods
 from scheduler.inputs.policies import scoring_documents
-from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines, recognition, roles, services
+from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators, recognition, roles, services
 from scheduler.inputs.workloads.groups import batch_pod_groups
 
 MAX_OBJECTS = 256
@@ -36,7 +36,7 @@ WORKLOADS = {
     ("resource.k8s.io", "ResourceClaim"): "ResourceClaim",
     ("resource.k8s.io", "ResourceClaimTemplate"): "ResourceClaimTemplate",
 }
-"""Maps each supported (API group, kind) to the kind name used by `outlines.Objects`."""
+"""Maps each supported (API group, kind) to the kind name used by `gang_specs.Objects`."""
 
 SCORING_POLICY = ("muster.dev/v1alpha1", "ScoringPolicy")
 
@@ -221,7 +221,7 @@ class _Reader:
         return recognition.recognize(identity, members, self.objects, self.asked)
 
     @property
-    def objects(self) -> outlines.Objects:
+    def objects(self) -> gang_specs.Objects:
         """An object lookup in which the manifest's objects override the cluster's."""
         return mirrored_objects.MirroredObjects(self.cache, self._sent)
 
@@ -237,9 +237,9 @@ class _Reader:
         uid = "" if self._may_get_company(pod) else pod.uid or "what-if"
         try:
             if queue := batch_pod_groups.closed_queue([pod], self.objects):
-                raise outlines.NotYet(queue)
+                raise gang_specs.NotYet(queue)
             pod = registry.filter_nodes(replace(self._with_volumes(pod), uid=uid), self.view.context(self.compiled))
-        except outlines.NotYet as missing:
+        except gang_specs.NotYet as missing:
             why = f"it would wait for {missing}"
             nowhere = node_constraints.only((), why, causes.Source.NONE)
             pod = replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted((*pod.nodes.selector, nowhere)))))
@@ -296,7 +296,7 @@ def _guarded[Value](where: str, job: Callable[[], Value]) -> Value:
     """Call `job`, and convert errors caused by invalid or missing objects into `BadInput` about `where`."""
     try:
         return job()
-    except outlines.NotYet as missing:
+    except gang_specs.NotYet as missing:
         raise _bad(f"needs {missing}", where, "include it in the manifest, or create it first") from None
     except bad_input.BadInput:
         raise
@@ -357,7 +357,7 @@ def _made(item: JsonObject, items: Sequence[JsonObject]) -> Sequence[JsonObject]
             spec = {"template": spec["podTemplate"], "replicas": _warm(_name(item), items)}
         if not _asks_for_devices(spec["template"]["spec"]):
             return [item]
-        count = min(outlines.amount(spec.get("replicas"), 1, where, "spec.replicas"), MAX_GANGS + 1)
+        count = min(gang_specs.amount(spec.get("replicas"), 1, where, "spec.replicas"), MAX_GANGS + 1)
         template = _as_replica(spec["template"], item)
         return [_copy("v1", "Pod", template, owner, f"{_name(item)}-{number}") for number in range(count)]
     except (AttributeError, TypeError, KeyError) as problem:
@@ -377,7 +377,7 @@ def _warm(template: str, items: Iterable[JsonObject]) -> int:
     """Sum the replicas of the SandboxWarmPools in `items` that use `template`, or return 1 if none does."""
     pools = [item["spec"] for item in items if item["kind"] == "SandboxWarmPool"]
     wanted = [pool.get("replicas") for pool in pools if pool["sandboxTemplateRef"]["name"] == template]
-    return sum(outlines.amount(count, 1, "SandboxWarmPool", "spec.replicas") for count in wanted) if wanted else 1
+    return sum(gang_specs.amount(count, 1, "SandboxWarmPool", "spec.replicas") for count in wanted) if wanted else 1
 
 
 def _copy(version: str, kind: str, template: JsonObject, owner: JsonObject, name: str) -> JsonObject:

@@ -9,7 +9,7 @@ from scheduler.core.model import names
 from scheduler.core.model.queue_controls import Target
 from scheduler.inputs.cluster import caches, mirror, mirrored_objects
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines, services
+from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators, services
 
 SERVICE_STORES = {kind: store for store, kind in services.STORES.items()}
 
@@ -36,7 +36,7 @@ def read(store: str, key: mirror.Key, value: Any) -> Found | None:
 def _of_item(kind: str, item: JsonObject) -> Found:
     metadata = item.get("metadata") or {}
     place = (metadata.get(field, "") for field in ("namespace", "name", "uid"))
-    return Found(Target(item.get("apiVersion", ""), kind, *place), outlines.annotations(item).get(names.HOLD, ""))
+    return Found(Target(item.get("apiVersion", ""), kind, *place), gang_specs.annotations(item).get(names.HOLD, ""))
 
 
 def of_gang(cache: caches.ClusterCache, identity: observed_gangs.Identity) -> Iterator[Found]:

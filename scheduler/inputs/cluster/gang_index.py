@@ -15,10 +15,10 @@ from scheduler.inputs.cluster.subscriptions import PUBLISHED_DEVICES, Subscripti
 from scheduler.inputs.objects import claims, kueue, pods
 from scheduler.inputs.workloads import (
     derivations,
+    gang_specs,
     identities,
     observed_gangs,
     operators,
-    outlines,
     watched_kinds,
     well_known,
 )
@@ -45,7 +45,7 @@ class GangIndex:
 
     _: KW_ONLY
     pending: pending_changes.PendingChanges = field(default_factory=pending_changes.PendingChanges)
-    objects: outlines.Objects = outlines.NOTHING
+    objects: gang_specs.Objects = gang_specs.NOTHING
     tiers: Counter[tuple[int, str]] = field(default_factory=Counter)
     levels: frozenset[str] = frozenset()
     subscriptions: Subscriptions = field(default_factory=Subscriptions)
@@ -489,7 +489,8 @@ class GangIndex:
     def _relabel(self, watch: watched_kinds.WatchedKind[Any], change: mirror.Change) -> None:
         """Index an object by the label that names its owner, and queue that owner's gangs."""
         had, has = (
-            (change.key[0], outlines.labels(item or {}).get(watch.label, "")) for item in (change.before, change.after)
+            (change.key[0], gang_specs.labels(item or {}).get(watch.label, ""))
+            for item in (change.before, change.after)
         )
         _discard(self._labelled, (watch.store, *had), change.key)
         if change.after is not None:
@@ -572,7 +573,7 @@ def _ends_alone(gang: observed_gangs.Identity, before: pods.Pod | None, after: p
 
 def _settings(item: JsonObject | None) -> object:
     """Return what users write on an object, as opposed to its status."""
-    return item and (item.get("spec"), outlines.annotations(item), outlines.labels(item))
+    return item and (item.get("spec"), gang_specs.annotations(item), gang_specs.labels(item))
 
 
 def _is_routine_update(before: pods.Pod, after: pods.Pod) -> bool:

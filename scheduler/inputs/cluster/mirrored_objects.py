@@ -7,7 +7,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.cluster import admission_facts, gang_index, mirror
 from scheduler.inputs.cluster.indexes import pod_sets
 from scheduler.inputs.objects import pod_defaults, pods
-from scheduler.inputs.workloads import observed_gangs, operators, outlines, watched_kinds, well_known
+from scheduler.inputs.workloads import gang_specs, observed_gangs, operators, watched_kinds, well_known
 
 CORE_STORES = {well_known.WORKLOAD: "workloads.raw", well_known.PRIORITY_CLASS: "priorityclasses"}
 """The informer store's names for the kinds that operators read but that no operator registers."""
@@ -26,7 +26,7 @@ class Sources(Protocol):
     def may_name(self, namespace: str, tenant: str) -> bool: ...
 
 
-class MirroredObjects(outlines.Objects):
+class MirroredObjects(gang_specs.Objects):
     """The read-only view of the live cluster cache for workload integrations.
 
     The optional `adjust` hook receives the kind, namespace, name and result of each `get`, and may replace the result.

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.cluster import caches, mirrored_objects
 from scheduler.inputs.objects import kueue, pods
-from scheduler.inputs.workloads import observed_gangs, operators, outlines
+from scheduler.inputs.workloads import gang_specs, observed_gangs, operators
 
 QUEUE_NAME = f"{kueue.GROUP}/queue-name"
 
@@ -45,4 +45,4 @@ def is_queued(workload: kueue.Workload) -> bool:
 def awaits_kueue(cache: caches.ClusterCache, item: JsonObject) -> bool:
     """Return whether Kueue will resume a suspended job: it has an active Workload, or names a queue and has none yet."""
     own = workloads(cache, item)
-    return any(is_queued(each) or each.reserved for each in own) if own else QUEUE_NAME in outlines.labels(item)
+    return any(is_queued(each) or each.reserved for each in own) if own else QUEUE_NAME in gang_specs.labels(item)

@@ -10,7 +10,7 @@ from scheduler.core.model import names, plugin_resources
 from scheduler.inputs.claims import plugin_requests
 from scheduler.inputs.cluster import caches, claimed_resources, ownership
 from scheduler.inputs.objects import claims, device_classes, extended_claims, pods
-from scheduler.inputs.workloads import identities, operators, outlines
+from scheduler.inputs.workloads import gang_specs, identities, operators
 
 CLAIM = "ResourceClaim"
 
@@ -110,7 +110,7 @@ class WebhookLookup:
     def gang(self, pod: Mapping[str, Any]) -> str:
         """Return the name of the pod's GangPlacement, or "" if the pod is standalone or its gang cannot be determined yet."""
         cache = self.cache()
-        objects = outlines.NOTHING if cache is None else cache.gangs.objects
+        objects = gang_specs.NOTHING if cache is None else cache.gangs.objects
         identity = identities.gang_of(pods.read(pod), objects) if pod["metadata"].get("name") is not None else None
         return identity.name if identity is not None and identity.kind != "Pod" else ""
 

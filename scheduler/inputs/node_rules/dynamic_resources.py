@@ -16,7 +16,7 @@ from scheduler.inputs.claims import claim_drivers, device_catalog, pod_requests,
 from scheduler.inputs.cluster import caches, fleet, ownership, shared_claims, subscriptions
 from scheduler.inputs.node_rules import framework
 from scheduler.inputs.objects import claims, pods, volumes
-from scheduler.inputs.workloads import observed_gangs, outlines, roles, well_known
+from scheduler.inputs.workloads import gang_specs, observed_gangs, roles, well_known
 
 MAX_CONSUMERS = 256
 """The API server's limit on the entries in a claim's ``status.reservedFor``."""
@@ -28,13 +28,13 @@ class DynamicResources(framework.NodeRule):
     def pre_enqueue(self, pod: pods.Pod, cache: caches.ClusterCache) -> None:
         """Raise `NotYet` if a claim cannot be reserved for the pod now, or must first be allocated for another gang."""
         if claim := shared_claims.being_deleted(pod, cache):
-            raise outlines.NotYet(f"ResourceClaim {claim}, which is being deleted, to be recreated")
+            raise gang_specs.NotYet(f"ResourceClaim {claim}, which is being deleted, to be recreated")
         if claim := shared_claims.given_up(pod, cache):
-            raise outlines.NotYet(f"ResourceClaim {claim}, {shared_claims.GIVEN_UP}")
+            raise gang_specs.NotYet(f"ResourceClaim {claim}, {shared_claims.GIVEN_UP}")
         if reservation := full(pod, cache):
-            raise outlines.NotYet(reservation)
+            raise gang_specs.NotYet(reservation)
         if (first := shared_claims.pending_holder(pod, cache)) is not None:
-            raise outlines.NotYet(f"pod {first.key}, whose devices it shares")
+            raise gang_specs.NotYet(f"pod {first.key}, whose devices it shares")
 
     def applies_to(self, pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         return bool(pod.claims)

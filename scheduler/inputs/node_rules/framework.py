@@ -8,7 +8,7 @@ from scheduler.core.model.node_constraints import Requirement
 from scheduler.core.snapshot import trees
 from scheduler.inputs.cluster import caches, fleet, subscriptions
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import observed_gangs, outlines
+from scheduler.inputs.workloads import gang_specs, observed_gangs
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +23,7 @@ class Context:
 
     cache: caches.ClusterCache
     compiled: fleet.Compiled
-    objects: outlines.Objects = outlines.NOTHING
+    objects: gang_specs.Objects = gang_specs.NOTHING
     templates: Mapping[str, pods.Pod] | None = None
 
 

@@ -32,7 +32,7 @@ from scheduler.inputs.node_rules import (
     volume_binding,
 )
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import observed_gangs, outlines
+from scheduler.inputs.workloads import gang_specs, observed_gangs
 
 RULES: tuple[framework.NodeRule, ...] = (
     volume_binding.VolumeBinding(),
@@ -97,7 +97,7 @@ def _need_labels(pod: pods.Pod, required: tuple[node_constraints.Requirement, ..
     if gang is not None and cache.look_for(node_constraints.NodeConstraints(required)):
         cache.gangs.mark(gang.key)
         cache.pending.wake.set()
-        raise outlines.NotYet("the labels of the nodes")
+        raise gang_specs.NotYet("the labels of the nodes")
 
 
 def with_resources(pod: pods.Pod, cache: caches.ClusterCache) -> pods.Pod:

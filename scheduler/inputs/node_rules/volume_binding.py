@@ -15,7 +15,7 @@ from scheduler.core.model import causes, levels, node_constraints, requests
 from scheduler.inputs.cluster import caches, subscriptions
 from scheduler.inputs.node_rules import framework, local_disks, node_name, shared_volumes, storage_capacity
 from scheduler.inputs.objects import pod_resources, pods, volumes
-from scheduler.inputs.workloads import outlines
+from scheduler.inputs.workloads import gang_specs
 
 NAMED = 3
 """The maximum number of volume locations listed in a message."""
@@ -74,17 +74,17 @@ def check_without_scheduler(pod: pods.Pod, cache: caches.ClusterCache) -> None:
         claim: volumes.VolumeClaim | None = cache.store["volumeclaims"].get((pod.namespace, volume.claim))
         key = f"{pod.namespace}/{volume.claim}"
         if claim is None:
-            raise outlines.NotYet(f"PersistentVolumeClaim {key}, which does not exist")
+            raise gang_specs.NotYet(f"PersistentVolumeClaim {key}, which does not exist")
         if claim.volume and not claim.bound:
-            raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to volume {claim.volume}")
+            raise gang_specs.NotYet(f"PersistentVolumeClaim {key} to be bound to volume {claim.volume}")
         if claim.volume or claim.selected:
             continue
         name, storage = volumes.storage_class(claim.storage_class, cache.store["storageclasses"])
         if storage is None or not storage.waits or cache.meant.get(key):
-            raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to a volume")
+            raise gang_specs.NotYet(f"PersistentVolumeClaim {key} to be bound to a volume")
         node = cache.live.node(pod.node)
         host = dict(node.labels if node else ()).get(levels.HOSTNAME, pod.node)
-        raise outlines.NotYet(
+        raise gang_specs.NotYet(
             f"a volume for PersistentVolumeClaim {key}: class {name} provides one only when kube-scheduler places a "
             "pod, and kube-scheduler skips pods that set spec.nodeName; recreate the pod with the nodeSelector "
             f"{levels.HOSTNAME}: {host} instead"
@@ -109,7 +109,7 @@ def _check_together(namespace: str, places: Mapping[str, volumes.Terms], cache: 
         if name not in bound and pairs and all(itertools.starmap(exclude, pairs)):
             there, elsewhere = (node_constraints.NodeConstraints(terms=each[:NAMED]) for each in (places[other], terms))
             more = " and other places" if len(terms) > NAMED else ""
-            raise outlines.NotYet(
+            raise gang_specs.NotYet(
                 f"a volume for PersistentVolumeClaim {namespace}/{name} on the nodes of claim {other} ({there}); "
                 f"so far it can get one only at {elsewhere}{more}"
             )
@@ -137,27 +137,27 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, cache: caches.Clu
     claim = storage_capacity.claim_of(pod, volume, cache)
     key = f"{pod.namespace}/{volume.claim}"
     if claim is not None and claim.deleting:
-        raise outlines.NotYet(f"PersistentVolumeClaim {key}, which is being deleted, to be recreated")
+        raise gang_specs.NotYet(f"PersistentVolumeClaim {key}, which is being deleted, to be recreated")
     if claim is not None and volume.coming is not None and pod.uid in cache.by_uid and claim.owner != pod.uid:
-        raise outlines.NotYet(f"PersistentVolumeClaim {key}, which was not created for this pod, to be deleted")
+        raise gang_specs.NotYet(f"PersistentVolumeClaim {key}, which was not created for this pod, to be deleted")
     if claim is not None and volumes.FOR_ONE_POD in claim.modes:
         _check_alone(pod, volume, cache)
     if claim is not None and claim.volume:
         there: volumes.Volume | None = cache.store["volumes"].get(("", claim.volume))
         if there is None:
-            raise outlines.NotYet(f"PersistentVolume {claim.volume} of claim {key}, which does not exist")
+            raise gang_specs.NotYet(f"PersistentVolume {claim.volume} of claim {key}, which does not exist")
         if not claim.bound:
-            raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to volume {claim.volume}")
+            raise gang_specs.NotYet(f"PersistentVolumeClaim {key} to be bound to volume {claim.volume}")
         return there.among(cache.zone_labels)
     # A template's claims do not exist yet.
     if claim is None and (volume.storage_class is None or pod.uid in cache.by_uid):
-        raise outlines.NotYet(f"PersistentVolumeClaim {key}, which does not exist")
+        raise gang_specs.NotYet(f"PersistentVolumeClaim {key}, which does not exist")
     wanted = claim.storage_class if claim is not None else volume.storage_class or None
     name, storage = volumes.storage_class(wanted, cache.store["storageclasses"])
     if claim is None or (claim is volume.coming and not (storage and storage.waits)):
         return storage.nodes if storage is not None else ()
     if storage is None or not storage.waits:
-        raise outlines.NotYet(f"PersistentVolumeClaim {key} to be bound to a volume")
+        raise gang_specs.NotYet(f"PersistentVolumeClaim {key} to be bound to a volume")
     for meant in (cache.store["volumes"][each] for each in sorted(cache.meant.get(key, ()))):
         if meant.suits(key, claim, name):  # A volume that is pre-bound to the claim takes precedence.
             return cast(volumes.Terms, meant.nodes)
@@ -210,7 +210,7 @@ def _free(key: str, claim: volumes.VolumeClaim, name: str, cache: caches.Cluster
     """Return the node terms of the free volumes that match a claim, () for any node. Raise `NotYet` if none matches."""
     able = [volume.nodes for volume in local_disks.unclaimed(cache) if volume.suits(key, claim, name)]
     if not able:
-        raise outlines.NotYet(f"a free PersistentVolume of class {name} for claim {key}")
+        raise gang_specs.NotYet(f"a free PersistentVolume of class {name} for claim {key}")
     return () if () in able else tuple(sorted({term for terms in able for term in terms}))
 
 
@@ -218,10 +218,10 @@ def _check_alone(pod: pods.Pod, volume: pod_resources.ClaimedVolume, cache: cach
     """Raise `NotYet` if a ReadWriteOncePod claim is used by another placed pod or reserved for another gang."""
     for other in cache.sharing(pod, volume.claim):
         if other.uid not in cache.plans.thought_away:
-            raise outlines.NotYet(
+            raise gang_specs.NotYet(
                 f"pod {other.key} to terminate, which has exclusive use of PersistentVolumeClaim {volume.claim}"
             )
     gang = cache.gang_of(pod)
     kept_for, _ = cache.plans.kept_volumes.get((pod.namespace, volume.claim), ("", 0.0))
     if kept_for and (gang is None or gang.key != kept_for):
-        raise outlines.NotYet(f"PersistentVolumeClaim {volume.claim}, which is reserved for gang {kept_for}")
+        raise gang_specs.NotYet(f"PersistentVolumeClaim {volume.claim}, which is reserved for gang {kept_for}")

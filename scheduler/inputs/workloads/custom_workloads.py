@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import identities, interfaces, observed_gangs, outlines, watched_kinds
+from scheduler.inputs.workloads import gang_specs, identities, interfaces, observed_gangs, watched_kinds
 
 
 def watch(
@@ -30,18 +30,18 @@ class CustomWorkload(interfaces.WorkloadOperator):
         """Yield all pod templates of an owner."""
 
     @abstractmethod
-    def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterable[outlines.RoleOutline]:
+    def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterable[gang_specs.RoleSpec]:
         """Return the owner's roles in rank order. The templates in `item` already have admission defaults applied."""
 
-    def is_readable(self, objects: outlines.Objects) -> bool:
+    def is_readable(self, objects: gang_specs.Objects) -> bool:
         return objects.is_watched(self.watches[0])
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
-        item = outlines.required(objects, self.kind, identity.namespace, identity.owner)
-        owner = outlines.owner_of(item, self.watches[0].api_version, self.kind)
-        whole = outlines.GangOutline(identity, owner, identity.where, (), item)
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
+        item = gang_specs.required(objects, self.kind, identity.namespace, identity.owner)
+        owner = gang_specs.owner_of(item, self.watches[0].api_version, self.kind)
+        whole = gang_specs.GangSpec(identity, owner, identity.where, (), item)
         if self.ending(identity, item, objects):
             return (whole,)
         # Pods of a previous owner with the same name may still be terminating.
@@ -51,7 +51,7 @@ class CustomWorkload(interfaces.WorkloadOperator):
         optional = sum(part.optional for part in parts)
         return (replace(whole, parts=parts, spare_parts=optional, suspended=self.is_suspended(identity, objects)),)
 
-    def _joins(self, identity: observed_gangs.Identity, template: JsonObject, objects: outlines.Objects) -> bool:
+    def _joins(self, identity: observed_gangs.Identity, template: JsonObject, objects: gang_specs.Objects) -> bool:
         """Return whether a template's pods will join this gang. Kueue or the user may have assigned them to another."""
         metadata = {**(template.get("metadata") or {}), "name": identity.owner, "namespace": identity.namespace}
         spec = {"schedulingGroup": (template.get("spec") or {}).get("schedulingGroup") or {}}
@@ -59,21 +59,21 @@ class CustomWorkload(interfaces.WorkloadOperator):
         gang = self.gang_as_child(pod, identity.owner, objects)
         return gang is None or gang.kind in (self.kind, identities.STANDALONE)  # what-if also runs without the CRD
 
-    def gang_as_child(self, pod: pods.Pod, owner: str, objects: outlines.Objects) -> observed_gangs.Identity | None:
+    def gang_as_child(self, pod: pods.Pod, owner: str, objects: gang_specs.Objects) -> observed_gangs.Identity | None:
         """Return the gang that a pod would belong to if its controller were the object of this kind named `owner`."""
         controller = pods.Owner(self.watches[0].api_version, self.kind, owner)
         return identities.gang_of(replace(pod, owner=controller), objects)
 
     def awaits_devices(
-        self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects
+        self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: gang_specs.Objects
     ) -> bool:
         try:
-            parts = self.outline(identity, (), objects)[0].parts
-        except outlines.NotYet:
+            parts = self.build_gang_specs(identity, (), objects)[0].parts
+        except gang_specs.NotYet:
             return True  # the operator has seen its object before Muster has
-        return any(part.slots and not part.optional and outlines.has_devices(part.template) for part in parts)
+        return any(part.slots and not part.optional and gang_specs.has_devices(part.template) for part in parts)
 
-    def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether the owner would recreate the gang's pods. It would not if all device roles are scaled to zero."""
         if not super().wants(stage, objects):
             return False
@@ -81,14 +81,14 @@ class CustomWorkload(interfaces.WorkloadOperator):
             parts = self.parts(
                 objects.after_admission(stage.namespace, self.described(stage, objects)), stage.where, ()
             )
-            needed = any(part.slots and outlines.has_devices(part.template) for part in parts)
+            needed = any(part.slots and gang_specs.has_devices(part.template) for part in parts)
         except ValueError:
             return True
         return needed or not self.has_device_templates(stage, objects)
 
-    def has_device_templates(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def has_device_templates(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         try:
             item = objects.after_admission(identity.namespace, self.described(identity, objects))
         except ValueError:
             return True  # the webhook would reject the pods because of their device requests
-        return any(map(outlines.has_devices, self.templates(item)))
+        return any(map(gang_specs.has_devices, self.templates(item)))

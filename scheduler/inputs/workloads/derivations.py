@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import observed_gangs, outlines, recognition
+from scheduler.inputs.workloads import gang_specs, observed_gangs, recognition
 
 Lookup = Any
-"""A data source passed to `recognition.recognize`: either `outlines.Objects` or a function.
+"""A data source passed to `recognition.recognize`: either `gang_specs.Objects` or a function.
 
 Each call must return a value that is never mutated, or raise ValueError.
 """
@@ -37,7 +37,7 @@ class _Read(NamedTuple):
     answer: object
 
 
-class _RecordedObjects(outlines.Objects):
+class _RecordedObjects(gang_specs.Objects):
     """A proxy for the read-only cluster view that records calls to every public method, even ones added in the future."""
 
     def __init__(self, recording: Callable[[str], Callable[..., Any]]) -> None:

@@ -5,23 +5,23 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterator, Sequence
 
 from scheduler.core.model import divisions, gangs
-from scheduler.inputs.workloads import operators, outlines, roles
+from scheduler.inputs.workloads import gang_specs, operators, roles
 from scheduler.inputs.workloads.groups import group_labels
 
 
-def of(outline: outlines.GangOutline, gang: gangs.Gang, gang_roles: Sequence[roles.Role]) -> divisions.Division:
+def of(gang_spec: gang_specs.GangSpec, gang: gangs.Gang, gang_roles: Sequence[roles.Role]) -> divisions.Division:
     """Return the division of `gang`, which was built from the gang's spec and the roles."""
     if gang.size == 1:
         return divisions.DEFAULT
     segments = tuple((role.name, role.segment.size) for role in gang.roles if role.segment)
     is_guess, by_role = (
-        outline.cohesion is outlines.Cohesion.WITHIN_RETRIES,
-        outline.cohesion is outlines.Cohesion.BY_ROLE,
+        gang_spec.cohesion is gang_specs.Cohesion.WITHIN_RETRIES,
+        gang_spec.cohesion is gang_specs.Cohesion.BY_ROLE,
     )
     if gang.minimum == gang.size and not by_role:
         return divisions.Division(segments=segments, is_guess=True) if is_guess else divisions.DEFAULT
     minimums = tuple(_minimums(gang_roles)) if by_role or any(role.spare for role in gang_roles) else ()
-    first_leads = outline.first_pod_leads or operators.of(outline.identity).first_pod_leads
+    first_leads = gang_spec.first_pod_leads or operators.of(gang_spec.identity).first_pod_leads
     leaders = _count_leaders(gang, gang_roles, bool(minimums)) or int(first_leads)
     min_pods = max(1, sum(each.pods for each in minimums if not each.optional)) if by_role else 0
     return divisions.Division(min_pods, minimums, leaders, segments, is_guess)

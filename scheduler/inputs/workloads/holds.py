@@ -12,7 +12,7 @@ from scheduler.core.gang import decision_machine
 from scheduler.core.model import node_constraints
 from scheduler.core.model.causes import Cause
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import observed_gangs, outlines
+from scheduler.inputs.workloads import gang_specs, observed_gangs
 
 
 class ClusterView(Protocol):
@@ -23,7 +23,7 @@ class ClusterView(Protocol):
         """Return a read-only view of the decision machine, which queues and places gangs and tracks their quota."""
 
     @property
-    def objects(self) -> outlines.Objects:
+    def objects(self) -> gang_specs.Objects:
         """Return the lookup for objects that describe gangs."""
 
     def stored(self, kind: str) -> Mapping[tuple[str, str], Any]:

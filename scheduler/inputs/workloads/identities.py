@@ -6,7 +6,7 @@ from dataclasses import replace
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import gang_names, interfaces, observed_gangs, operators, outlines, well_known
+from scheduler.inputs.workloads import gang_names, gang_specs, interfaces, observed_gangs, operators, well_known
 
 STANDALONE = "Pod"
 """The gang kind of a pod that is scheduled on its own, like the pods of Deployments and StatefulSets."""
@@ -29,7 +29,7 @@ def of(pod: pods.Pod) -> observed_gangs.Identity | None:
     return _identified(pod)[1]
 
 
-def gang_of(pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity | None:
+def gang_of(pod: pods.Pod, objects: gang_specs.Objects) -> observed_gangs.Identity | None:
     """Return the identity of a pod's gang, taking cached owners and pod groups into account. None if it is undetermined."""
     operator, identity = _identified(pod)
     if operator.is_part(pod, objects) or not operator.is_readable(objects):
@@ -111,7 +111,7 @@ def standalone(namespace: str, name: str) -> observed_gangs.Identity:
     return operators.registry().gangs[STANDALONE].identity(namespace, name)
 
 
-def is_independent(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> bool:
+def is_independent(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> bool:
     """Return whether a gang is one of the independent pods of a job, and so shares the job's retries with others."""
     alone = (member.pod for member in workload.members) if workload.identity.kind == STANDALONE else ()
     return any(each.is_independent(pod, objects) for pod in alone for each in operators.owning(pod))

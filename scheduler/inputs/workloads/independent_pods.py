@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names
-from scheduler.inputs.workloads import disruptions, operators, outlines, well_known
+from scheduler.inputs.workloads import disruptions, gang_specs, operators, well_known
 from scheduler.inputs.workloads.groups import group_labels, group_rules
 
 REQUIREMENTS = (
@@ -51,7 +51,7 @@ def declares_gang(job: JsonObject, *others: Mapping[str, str]) -> bool:
 
 
 def _has_any(keys: tuple[str, ...], job: JsonObject, *others: Mapping[str, str]) -> bool:
-    every = outlines.annotations(job), outlines.annotations(job["spec"].get("template") or {}), *others
+    every = gang_specs.annotations(job), gang_specs.annotations(job["spec"].get("template") or {}), *others
     return any(key in annotations for annotations in every for key in keys)
 
 
@@ -65,7 +65,7 @@ def _declares_group(job: JsonObject) -> bool:
         "gang" in (scheduling.get("schedulingPolicy") or {})
         or scheduling.get("schedulingConstraints")
         or group_rules.of_template(template)
-        or group_labels.named(outlines.labels(template), outlines.annotations(template))
-        or any(label in outlines.labels(template) for label in operators.registry().groups_by_label)
-        or any(each.job_minimum(outlines.annotations(job)) for each in operators.registry().schedulers)
+        or group_labels.named(gang_specs.labels(template), gang_specs.annotations(template))
+        or any(label in gang_specs.labels(template) for label in operators.registry().groups_by_label)
+        or any(each.job_minimum(gang_specs.annotations(job)) for each in operators.registry().schedulers)
     )

@@ -1,13 +1,13 @@
 """The plugin interfaces for workload integrations ("operators"). Subclass one and list its module in `operators`.
 
 - `Operator`: any project. It may add watches, holds, and facts about its pods in gangs that other operators define.
-- `GangOperator`: defines a kind of gang. It needs `kind`, `prefix`, `owner_name` and `outline`.
+- `GangOperator`: defines a kind of gang. It needs `kind`, `prefix`, `owner_name` and `gang_spec`.
 - `WorkloadOperator`: the owner object has pod templates, like a Job. It needs `kind`, `prefix`, `watches` and
-  `outline`.
+  `gang_spec`.
 - `GroupOperator`: the gang consists of the pods that reference a group with a minimum.
 - `BatchScheduler`: another scheduler whose labels and PodGroups Muster honors.
 
-All other members have defaults. Operators are stateless, and read the cluster only through `outlines.Objects`.
+All other members have defaults. Operators are stateless, and read the cluster only through `gang_specs.Objects`.
 
 A stage is a part of a workload that is scheduled as its own gang, because its pods are created after those of an
 earlier part.
@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model.gangs import ServiceName
 from scheduler.inputs.objects import job_suspensions, kueue, pod_spreading, pods, service_specs
-from scheduler.inputs.workloads import gang_names, holds, observed_gangs, outlines, watched_kinds
+from scheduler.inputs.workloads import gang_names, gang_specs, holds, observed_gangs, watched_kinds
 from scheduler.inputs.workloads.groups import group_objects, task_minimums
 
 
@@ -122,7 +122,7 @@ class Operator:
         """Return whether a pod was created by a driver pod, which holds its resources while it waits for such pods."""
         return False
 
-    def executors(self, driver: pods.Pod, objects: outlines.Objects) -> Iterable[pods.Pod] | None:
+    def executors(self, driver: pods.Pod, objects: gang_specs.Objects) -> Iterable[pods.Pod] | None:
         """Return the executor pods that an active driver pod has created, or None if the pod is not such a driver."""
         return None
 
@@ -130,7 +130,7 @@ class Operator:
         """Return a message suffix ("; ...") on why a waiting gang needs more pods than its group's minimum, or ""."""
         return ""
 
-    def missing_pods_advice(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
+    def missing_pods_advice(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
         """Return a message suffix ("; ...") on why a group's missing pods may never be created, or ""."""
         return ""
 
@@ -194,9 +194,9 @@ class GangOperator(Operator, ABC):
         """Return the name of a pod's owner or group; "" if the pod is not this operator's."""
 
     @abstractmethod
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
         """Describe a gang's roles and constraints, or those of each gang in order if the workload starts in stages.
 
         Raise `NotYet` if a required object does not exist yet, and `BadInput` if the workload is invalid.
@@ -214,23 +214,23 @@ class GangOperator(Operator, ABC):
         """If the workload starts as several gangs in sequence, return the first one's identity. Otherwise return `identity`."""
         return identity
 
-    def is_part(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+    def is_part(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
         """Return whether the pod's owner is only one part of a larger gang."""
         return False
 
-    def is_independent(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+    def is_independent(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
         """Return whether the pod works independently of its owner's other pods, and is therefore a standalone pod."""
         return False
 
-    def is_readable(self, objects: outlines.Objects) -> bool:
+    def is_readable(self, objects: gang_specs.Objects) -> bool:
         """Return whether Muster can watch this operator's owner objects. If not, their pods are treated as ownerless."""
         return True
 
-    def has_device_templates(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def has_device_templates(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether the owner has pod templates that request devices, even if those pods come later or join another gang."""
         return False
 
-    def adopt(self, own: GangOperator, pod: pods.Pod, objects: outlines.Objects) -> observed_gangs.Identity | None:
+    def adopt(self, own: GangOperator, pod: pods.Pod, objects: gang_specs.Objects) -> observed_gangs.Identity | None:
         """Return the gang of this operator that takes over a pod which the operator `own` has identified, or None."""
         return None
 
@@ -243,11 +243,11 @@ class GangOperator(Operator, ABC):
         namespace = item["metadata"].get("namespace", "")
         return self.identity(namespace, owner.name) if owner.kind in self.kueue_kinds else None
 
-    def owner(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> JsonObject | None:
+    def owner(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject | None:
         """Return the API object that defines a gang, such as its Job or PodGroup, or None if it does not exist."""
         return objects.get(self.kind, identity.namespace, identity.owner)
 
-    def described(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> JsonObject:
+    def described(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject:
         """Return an object with the labels, annotations and spec that apply to all pods of a gang, by default its owner."""
         return self.owner(identity, objects) or {}
 
@@ -264,7 +264,7 @@ class GangOperator(Operator, ABC):
         return ()
 
     def awaits_devices(
-        self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects
+        self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: gang_specs.Objects
     ) -> bool:
         """Return whether a pod without claims should be gated because other pods of its gang may need devices.
 
@@ -272,7 +272,7 @@ class GangOperator(Operator, ABC):
         """
         return self.gates_members
 
-    def blocked_stages(self, stages: Sequence[outlines.GangOutline]) -> Collection[observed_gangs.Identity]:
+    def blocked_stages(self, stages: Sequence[gang_specs.GangSpec]) -> Collection[observed_gangs.Identity]:
         """Of the gangs that a workload starts in sequence, return those that must wait until the first is placed."""
         return ()
 
@@ -280,39 +280,41 @@ class GangOperator(Operator, ABC):
         """Return the later gang whose pods must share a domain with pod `index` of `role` in the gang `leader`, or None."""
         return None
 
-    def lacking(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
+    def lacking(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> int:
         """Return how many pods a running group lacks to reach its minimum. Succeeded pods count toward the minimum."""
         return 0
 
-    def disagreement(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> str:
+    def disagreement(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> str:
         """Return a message if the pods of a group declare different minimums, else ""."""
         return ""
 
     def replacement(
-        self, identity: observed_gangs.Identity, controllers: Controllers, objects: outlines.Objects
+        self, identity: observed_gangs.Identity, controllers: Controllers, objects: gang_specs.Objects
     ) -> Replacement:
         """Return whether a gang's pods will be recreated after all of them are gone."""
         return Replacement.UNKNOWN
 
     def may_restart(
-        self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: outlines.Objects
+        self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: gang_specs.Objects
     ) -> bool:
         """Return whether there are signs that a job will restart, when it is unknown whether its owner will recreate the pods."""
         return False
 
-    def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether the owner still exists and would recreate the gang's missing pods from its templates."""
         return False
 
-    def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def is_suspended(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether the owner was stopped before its end, as Kueue does to evict it."""
         return self.is_job and job_suspensions.is_suspended(self.owner(identity, objects) or {})
 
-    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
+    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects) -> str:
         """Return a message if the owner has finished or is about to, else ""."""
         return ""
 
-    def stopped_by(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
+    def stopped_by(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
         """Return a message if the owner was deleted, is being deleted, has finished or is suspended, else ""."""
         if not self.watches:
             return ""
@@ -323,19 +325,19 @@ class GangOperator(Operator, ABC):
         suspended = f"{identity.where} is suspended" if self.is_suspended(identity, objects) else ""
         return self.ending(identity, item, objects) or suspended
 
-    def has_older_replicas(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> bool:
+    def has_older_replicas(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> bool:
         """Return whether devices are held by old replicas that a rolling update replaces only after this replica starts."""
         return False
 
-    def obstacle(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
+    def obstacle(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
         """Describe a user's change that prevents the owner from creating the right number of pods, or return ""."""
         return ""
 
-    def former_pods(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> list[pods.Pod]:
+    def former_pods(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> list[pods.Pod]:
         """Return the pods from before a restart that have to be gone before the owner creates new ones."""
         return []
 
-    def follower_advice(self, stage: observed_gangs.Identity, follower: pods.Pod, objects: outlines.Objects) -> str:
+    def follower_advice(self, stage: observed_gangs.Identity, follower: pods.Pod, objects: gang_specs.Objects) -> str:
         """Return a message suffix ("; ...") on why the owner may not create pods that start after their leader, or ""."""
         return ""
 
@@ -377,11 +379,11 @@ class WorkloadOperator(GangOperator):
         """Yield the gangs that an owner will have."""
         yield self.identity(namespace, name)
 
-    def has_no_end(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+    def has_no_end(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
         """Return whether the controller of a pod, which is of this kind, runs until it is deleted."""
         return False
 
-    def has_replica_pods(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def has_replica_pods(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether each pod of a gang serves requests by itself, so that one node should not have them all."""
         return False
 
@@ -409,7 +411,7 @@ class WorkloadOperator(GangOperator):
         """Return the templates for which capacity may be reserved before any of their pods exists."""
         return ()
 
-    def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
+    def label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
         """Return placeholder values for the labels that controllers will add to identify a pod's workload and its Job."""
         return identity.owner, ""
 
@@ -422,7 +424,11 @@ class WorkloadOperator(GangOperator):
         return bool((item.get("spec") or {}).get("activeDeadlineSeconds"))
 
     def fails_by_eviction(
-        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
+        self,
+        identity: observed_gangs.Identity,
+        evicted: Sequence[pods.Pod],
+        objects: gang_specs.Objects,
+        spare: int = 0,
     ) -> bool:
         """Return whether evicting these directly owned pods could fail the owner, or leave it fewer than `spare` retries."""
         return False
@@ -434,7 +440,7 @@ class WorkloadOperator(GangOperator):
     def restarts_failed_job(
         self,
         identity: observed_gangs.Identity,
-        objects: outlines.Objects,
+        objects: gang_specs.Objects,
         evicted: Sequence[pods.Pod] = (),
         spare: int = 0,
     ) -> bool:
@@ -442,7 +448,7 @@ class WorkloadOperator(GangOperator):
         return False
 
     def pod_sets(
-        self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
+        self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: gang_specs.Objects
     ) -> tuple[kueue.PodSet, ...]:
         """Return the pod sets of a readmitted Kueue Workload, with their counts reduced by the pods that have finished."""
         return admitted
@@ -452,11 +458,11 @@ class WorkloadOperator(GangOperator):
         return item
 
     def replacement(
-        self, identity: observed_gangs.Identity, controllers: Controllers, objects: outlines.Objects
+        self, identity: observed_gangs.Identity, controllers: Controllers, objects: gang_specs.Objects
     ) -> Replacement:
         return Replacement.SOON if self.wants(identity, objects) else Replacement.NONE
 
-    def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         return not self.stopped_by(stage, objects)
 
 
@@ -465,13 +471,13 @@ class GroupOperator(GangOperator):
 
     is_group = True
 
-    def exists(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def exists(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether the group's API object exists and is not being deleted."""
         item = self.owner(identity, objects)
         return item is not None and "deletionTimestamp" not in item["metadata"]
 
     def replacement(
-        self, identity: observed_gangs.Identity, controllers: Controllers, objects: outlines.Objects
+        self, identity: observed_gangs.Identity, controllers: Controllers, objects: gang_specs.Objects
     ) -> Replacement:
         if not self.exists(identity, objects):
             return Replacement.NONE
@@ -523,7 +529,7 @@ class BatchScheduler(Operator):
         """Return the gang minimum declared in a Job's annotations, or None."""
         return None
 
-    def linked(self, pod: pods.Pod, objects: outlines.Objects) -> list[str]:
+    def linked(self, pod: pods.Pod, objects: gang_specs.Objects) -> list[str]:
         """Return the sorted names of the groups that must start with a pod's group, including it, or [] if it is unlinked."""
         return []
 
@@ -532,7 +538,7 @@ class BatchScheduler(Operator):
         identity: observed_gangs.Identity,
         members: Sequence[pods.Pod],
         beside: Sequence[pods.Pod],
-        objects: outlines.Objects,
+        objects: gang_specs.Objects,
     ) -> task_minimums.Needs | None:
         """Return a group's start requirements if a single PodGroup or minimum cannot express them, else None."""
         return None
@@ -540,7 +546,7 @@ class BatchScheduler(Operator):
     def check(self, group: group_objects.PodGroup) -> None:
         """Raise `BadInput` for a PodGroup that could never start."""
 
-    def level(self, members: Sequence[pods.Pod], objects: outlines.Objects) -> str:
+    def level(self, members: Sequence[pods.Pod], objects: gang_specs.Objects) -> str:
         """Return the topology level that this scheduler's annotations require for a group, or ""."""
         return ""
 
@@ -564,16 +570,19 @@ class BatchScheduler(Operator):
         """Return how many seconds a pod is protected from preemption after it starts."""
         return 0.0
 
-    def preemption_delay_s(self, pod: pods.Pod, objects: outlines.Objects) -> float:
+    def preemption_delay_s(self, pod: pods.Pod, objects: gang_specs.Objects) -> float:
         """Return how many seconds after the creation of its oldest pod a gang must wait before preempting others."""
         return 0.0
 
-    def grace_s(self, members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None) -> float:
+    def grace_s(self, members: Iterable[pods.Pod], objects: gang_specs.Objects, owner: JsonObject | None) -> float:
         """Return the grace period in seconds before a gang that has lost pods may be evicted. Infinity means never."""
         return 0.0
 
     def unread(
-        self, workload: observed_gangs.ObservedGang, sources: Sequence[group_objects.Source], objects: outlines.Objects
+        self,
+        workload: observed_gangs.ObservedGang,
+        sources: Sequence[group_objects.Source],
+        objects: gang_specs.Objects,
     ) -> Iterable[str]:
         """Return a warning for each recognized label or annotation of this scheduler that is set but does not affect the gang."""
         return ()
@@ -582,7 +591,7 @@ class BatchScheduler(Operator):
         """Return the webhook's warnings about the annotations of a pod or template."""
         return ()
 
-    def partly_read(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Mapping[str, str]:
+    def partly_read(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> Mapping[str, str]:
         """Return the labels and annotations outside `known_keys` that affect a gang, each with a warning or "".
 
         The warning describes the part of the value that Muster ignores.

@@ -15,14 +15,14 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import gangs, reasons
 from scheduler.core.model.levels import HOSTNAME
 from scheduler.inputs.objects import kueue, pods
-from scheduler.inputs.workloads import observed_gangs, outlines, roles, well_known
+from scheduler.inputs.workloads import gang_specs, observed_gangs, roles, well_known
 
 UNCOUNTED = frozenset({reasons.Reason.GPUS, reasons.Reason.SHAPE, reasons.Reason.NICS, reasons.Reason.PARTITION})
 """The kinds of shortage that Kueue does not account for when it assigns domains."""
 
 
 def assigned(
-    gang_roles: Sequence[roles.Role], objects: outlines.Objects, staged: bool = False
+    gang_roles: Sequence[roles.Role], objects: gang_specs.Objects, staged: bool = False
 ) -> Iterator[observed_gangs.AssignedDomain]:
     """Yield, in rank order, the domains that Kueue assigned to each role whose pods reference a Workload.
 
@@ -45,7 +45,7 @@ def assigned(
         where = f"Workload {'/'.join(name)}"
         for pod_set in _assigned_sets(item):
             if pod_set.get("delayedTopologyRequest") == "Pending":
-                raise outlines.NotYet(f"the topology assignment of Kueue's {where}")
+                raise gang_specs.NotYet(f"the topology assignment of Kueue's {where}")
             assignment = pod_set.get("topologyAssignment")
             if assignment and pod_set["name"] in sets:
                 place = f"{where}, pod set {pod_set['name']}"
@@ -91,7 +91,7 @@ def has_spread(
     return (followers.asks is not None and len(set(map(frozenset, flavors))) > 1) or are_several(assignments)
 
 
-def without_followers(gang_roles: Sequence[roles.Role], objects: outlines.Objects) -> list[roles.Role]:
+def without_followers(gang_roles: Sequence[roles.Role], objects: gang_specs.Objects) -> list[roles.Role]:
     """Stop leader roles from reserving capacity for their future workers if Kueue spread these over domains or flavors."""
 
     def is_spread(role: roles.Role) -> bool:
@@ -199,7 +199,7 @@ def _selected(pod: pods.Pod | None, levels: Sequence[str]) -> tuple[str, ...] | 
     return tuple(labels[level] for level in levels) if labels.keys() >= set(levels) else None
 
 
-def levels_of(pod: pods.Pod, objects: outlines.Objects) -> frozenset[str]:
+def levels_of(pod: pods.Pod, objects: gang_specs.Objects) -> frozenset[str]:
     """Return the node label keys used by the topology assignments of a pod's Kueue Workload, if it has any."""
     sets = _pod_sets(pod, objects)
     return frozenset(
@@ -207,14 +207,14 @@ def levels_of(pod: pods.Pod, objects: outlines.Objects) -> frozenset[str]:
     )
 
 
-def count_of_places(pod: pods.Pod, objects: outlines.Objects) -> int:
+def count_of_places(pod: pods.Pod, objects: gang_specs.Objects) -> int:
     """Return the number of pods in Kueue's topology assignment for this pod's pod set, or 0 without an assignment."""
     own = (each for each in _pod_sets(pod, objects) if each["name"] == pod.labels.get(well_known.KUEUE_POD_SET))
     assignment = next(own, {}).get("topologyAssignment")
     return kueue.read_assignment(assignment, f"the Workload of pod {pod.key}").count if assignment else 0
 
 
-def _pod_sets(pod: pods.Pod, objects: outlines.Objects) -> Sequence[JsonObject]:
+def _pod_sets(pod: pods.Pod, objects: gang_specs.Objects) -> Sequence[JsonObject]:
     """Return the ``podSetAssignments`` of a pod's Kueue Workload."""
     name = pod.annotations.get(well_known.KUEUE_WORKLOAD)
     return _assigned_sets(objects.get(well_known.WORKLOAD, pod.namespace, name) if name else None)

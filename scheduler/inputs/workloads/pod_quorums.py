@@ -7,11 +7,11 @@ unless its minimum is lowered.
 from collections.abc import Iterable, Sequence
 
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import outlines, well_known
+from scheduler.inputs.workloads import gang_specs, well_known
 from scheduler.inputs.workloads.groups import group_rules
 
 
-def lacking(waiting: Iterable[pods.Pod], members: Sequence[pods.Pod], objects: outlines.Objects) -> str:
+def lacking(waiting: Iterable[pods.Pod], members: Sequence[pods.Pod], objects: gang_specs.Objects) -> str:
     """Return a message if a waiting pod's PodGroup has fewer unfinished pods than its ``minCount``, else "".
 
     Parameters
@@ -24,7 +24,7 @@ def lacking(waiting: Iterable[pods.Pod], members: Sequence[pods.Pod], objects: o
     groups = sorted({(pod.namespace, pod.group) for pod in waiting if pod.group})
     living = [(pod.namespace, pod.group) for pod in members if not pod.finished] if groups else []
     for group in groups:
-        least = outlines.gang_rule(objects.get(well_known.POD_GROUP, *group) or {}).get("minCount") or 0
+        least = gang_specs.gang_rule(objects.get(well_known.POD_GROUP, *group) or {}).get("minCount") or 0
         has = living.count(group) + len(group_rules.beside(*group, members, objects))
         if has < least:
             return (
@@ -34,7 +34,7 @@ def lacking(waiting: Iterable[pods.Pod], members: Sequence[pods.Pod], objects: o
     return ""
 
 
-def gated(waiting: Iterable[pods.Pod], others: Iterable[pods.Pod], objects: outlines.Objects) -> list[pods.Pod]:
+def gated(waiting: Iterable[pods.Pod], others: Iterable[pods.Pod], objects: gang_specs.Objects) -> list[pods.Pod]:
     """Return the gated pods in `others` that keep kube-scheduler from binding the `waiting` pods.
 
     kube-scheduler queues all pods under one root group as a single entry, regardless of policies, and any gate blocks

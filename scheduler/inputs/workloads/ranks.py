@@ -20,7 +20,7 @@ from dataclasses import replace
 from scheduler.common import bad_input
 from scheduler.core.model import names
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import observed_gangs, outlines
+from scheduler.inputs.workloads import gang_specs, observed_gangs
 
 Order = tuple[bool, bool, str, str]
 
@@ -30,7 +30,7 @@ _NUMBER = re.compile(r"([0-9]+)")
 def assign_positions(
     slots: Sequence[int],
     numbered: bool,
-    members: Iterable[outlines.IndexedPod],
+    members: Iterable[gang_specs.IndexedPod],
     first: int,
     numbers: Sequence[int] = (),
 ) -> dict[int, pods.Pod]:
@@ -68,7 +68,7 @@ def assign_positions(
 
 def numbers_left(members: Iterable[pods.Pod], count: int) -> tuple[int, ...]:
     """Return the lowest `count` ranks that no succeeded pod has used, for a role whose pods have no indexes."""
-    done = {_planned(pod.annotations) for pod in members if outlines.has_succeeded(pod)}
+    done = {_planned(pod.annotations) for pod in members if gang_specs.has_succeeded(pod)}
     return tuple(itertools.islice((number for number in itertools.count() if number not in done), max(0, count)))
 
 
@@ -117,22 +117,24 @@ def precedence(pod: pods.Pod) -> Order:
     return not pod.deleting, stays, pod.created, pod.uid
 
 
-def node_of_leader(members: Iterable[outlines.IndexedPod], index: int) -> str:
+def node_of_leader(members: Iterable[gang_specs.IndexedPod], index: int) -> str:
     """Return the node of the pod that currently has `index`, preferring a replacement over a terminating pod, or ""."""
     leaders = [indexed.pod for indexed in members if indexed.index == index and not indexed.pod.finished]
     return max(leaders, key=precedence).node if leaders else ""
 
 
-def _precedence(indexed: outlines.IndexedPod) -> Order:
+def _precedence(indexed: gang_specs.IndexedPod) -> Order:
     return precedence(indexed.pod)
 
 
 def written_rank(pod: pods.Pod) -> int | None:
     """Return the rank in a pod's user-set ``muster.dev/rank`` annotation, or None."""
-    return outlines.written(pod.annotations.get(names.RANK), f"pod {pod.key}", f"metadata.annotations[{names.RANK}]", 0)
+    return gang_specs.written(
+        pod.annotations.get(names.RANK), f"pod {pod.key}", f"metadata.annotations[{names.RANK}]", 0
+    )
 
 
-def _by_written_rank(living: Sequence[outlines.IndexedPod], places: Mapping[int, int]) -> dict[int, pods.Pod]:
+def _by_written_rank(living: Sequence[gang_specs.IndexedPod], places: Mapping[int, int]) -> dict[int, pods.Pod]:
     chosen: dict[int, pods.Pod] = {}
     for indexed in sorted(living, key=_precedence):
         rank = written_rank(indexed.pod)
@@ -163,7 +165,7 @@ def _refused(pod: pods.Pod, problem: str, remedy: str) -> bad_input.BadInput:
 
 
 def _filled(
-    chosen: dict[int, pods.Pod], rest: Sequence[outlines.IndexedPod], places: Mapping[int, int]
+    chosen: dict[int, pods.Pod], rest: Sequence[gang_specs.IndexedPod], places: Mapping[int, int]
 ) -> dict[int, pods.Pod]:
     """Add unindexed pods to `chosen`: at their previously planned rank if it is free, otherwise at the free ranks in order.
 
@@ -184,7 +186,7 @@ def _filled(
     return chosen
 
 
-def _in_order(indexed: outlines.IndexedPod) -> tuple[outlines.Turn, int, list[str | int], str]:
+def _in_order(indexed: gang_specs.IndexedPod) -> tuple[gang_specs.Turn, int, list[str | int], str]:
     """Return the sort key for ranking a pod: precedence (`turn`, such as its priority), then index, then name.
 
     Names are in natural order, because they often contain an index.

@@ -18,11 +18,11 @@ from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import (
     follower_templates,
     gang_builder,
+    gang_specs,
     identities,
     kueue_domains,
     observed_gangs,
     operators,
-    outlines,
     pod_quorums,
     ranks,
     roles,
@@ -40,7 +40,7 @@ NOTHING_LEFT = "nothing: all pods have finished"
 def recognize(
     identity: observed_gangs.Identity,
     members: Sequence[pods.Pod],
-    objects: outlines.Objects,
+    objects: gang_specs.Objects,
     request_of: RequestOf,
     foresee: follower_templates.Foresee | None = None,
     hopeless: roles.Hopeless | None = None,
@@ -69,7 +69,7 @@ def recognize(
     identity = identities.base(identity)
     ordered = sorted(members, key=lambda pod: (pod.name, pod.uid))
     try:
-        stages = _outlined(identity, ordered, objects)
+        stages = _build_gang_specs(identity, ordered, objects)
         share = shared_groups.share(stages, ordered, objects)
     except ValueError as error:
         return (_failed(observed_gangs.ObservedGang(identity, pods.Owner(), None, _present(ordered)), error),)
@@ -95,7 +95,7 @@ def recognize(
 
 
 def expected(
-    identity: observed_gangs.Identity, objects: outlines.Objects, request_of: RequestOf
+    identity: observed_gangs.Identity, objects: gang_specs.Objects, request_of: RequestOf
 ) -> tuple[observed_gangs.ObservedGang, ...]:
     """Predict an owner's gangs from its pod templates, even while it is suspended.
 
@@ -112,32 +112,32 @@ def expected(
 
 
 def with_templates(
-    identity: observed_gangs.Identity, objects: outlines.Objects, request_of: RequestOf
+    identity: observed_gangs.Identity, objects: gang_specs.Objects, request_of: RequestOf
 ) -> Iterator[tuple[observed_gangs.ObservedGang, dict[str, pods.Pod]]]:
     """Predict an owner's gangs from its templates, and yield each with a template pod for every role."""
-    for outline in _outlined(identities.base(identity), (), objects):
-        several = [roles.expected(part, outline.identity, request_of) for part in outline.parts if part.slots]
+    for gang_spec in _build_gang_specs(identities.base(identity), (), objects):
+        several = [roles.expected(part, gang_spec.identity, request_of) for part in gang_spec.parts if part.slots]
         several = [role for role in several if role.request and roles.has_devices(role.request)] or several
-        several = [follower_templates.foreseen(role, outline.identity, request_of) for role in several]
+        several = [follower_templates.foreseen(role, gang_spec.identity, request_of) for role in several]
         if several:
-            ordered = roles.in_order(several, outlines.annotations(outline.item), outline)
-            gang, made = gang_builder.of(outline, ordered, objects), {role.name for role in several}
-            apart = tuple(rule for rule in outline.roles_apart if made.issuperset(rule.roles))
+            ordered = roles.in_order(several, gang_specs.annotations(gang_spec.item), gang_spec)
+            gang, made = gang_builder.of(gang_spec, ordered, objects), {role.name for role in several}
+            apart = tuple(rule for rule in gang_spec.roles_apart if made.issuperset(rule.roles))
             gang = gang and replace(gang, roles_apart=apart)
-            gang = gang and follower_templates.with_later_stages(gang, outline, objects, request_of)
-            stage = observed_gangs.ObservedGang(outline.identity, outline.owner, gang, within=outline.within)
+            gang = gang and follower_templates.with_later_stages(gang, gang_spec, objects, request_of)
+            stage = observed_gangs.ObservedGang(gang_spec.identity, gang_spec.owner, gang, within=gang_spec.within)
             yield stage, {role.name: pod for role in ordered for pod in role.by_position.values()}
 
 
-def _outlined(
-    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-) -> list[outlines.GangOutline]:
-    stages = operators.of(identity).outline(identity, members, objects)
+def _build_gang_specs(
+    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+) -> list[gang_specs.GangSpec]:
+    stages = operators.of(identity).build_gang_specs(identity, members, objects)
     return [group_rules.with_topology(stage, objects) for stage in stages]
 
 
 def _with_kept_ranks(
-    stages: Sequence[outlines.GangOutline], seen: Sequence[observed_gangs.ObservedGang]
+    stages: Sequence[gang_specs.GangSpec], seen: Sequence[observed_gangs.ObservedGang]
 ) -> list[observed_gangs.ObservedGang]:
     """Renumber a workload's gangs so that running pods keep their ranks. Gangs that share a rank sequence must be adjacent."""
     pairs = zip(stages, seen, strict=True)
@@ -152,9 +152,9 @@ def _present(members: Sequence[pods.Pod]) -> tuple[observed_gangs.Member, ...]:
 
 
 def _workload(
-    outline: outlines.GangOutline,
+    gang_spec: gang_specs.GangSpec,
     everyone: Sequence[pods.Pod],
-    objects: outlines.Objects,
+    objects: gang_specs.Objects,
     request_of: RequestOf,
     foresee: follower_templates.Foresee | None,
     hopeless: roles.Hopeless | None,
@@ -165,61 +165,61 @@ def _workload(
 
     `everyone` lists the pods of all stages, because a PodGroup may span them.
     """
-    outline = roles.without_refused(outline, request_of)
-    outlined = [indexed.pod for part in outline.parts for indexed in part.indexed_pods]
+    gang_spec = roles.without_refused(gang_spec, request_of)
+    listed_pods = [indexed.pod for part in gang_spec.parts for indexed in part.indexed_pods]
     bare = observed_gangs.ObservedGang(
-        outline.identity, outline.owner, None, _present(outlined), min_member=outline.min_member
+        gang_spec.identity, gang_spec.owner, None, _present(listed_pods), min_member=gang_spec.min_member
     )
     try:
-        group_rules.check_alike(outlined, objects)
+        group_rules.check_alike(listed_pods, objects)
         foreseen = [
-            follower_templates.foreseen(role, outline.identity, foresee)
-            for role in roles.of(outline, request_of, hopeless)
+            follower_templates.foreseen(role, gang_spec.identity, foresee)
+            for role in roles.of(gang_spec, request_of, hopeless)
         ]
         gang_roles = kueue_domains.without_followers(foreseen, objects)
         members = tuple(_members(gang_roles))
         by_kueue = tuple(kueue_domains.assigned(gang_roles, objects, staged=True))
-        near = () if by_kueue and outline.leader else _of_roles(outline.within, gang_roles)
+        near = () if by_kueue and gang_spec.leader else _of_roles(gang_spec.within, gang_roles)
         bare = replace(bare, members=members, within=(*near, *by_kueue))
         if not gang_roles:
             return replace(bare, waiting_for=NOTHING_LEFT)
-        size, present = sum(role.count for role in gang_roles), len(members) + objects.surplus(outline.identity)
+        size, present = sum(role.count for role in gang_roles), len(members) + objects.surplus(gang_spec.identity)
         short = tuple(roles.below_minimums(gang_roles))
-        short += (outline.lacks,) if outline.lacks and present >= size else ()
-        waits = "; ".join(dict.fromkeys(_waiting(outline, gang_roles, size, present, short)))
+        short += (gang_spec.lacks,) if gang_spec.lacks and present >= size else ()
+        waits = "; ".join(dict.fromkeys(_waiting(gang_spec, gang_roles, size, present, short)))
         gated = (member.pod for member in members if names.GATE in member.pod.gates)
         lacks = pod_quorums.lacking(gated, everyone, objects)
         if (
             waits
             and lacks
-            and not operators.of(outline.identity).uniform
-            and any(map(outlines.has_succeeded, outlined))
+            and not operators.of(gang_spec.identity).uniform
+            and any(map(gang_specs.has_succeeded, listed_pods))
         ):
             waits = lacks  # the missing pods succeeded and will not be recreated
         lacks = "" if waits else lacks
-        gang = gang_builder.of(outline, gang_roles, objects)
+        gang = gang_builder.of(gang_spec, gang_roles, objects)
         return replace(
             bare,
-            gang=gang and follower_templates.with_later_stages(gang, outline, objects, foresee),
+            gang=gang and follower_templates.with_later_stages(gang, gang_spec, objects, foresee),
             missing=size - present,
             waiting_for=waits or lacks,
             unbindable=bool(lacks),
             role_is_short=bool(short),
             of_jobs=frozenset(role.name for role in gang_roles if role.of_jobs),
         )
-    except outlines.NotYet as missing:
-        return replace(_failed(bare, missing), role_is_short=isinstance(missing, outlines.Unfilled))
+    except gang_specs.NotYet as missing:
+        return replace(_failed(bare, missing), role_is_short=isinstance(missing, gang_specs.Unfilled))
     except bad_input.BadInput as problem:
-        held = [pod for pod in outlined if well_known.KUEUE_TOPOLOGY_GATE in pod.gates and not pod.gone]
+        held = [pod for pod in listed_pods if well_known.KUEUE_TOPOLOGY_GATE in pod.gates and not pod.gone]
         if held and any(
-            pod.nodes != held[0].nodes for pod in outlined if well_known.KUEUE_TOPOLOGY_GATE not in pod.gates
+            pod.nodes != held[0].nodes for pod in listed_pods if well_known.KUEUE_TOPOLOGY_GATE not in pod.gates
         ):
             # The pods differ only temporarily, while Kueue adds their node selectors one by one.
             return replace(bare, waiting_for=_gate_of(held[0]))
         return _failed(bare, problem)
     except ValueError as problem:
-        named = any(path.startswith(outline.where) for path in _paths(problem))
-        return replace(_failed(bare, problem), problem=str(problem) if named else f"{outline.where}: {problem}")
+        named = any(path.startswith(gang_spec.where) for path in _paths(problem))
+        return replace(_failed(bare, problem), problem=str(problem) if named else f"{gang_spec.where}: {problem}")
 
 
 def _paths(error: ValueError) -> list[str]:
@@ -232,7 +232,7 @@ def _paths(error: ValueError) -> list[str]:
 def _failed(bare: observed_gangs.ObservedGang, error: ValueError) -> observed_gangs.ObservedGang:
     """Record an error on a gang: as `waiting_for` if something does not exist yet, and otherwise as the validation `problem`."""
     error = error.with_traceback(None)  # its frames would keep every pod of the gang in memory
-    if isinstance(error, outlines.NotYet):
+    if isinstance(error, gang_specs.NotYet):
         return replace(bare, waiting_for=str(error), error=error)
     return replace(bare, problem=str(error), error=error)
 
@@ -255,11 +255,13 @@ def _members(gang_roles: Sequence[roles.Role]) -> Iterator[observed_gangs.Member
 
 
 def _waiting(
-    outline: outlines.GangOutline, gang_roles: Sequence[roles.Role], size: int, present: int, short: Sequence[str]
+    gang_spec: gang_specs.GangSpec, gang_roles: Sequence[roles.Role], size: int, present: int, short: Sequence[str]
 ) -> Iterator[str]:
     """Yield a description of each thing that a gang waits for. `short` describes roles below their own minimums."""
     if present < size:
-        yield (outline.lacks or f"{size - present} of {reasons.counted(size, 'pod')}") + _in_turn(outline, gang_roles)
+        yield (gang_spec.lacks or f"{size - present} of {reasons.counted(size, 'pod')}") + _in_turn(
+            gang_spec, gang_roles
+        )
     for role in gang_roles:
         if role.unread:
             yield role.unread
@@ -268,15 +270,15 @@ def _waiting(
             yield f"the replacement of pod {leaving[0].key}, which is being deleted"
     yield from short
     yield from _gates(gang_roles)
-    if any(not (where.domain or where.node) for where in outline.within):
+    if any(not (where.domain or where.node) for where in gang_spec.within):
         yield "a node for the leader"
 
 
-def _in_turn(outline: outlines.GangOutline, gang_roles: Sequence[roles.Role]) -> str:
+def _in_turn(gang_spec: gang_specs.GangSpec, gang_roles: Sequence[roles.Role]) -> str:
     """Return a message suffix if a StatefulSet may be waiting for its one unbound pod before creating the next, else ""."""
     members = [pod for role in gang_roles for pod in role.by_position.values()]
     waiting = [pod for pod in members if pod.owner.kind == "StatefulSet" and not pod.node]
-    if len(waiting) != 1 or operators.of(outline.identity).has_templates:  # these create all pods at once
+    if len(waiting) != 1 or operators.of(gang_spec.identity).has_templates:  # these create all pods at once
         return ""
     [pod] = waiting
     rule = f"creates the next one when {pod.name} is ready, unless its podManagementPolicy is Parallel"

@@ -6,12 +6,12 @@ from dataclasses import replace
 
 from scheduler.core.model.causes import Cause
 from scheduler.inputs.objects import kueue, pods
-from scheduler.inputs.workloads import identities, interfaces, observed_gangs, operators, outlines, well_known
+from scheduler.inputs.workloads import gang_specs, identities, interfaces, observed_gangs, operators, well_known
 
 Replacement = interfaces.Replacement
 
 
-def of(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Replacement:
+def of(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> Replacement:
     """Return whether all pods of a gang would be replaced."""
     owners = [member.pod.owner for member in workload.members]
     named = {(owner.kind, owner.name) for owner in owners if owner.uid}
@@ -19,7 +19,7 @@ def of(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Repl
     return operators.of(workload.identity).replacement(workload.identity, controllers, objects)
 
 
-def of_terminating(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Replacement | None:
+def of_terminating(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> Replacement | None:
     """Return whether a running gang's pods will be recreated, if all are terminating and Muster did not evict them.
 
     Return None for any other gang.
@@ -32,18 +32,18 @@ def of_terminating(workload: observed_gangs.ObservedGang, objects: outlines.Obje
     return of(workload, objects)
 
 
-def is_evicted_for_good(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> bool:
+def is_evicted_for_good(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> bool:
     """Return whether all pods of an evicted gang are terminating and will not be recreated as the same gang."""
     ending = workload.evicted and all(member.pod.deleting or member.pod.gone for member in workload.members)
     return bool(ending) and of(workload, objects) is Replacement.NONE
 
 
-def is_wanted(stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+def is_wanted(stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
     """Return whether a gang's owner still exists and would recreate its missing pods from templates."""
     return operators.of(stage).wants(stage, objects)
 
 
-def is_unwanted(stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+def is_unwanted(stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
     """Return whether a gang's owner has pod templates but currently creates no pods for it, like a suspended Job."""
     return operators.of(stage).has_templates and not is_wanted(stage, objects)
 
@@ -54,7 +54,7 @@ def backs_off(workload: observed_gangs.ObservedGang) -> bool:
     return operators.of(workload.identity).is_job or any(each.is_job for each in owning)
 
 
-def are_allowed(evicted: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+def are_allowed(evicted: Sequence[pods.Pod], objects: gang_specs.Objects) -> bool:
     """Return whether the pods' common controller will certainly recreate them after eviction, within its retry limits."""
     pod, known = evicted[0], operators.registry()
     if (operator := known.workloads.get(pod.owner.kind)) is None:
@@ -62,7 +62,7 @@ def are_allowed(evicted: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
     return _survives(operator, evicted, objects, spare=0)
 
 
-def retry_limit(evicted: Iterable[pods.Pod], objects: outlines.Objects, spare: int) -> Cause | None:
+def retry_limit(evicted: Iterable[pods.Pod], objects: gang_specs.Objects, spare: int) -> Cause | None:
     """Name an owner that evicting these pods is known to fail, or to leave with fewer than `spare` retries, if any."""
     by_owner = defaultdict(list)
     for pod in evicted:
@@ -78,12 +78,12 @@ def retry_limit(evicted: Iterable[pods.Pod], objects: outlines.Objects, spare: i
     return None
 
 
-def can_afford_restart(members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+def can_afford_restart(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> bool:
     """Return whether a gang's owners have no deadline, and after an eviction still have the retries for one crash."""
     for pod in {pod.owner: pod for pod in members}.values():
         for each in operators.owning(pod):
             owner = each.described(each.identity(pod.namespace, each.owner_name(pod)), objects)
-            if each.has_deadline(owner) or kueue.MAX_RUN_TIME in outlines.labels(owner):
+            if each.has_deadline(owner) or kueue.MAX_RUN_TIME in gang_specs.labels(owner):
                 return False
     # One rank's crash fails all the others, and a Job's backoffLimit counts each of them.
     recreated = (replace(pod, uid=f"{pod.uid}-recreated") for pod in members)
@@ -91,7 +91,7 @@ def can_afford_restart(members: Sequence[pods.Pod], objects: outlines.Objects) -
 
 
 def _survives(
-    operator: interfaces.WorkloadOperator, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int
+    operator: interfaces.WorkloadOperator, evicted: Sequence[pods.Pod], objects: gang_specs.Objects, spare: int
 ) -> bool:
     pod = evicted[0]
     if not operator.fails_by_eviction(operator.identity(pod.namespace, pod.owner.name), evicted, objects, spare):
@@ -112,7 +112,7 @@ def is_renamed(workload: observed_gangs.ObservedGang) -> bool:
     return workload.identity.kind == identities.STANDALONE and not all(map(keeps_name, owned))
 
 
-def by_controllers(namespace: str, controllers: interfaces.Controllers, objects: outlines.Objects) -> Replacement:
+def by_controllers(namespace: str, controllers: interfaces.Controllers, objects: gang_specs.Objects) -> Replacement:
     """Predict from the pods' controllers whether a gang without a single owner will have its pods recreated."""
     if any(kind in well_known.REPLACING for kind, _ in controllers.names):
         return Replacement.AT_ONCE
@@ -123,7 +123,7 @@ def by_controllers(namespace: str, controllers: interfaces.Controllers, objects:
     return Replacement.UNKNOWN if len(known) < len(controllers.names) else Replacement.NONE
 
 
-def is_scaled_away(pod: pods.Pod, objects: outlines.Objects) -> bool:
+def is_scaled_away(pod: pods.Pod, objects: gang_specs.Objects) -> bool:
     """Return whether a pod's StatefulSet was deleted or scaled to exclude its ordinal. False if sets cannot be watched."""
     number = pod.name.removeprefix(f"{pod.owner.name}-")
     if (pod.owner.api_version, pod.owner.kind) != ("apps/v1", "StatefulSet") or not number.isdecimal():

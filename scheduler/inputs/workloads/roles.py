@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from scheduler.common import bad_input
 from scheduler.core.model import annotations, causes, gangs, names, node_constraints, reasons, requests
 from scheduler.inputs.objects import pod_spreading, pods
-from scheduler.inputs.workloads import observed_gangs, operators, outlines, ranks, topology_requests
+from scheduler.inputs.workloads import gang_specs, observed_gangs, operators, ranks, topology_requests
 from scheduler.inputs.workloads.groups import group_labels
 
 PARTED = "-from-"
@@ -55,7 +55,7 @@ class Role:
 
     name: str
     count: int
-    part: outlines.RoleOutline
+    part: gang_specs.RoleSpec
     by_position: dict[int, pods.Pod]
     request: requests.PodRequest | None
     unread: str = ""
@@ -66,7 +66,7 @@ class Role:
     own_minimum: bool = False
 
 
-def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless | None = None) -> tuple[Role, ...]:
+def of(gang_spec: gang_specs.GangSpec, request_of: RequestOf, hopeless: Hopeless | None = None) -> tuple[Role, ...]:
     """Build a gang's roles in rank order, omitting roles whose pods have all finished.
 
     Roles without devices, such as drivers and launchers, are omitted too, because they have no rank: see
@@ -79,50 +79,50 @@ def of(outline: outlines.GangOutline, request_of: RequestOf, hopeless: Hopeless 
     """
     placed: list[Role] = []
     others: list[Role] = []
-    first, owner = 0, outlines.annotations(outline.item)
-    of_group = hopeless if outline.min_member else None
-    for part in outline.parts:
+    first, owner = 0, gang_specs.annotations(gang_spec.item)
+    of_group = hopeless if gang_spec.min_member else None
+    for part in gang_spec.parts:
         if not part.slots:
             first += part.span if part.claims else 0
             continue
         before = len(placed)
         several = _uniform(part, request_of, first) if part.role else _mixed(part, request_of, first, of_group)
-        for role in _grouped([each for whole in several for each in _by_rules(whole, owner)], outline):
+        for role in _grouped([each for whole in several for each in _by_rules(whole, owner)], gang_spec):
             (placed if role.request is None or has_devices(role.request) else others).append(role)
         if len(placed) > before:
             first += part.span or len(part.slots)
-    placed = _with_tasks(_with_minimums(placed, outline))
-    extra = _left_out(placed, outline, hopeless) or _of_optional_tasks(placed, owner)
+    placed = _with_tasks(_with_minimums(placed, gang_spec))
+    extra = _left_out(placed, gang_spec, hopeless) or _of_optional_tasks(placed, owner)
     needed = [role for role in placed if role.name not in extra] or others
     return (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
 
 
-def without_refused(outline: outlines.GangOutline, request_of: RequestOf) -> outlines.GangOutline:
+def without_refused(gang_spec: gang_specs.GangSpec, request_of: RequestOf) -> gang_specs.GangSpec:
     """Empty the optional roles that contain a pod with an invalid request, if the gang can do without all of them."""
 
-    def is_refused(part: outlines.RoleOutline) -> bool:
+    def is_refused(part: gang_specs.RoleSpec) -> bool:
         return any(problem(indexed.pod, request_of) for indexed in part.indexed_pods if not indexed.pod.gone)
 
-    optional = (part for part in outline.parts if outline.spare_parts and part.optional and part.slots)
+    optional = (part for part in gang_spec.parts if gang_spec.spare_parts and part.optional and part.slots)
     refused = {part.role for part in optional if is_refused(part)}
-    if not 0 < len(refused) <= outline.spare_parts:
-        return outline
-    parts = (replace(part, slots=(), least=0) if part.role in refused else part for part in outline.parts)
-    return replace(outline, parts=tuple(parts), spare_parts=outline.spare_parts - len(refused))
+    if not 0 < len(refused) <= gang_spec.spare_parts:
+        return gang_spec
+    parts = (replace(part, slots=(), least=0) if part.role in refused else part for part in gang_spec.parts)
+    return replace(gang_spec, parts=tuple(parts), spare_parts=gang_spec.spare_parts - len(refused))
 
 
 def problem(pod: pods.Pod, request_of: RequestOf) -> str:
     """Return the error that makes a pod's request invalid, or "" if it is valid or cannot be read yet."""
     try:
         request_of(pod)
-    except outlines.NotYet:
+    except gang_specs.NotYet:
         return ""
     except ValueError as error:
         return str(error)
     return ""
 
 
-def _with_minimums(several: list[Role], outline: outlines.GangOutline) -> list[Role]:
+def _with_minimums(several: list[Role], gang_spec: gang_specs.GangSpec) -> list[Role]:
     """Apply the min-member annotations of plain pods per named role, if they cannot be meant for the whole gang.
 
     That is the case if they differ between roles, or are below the pod group's minimum.
@@ -133,7 +133,7 @@ def _with_minimums(several: list[Role], outline: outlines.GangOutline) -> list[R
     if len({pod.annotations.get(names.ROLE) for pod in firsts}) < 2:
         return several
     own = [_minimum_on(pod) for pod in firsts]
-    if len(set(own) - {0}) < 2 and not 0 < max(own) < outline.min_member:
+    if len(set(own) - {0}) < 2 and not 0 < max(own) < gang_spec.min_member:
         return several
     return [
         replace(role, spare=max(0, role.count - least) if least else 0, own_minimum=True)
@@ -181,7 +181,7 @@ def below_minimums(several: Sequence[Role]) -> Iterator[str]:
     there = (
         indexed.pod
         for indexed in own[0].part.indexed_pods
-        if not indexed.pod.gone or outlines.has_succeeded(indexed.pod)
+        if not indexed.pod.gone or gang_specs.has_succeeded(indexed.pod)
     )
     has = Counter(pod.annotations.get(names.ROLE, "") for pod in there)
     for role in own:
@@ -191,13 +191,13 @@ def below_minimums(several: Sequence[Role]) -> Iterator[str]:
             yield f"{least - has[name]} of {reasons.counted(least, 'pod')} of role {name or role.name} ({names.MIN_MEMBER})"
 
 
-def _left_out(several: Sequence[Role], outline: outlines.GangOutline, hopeless: Hopeless | None) -> dict[str, Role]:
+def _left_out(several: Sequence[Role], gang_spec: gang_specs.GangSpec, hopeless: Hopeless | None) -> dict[str, Role]:
     """Choose the optional roles that a gang may start without: the largest, returned by name in ascending size.
 
     Roles that can never fit count as the largest. A template stays required if its pods have different requests or
     their own segments.
     """
-    most, owner = outline.spare_parts, outlines.annotations(outline.item)
+    most, owner = gang_spec.spare_parts, gang_specs.annotations(gang_spec.item)
     if not most:
         return {}
 
@@ -206,7 +206,7 @@ def _left_out(several: Sequence[Role], outline: outlines.GangOutline, hopeless: 
             return False, _least_gpus(role)
         own = gangs.TopologyConstraint(_asked(role, owner).constraint.required)
         least = gangs.Role(role.name, role.count - role.spare, replace(role.request, caps=()), own)
-        alone = gangs.Gang(role.name, (least,), constraint=gangs.TopologyConstraint(outline.required))
+        alone = gangs.Gang(role.name, (least,), constraint=gangs.TopologyConstraint(gang_spec.required))
         return hopeless(alone), _least_gpus(role)
 
     parts = Counter(role.part.role for role in several)
@@ -286,7 +286,7 @@ def runs(members: Iterable[pods.Pod]) -> list[list[pods.Pod]]:
     return [list(run) for _, run in itertools.groupby(members, key=lambda pod: (pod.affinity, pod.spread))]
 
 
-def _grouped(several: Sequence[Role], outline: outlines.GangOutline) -> Sequence[Role]:
+def _grouped(several: Sequence[Role], gang_spec: gang_specs.GangSpec) -> Sequence[Role]:
     """Give the roles that affinity rules split from one template a common `group`, so that they still share a domain.
 
     Affinity also splits a role while a pod is replaced, because the new pod requires nodes near its peers. A gang's
@@ -294,8 +294,8 @@ def _grouped(several: Sequence[Role], outline: outlines.GangOutline) -> Sequence
     """
     if len(several) < 2 or not several[0].part.role:
         return several
-    part, owner = several[0].part, outlines.annotations(outline.item)
-    drawn = len(outline.parts) > 1 and any(pod.affinity for role in several for pod in role.by_position.values())
+    part, owner = several[0].part, gang_specs.annotations(gang_spec.item)
+    drawn = len(gang_spec.parts) > 1 and any(pod.affinity for role in several for pod in role.by_position.values())
     if not (drawn or pod_spreading.has_label_keys(part.template.get("spec") or {})):
         return several
     free = _asked(several[0], owner).constraint == gangs.TopologyConstraint()
@@ -378,7 +378,7 @@ def has_devices(request: requests.PodRequest) -> bool:
     return bool(request.gpus or request.nics or request.accelerators)
 
 
-def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> Iterator[Role]:
+def _uniform(part: gang_specs.RoleSpec, request_of: RequestOf, first: int) -> Iterator[Role]:
     """Yield the role of one template, or one role per run of consecutive ranks if the pods' requests differ.
 
     They can differ if a LimitRange or autoscaler changes pods at creation, or if volumes tie pods to different zones.
@@ -391,7 +391,7 @@ def _uniform(part: outlines.RoleOutline, request_of: RequestOf, first: int) -> I
     for position in sorted(chosen):
         try:
             asked[position] = request_of(chosen[position])
-        except outlines.NotYet as missing:
+        except gang_specs.NotYet as missing:
             unread = unread or str(missing)
     if len(set(asked.values())) > 1:
         asked = _alike(_in_same_words(_with_same_preferences(asked, chosen)), chosen)
@@ -461,7 +461,7 @@ def _anywhere(asked: requests.PodRequest) -> requests.PodRequest:
     return asked.with_nodes(lambda _: node_constraints.NodeConstraints())
 
 
-def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, request_of: RequestOf) -> Role:
+def expected(part: gang_specs.RoleSpec, identity: observed_gangs.Identity, request_of: RequestOf) -> Role:
     """Predict a role from its pod template, with one sample pod. Raise `BadInput` if there is no template."""
     if not part.template:
         raise bad_input.BadInput("has no pod template", file=part.where, remedy="wait until the pods exist")
@@ -477,15 +477,15 @@ def expected(part: outlines.RoleOutline, identity: observed_gangs.Identity, requ
 
 
 def in_order(
-    foreseen: Sequence[Role], owner: topology_requests.Notes, outline: outlines.GangOutline | None = None
+    foreseen: Sequence[Role], owner: topology_requests.Notes, gang_spec: gang_specs.GangSpec | None = None
 ) -> tuple[Role, ...]:
     """Order and split roles predicted from templates as the real pods will be.
 
     Each piece keeps its template's sample pod.
 
-    `outline` determines which roles are optional.
+    `gang_spec` determines which roles are optional.
     """
-    extra = _left_out(foreseen, outline, None) if outline else {}
+    extra = _left_out(foreseen, gang_spec, None) if gang_spec else {}
     needed = [role for role in foreseen if role.name not in extra]
     ordered = (*_spare_last(needed, owner), *_whole_or_not(extra.values(), owner))
     templates = {role.part.role: role.by_position for role in foreseen}
@@ -530,7 +530,7 @@ Kind = tuple[str, requests.PodRequest, str]
 """The key that groups mixed pods into roles: (role annotation, request, task)."""
 
 
-def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopeless: Hopeless | None) -> Iterator[Role]:
+def _mixed(part: gang_specs.RoleSpec, request_of: RequestOf, first: int, hopeless: Hopeless | None) -> Iterator[Role]:
     """Split pods without a common template into roles, by role annotation, request and task.
 
     Until all pods exist and their requests can be read, yield a single placeholder role.
@@ -539,10 +539,10 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopele
     if len(staying) < len(part.slots):
         yield _unknown(part, staying, first)
         return
-    kinds: dict[Kind, list[outlines.IndexedPod]] = {}
+    kinds: dict[Kind, list[gang_specs.IndexedPod]] = {}
     try:
         asked = {position: request_of(indexed.pod) for position, indexed in enumerate(staying)}
-    except outlines.NotYet as missing:
+    except gang_specs.NotYet as missing:
         yield _unknown(part, staying, first, str(missing))
         return
     asked = _with_same_preferences(asked, {position: indexed.pod for position, indexed in enumerate(staying)})
@@ -580,7 +580,7 @@ def _mixed(part: outlines.RoleOutline, request_of: RequestOf, first: int, hopele
 
 
 def _comes_last(
-    request: requests.PodRequest, indexed_pods: Sequence[outlines.IndexedPod], hopeless: Hopeless | None
+    request: requests.PodRequest, indexed_pods: Sequence[gang_specs.IndexedPod], hopeless: Hopeless | None
 ) -> bool:
     """Return whether identical pods should be ranked last: they can never fit, and none is a leader or was ungated."""
     if hopeless is None or not has_devices(request):
@@ -589,7 +589,7 @@ def _comes_last(
     return not needed and hopeless(gangs.single("pod", replace(request, caps=())))
 
 
-def _leaders_first(role: Role, indexed_pods: Sequence[outlines.IndexedPod]) -> Role:
+def _leaders_first(role: Role, indexed_pods: Sequence[gang_specs.IndexedPod]) -> Role:
     """Reorder a role's ungated pods so that higher-priority pods and leaders come first, preserving user-visible ranks.
 
     A gang's last pods are evicted first, and a leader may have been created after the other pods.
@@ -614,7 +614,7 @@ def _leaders_first(role: Role, indexed_pods: Sequence[outlines.IndexedPod]) -> R
     )
 
 
-def _task(indexed: outlines.IndexedPod) -> str:
+def _task(indexed: gang_specs.IndexedPod) -> str:
     """Return the name that separates a pod's role from others with the same request, built from its task and subgroup."""
     task, near = indexed.task if indexed.parted else "", indexed.neighbours.name if indexed.neighbours else ""
     if task and indexed.neighbours and indexed.neighbours.nested:
@@ -622,19 +622,19 @@ def _task(indexed: outlines.IndexedPod) -> str:
     return near if not task or f"{near}-".startswith(f"{task}-") else "-".join(filter(None, (task, near)))
 
 
-def _order(indexed: outlines.IndexedPod) -> list[str | int]:
+def _order(indexed: gang_specs.IndexedPod) -> list[str | int]:
     """Return the sort key for a pod's role: the task name, in natural order for subgroups so that ranks follow them."""
     return ranks.by_numbers(_task(indexed)) if indexed.neighbours else [_task(indexed)]
 
 
-def _unknown(part: outlines.RoleOutline, staying: Sequence[outlines.IndexedPod], first: int, unread: str = "") -> Role:
+def _unknown(part: gang_specs.RoleSpec, staying: Sequence[gang_specs.IndexedPod], first: int, unread: str = "") -> Role:
     """Return one placeholder role, without a request, for mixed pods that cannot be split yet. Ranks may still change."""
     chosen = ranks.assign_positions(part.slots, False, staying, first, part.numbers)
     numbers = tuple(first + number for number in part.numbers or range(len(part.slots)))
     return Role("pods", len(part.slots), part, chosen, None, unread, numbers)
 
 
-def _staying(part: outlines.RoleOutline) -> list[outlines.IndexedPod]:
+def _staying(part: gang_specs.RoleSpec) -> list[gang_specs.IndexedPod]:
     """Pick at most one unfinished pod per slot, preferring non-terminating and then placed pods. Terminating pods come last."""
     living = [indexed for indexed in part.indexed_pods if not indexed.pod.gone]
     living.sort(
@@ -643,12 +643,12 @@ def _staying(part: outlines.RoleOutline) -> list[outlines.IndexedPod]:
     return sorted(living[: len(part.slots)], key=lambda indexed: (indexed.pod.deleting, indexed.pod.name))
 
 
-def _lowest(members: Sequence[outlines.IndexedPod]) -> int:
+def _lowest(members: Sequence[gang_specs.IndexedPod]) -> int:
     """Return the lowest user-set rank among a role's pods, or 0 if there is none. Roles are ordered by it."""
     return min((rank for rank in (ranks.written_rank(member.pod) for member in members) if rank is not None), default=0)
 
 
-def _called(kinds: dict[Kind, list[outlines.IndexedPod]], where: str) -> dict[Kind, str]:
+def _called(kinds: dict[Kind, list[gang_specs.IndexedPod]], where: str) -> dict[Kind, str]:
     """Give each group of identical pods a role name: its annotation, its task or "pods", numbered if necessary."""
     unnamed = sorted(kind for kind in kinds if not (kind[0] or kind[2]))
     called = {kind: f"pods-{number}" if len(unnamed) > 1 else "pods" for number, kind in enumerate(unnamed)}
@@ -664,7 +664,7 @@ def _called(kinds: dict[Kind, list[outlines.IndexedPod]], where: str) -> dict[Ki
     return called
 
 
-def _check_free(kinds: Sequence[Sequence[outlines.IndexedPod]], role: str) -> None:
+def _check_free(kinds: Sequence[Sequence[gang_specs.IndexedPod]], role: str) -> None:
     """Raise `BadInput` if a named role with differing pod requests has a topology, which would only hold within each kind."""
     if any(
         key in indexed.pod.annotations
@@ -682,6 +682,6 @@ def _check_free(kinds: Sequence[Sequence[outlines.IndexedPod]], role: str) -> No
         )
 
 
-def _updated(kinds: dict[Kind, list[outlines.IndexedPod]], role: str) -> bool:
+def _updated(kinds: dict[Kind, list[gang_specs.IndexedPod]], role: str) -> bool:
     """Return whether a named role has started, so that differing requests among its pods count as a rolling update."""
-    return outlines.latest(indexed.pod for kind in kinds if kind[0] == role for indexed in kinds[kind]) is not None
+    return gang_specs.latest(indexed.pod for kind in kinds if kind[0] == role for indexed in kinds[kind]) is not None

@@ -11,7 +11,7 @@ from functools import cached_property
 from scheduler.core.model import annotations, names
 from scheduler.core.model.gangs import ServiceName
 from scheduler.inputs.objects import pods, service_specs
-from scheduler.inputs.workloads import interfaces, operators, outlines, well_known
+from scheduler.inputs.workloads import gang_specs, interfaces, operators, well_known
 
 DEPLOYMENT, REPLICA_SET, STATEFUL_SET, WARM_POOL = "Deployment", "ReplicaSet", "StatefulSet", "SandboxWarmPool"
 
@@ -37,18 +37,18 @@ def named(namespace: str, kind: str, name: str) -> ServiceName:
     return ServiceName(namespace, kind, name[:PREFIX_LENGTH] if kind == WARM_POOL else name)
 
 
-def serves(pod: pods.Pod, objects: outlines.Objects = outlines.NOTHING) -> bool:
+def serves(pod: pods.Pod, objects: gang_specs.Objects = gang_specs.NOTHING) -> bool:
     """Return whether a pod runs until it is scaled down, as a replica or as a part of a larger gang."""
     if (stated := declared(pod)) is not None:
         return stated
     operator = operators.registry().workloads.get(pod.owner.kind)
     if operator is not None and operator.has_no_end(pod, objects):
         owner = objects.get(pod.owner.kind, pod.namespace, pod.owner.name)
-        return not _expects_an_end({**outlines.annotations(owner or {}), **pod.annotations})
+        return not _expects_an_end({**gang_specs.annotations(owner or {}), **pod.annotations})
     return membership(pod) is not None
 
 
-def is_of_job(pod: pods.Pod, objects: outlines.Objects) -> bool:
+def is_of_job(pod: pods.Pod, objects: gang_specs.Objects) -> bool:
     """Return whether a pod's owner is a known job that ends, whatever the pod declares."""
     operator = operators.registry().workloads.get(pod.owner.kind)
     return pod.owner.kind in operators.registry().job_kinds and not (operator and operator.has_no_end(pod, objects))

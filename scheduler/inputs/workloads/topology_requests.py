@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from scheduler.common import bad_input
 from scheduler.core.model import annotations, gangs, names, reasons
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import outlines, well_known
+from scheduler.inputs.workloads import gang_specs, well_known
 
 OWN = frozenset(
     (
@@ -70,7 +70,7 @@ class TopologyRequest:
         return self.constraint != gangs.TopologyConstraint() or any((self.segment, self.spread, self.together))
 
 
-def notes(part: outlines.RoleOutline, members: Sequence[pods.Pod]) -> Notes:
+def notes(part: gang_specs.RoleSpec, members: Sequence[pods.Pod]) -> Notes:
     """Return the annotations that apply to a role: its pods', plus any gang name label, or the template's without pods.
 
     Once the role has started, the newest pod's annotations win, because a rollout may be in progress.
@@ -82,7 +82,7 @@ def notes(part: outlines.RoleOutline, members: Sequence[pods.Pod]) -> Notes:
     """
     if not members:
         return part.annotations
-    latest = outlines.latest(members)
+    latest = gang_specs.latest(members)
     first = latest or members[0]
     declared = {key: first.annotations.get(key) for key in SHARED}
     for other in members[1:] if latest is None else ():
@@ -93,13 +93,13 @@ def notes(part: outlines.RoleOutline, members: Sequence[pods.Pod]) -> Notes:
                     file=f"pod {other.key}",
                     field=f"metadata.annotations[{key}]",
                     value=other.annotations.get(key, ""),
-                    remedy=outlines.remedy(members, "set the same value on all pods of a role"),
+                    remedy=gang_specs.remedy(members, "set the same value on all pods of a role"),
                 )
     label = first.labels.get(names.GANG_NAME)
     return {names.GANG_NAME: label, **first.annotations} if label else first.annotations
 
 
-def of_role(pod_notes: Notes, owner: Notes, part: outlines.RoleOutline, count: int) -> TopologyRequest:
+def of_role(pod_notes: Notes, owner: Notes, part: gang_specs.RoleSpec, count: int) -> TopologyRequest:
     """Build a role's topology request from its pods' annotations, its owner's annotations and its owner's spec.
 
     Raises
@@ -202,7 +202,7 @@ def _segment(
     pod_notes: Notes,
     mine: annotations.GangAnnotations,
     above: annotations.GangAnnotations,
-    part: outlines.RoleOutline,
+    part: gang_specs.RoleSpec,
     count: int,
 ) -> gangs.Segment | None:
     """Return the constraint that each run of N consecutive pods of a role (a segment) shares a domain, or None.
@@ -222,7 +222,7 @@ def _segment(
         return None
     if part.grows:
         lacks = reasons.counted(-count % segment.size, "more pod")
-        raise outlines.Unfilled(
+        raise gang_specs.Unfilled(
             f"{lacks}: segments of {segment.size} do not divide the {count} pods that request segments"
         )
     if part.followers and part.followers.level:
@@ -242,7 +242,7 @@ def _segment(
     )
 
 
-def _is_past_segments(pod_notes: Notes, part: outlines.RoleOutline, count: int, size: int) -> bool:
+def _is_past_segments(pod_notes: Notes, part: gang_specs.RoleSpec, count: int, size: int) -> bool:
     """Return whether a role's pods once divided evenly into co-located groups of `size`, and their count has changed since.
 
     For unnamed roles, `part.full` may include the pods of other roles.
@@ -253,10 +253,10 @@ def _is_past_segments(pod_notes: Notes, part: outlines.RoleOutline, count: int, 
     own = [indexed.pod for indexed in part.indexed_pods if indexed.pod.annotations.get(names.ROLE) == role]
     placed = bool(own) and all(pod.gone or pod.ungated or pod.node for pod in own)
     grown = part.full < len(part.slots) and not part.full % size  # as in a rolling update, pod by pod
-    return placed or grown or any(map(outlines.has_succeeded, own))
+    return placed or grown or any(map(gang_specs.has_succeeded, own))
 
 
-def _slice(pod_notes: Notes, part: outlines.RoleOutline) -> gangs.Segment | None:
+def _slice(pod_notes: Notes, part: gang_specs.RoleSpec) -> gangs.Segment | None:
     """Parse Kueue's slice annotations into a constraint that keeps each slice of pods in one domain, or return None.
 
     The annotations give either a level and a size, or a list of nested layers.
@@ -267,7 +267,7 @@ def _slice(pod_notes: Notes, part: outlines.RoleOutline) -> gangs.Segment | None
     )
     if well_known.KUEUE_SLICE_LAYERS in pod_notes:
         return _layers(pod_notes[well_known.KUEUE_SLICE_LAYERS], part.where, bool(level or size))
-    pods_each = outlines.written(size, part.where, well_known.KUEUE_SLICE_SIZE) or (part.slice_size if level else 0)
+    pods_each = gang_specs.written(size, part.where, well_known.KUEUE_SLICE_SIZE) or (part.slice_size if level else 0)
     if not level and not pods_each:
         return None
     if not (level and pods_each):
@@ -287,7 +287,7 @@ def _layers(text: str, where: str, beside: bool) -> gangs.Segment | None:
         layers = [(layer["topology"], layer["size"]) for layer in json.loads(text[:4096])]
     except ValueError, TypeError, KeyError, RecursionError:
         raise bad_input.BadInput("is not a list of layers", file=where, field=key, value=text, remedy=remedy) from None
-    slices = [(_label(level, where, key), outlines.amount(size, 0, where, key)) for level, size in layers]
+    slices = [(_label(level, where, key), gang_specs.amount(size, 0, where, key)) for level, size in layers]
     sizes = [size for _, size in slices]
     problem = ""
     if not 0 < len(slices) <= MAX_LAYERS:
@@ -304,7 +304,7 @@ def _layers(text: str, where: str, beside: bool) -> gangs.Segment | None:
 
 
 def _spread(
-    mine: annotations.GangAnnotations, above: annotations.GangAnnotations, part: outlines.RoleOutline
+    mine: annotations.GangAnnotations, above: annotations.GangAnnotations, part: gang_specs.RoleSpec
 ) -> gangs.Spread | None:
     own = mine if mine.spread_max else above
     ours = gangs.Spread(own.spread_level, own.spread_max) if own.spread_max and own.spread_level else None

@@ -22,7 +22,7 @@ class Affects(Enum):
     GROUPS = auto()
     """All gangs whose pods belong to a pod group."""
     TIERS = auto()
-    """Like `GROUPS`, but only if the change adds or removes a network tier (`outlines.Objects.tiers`)."""
+    """Like `GROUPS`, but only if the change adds or removes a network tier (`gang_specs.Objects.tiers`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class WatchedKind[Value]:
     purpose : str
         Why Muster needs the RBAC permission. It becomes a comment in the ClusterRole.
     kind : str
-        The name for `outlines.Objects.get`, or "" if `read` does not return JSON. PodGroup kinds have distinguishing
+        The name for `gang_specs.Objects.get`, or "" if `read` does not return JSON. PodGroup kinds have distinguishing
         prefixes.
     alias : str
         The name in the informer store and in metrics, if it differs from `plural`.

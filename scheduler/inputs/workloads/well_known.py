@@ -1,6 +1,6 @@
 """Kinds, labels and annotations of Kubernetes, autoscalers and Kueue that apply to the gangs of any operator."""
 
-# Kind names for `outlines.Objects.get`. The pods of any owner may reference a PodGroup.
+# Kind names for `gang_specs.Objects.get`. The pods of any owner may reference a PodGroup.
 POD_GROUP = "PodGroup"
 COMPOSITE_POD_GROUP = "CompositePodGroup"
 PRIORITY_CLASS = "PriorityClass"

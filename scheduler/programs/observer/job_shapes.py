@@ -10,7 +10,7 @@ from scheduler.core.model import annotations, gangs, levels, node_constraints, p
 from scheduler.inputs.claims import pod_requests
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.objects import kueue, pods
-from scheduler.inputs.workloads import observed_gangs, outlines, recognition, roles, services
+from scheduler.inputs.workloads import gang_specs, observed_gangs, recognition, roles, services
 from scheduler.programs.observer import records
 
 
@@ -85,14 +85,14 @@ class JobShapes:
 
     def of_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> records.Shape:
         """Derive a job's size and requests directly from its pods, as a fallback. All pods must request devices."""
-        owner = outlines.annotations(self._view.owner(identity))
+        owner = gang_specs.annotations(self._view.owner(identity))
         return self._of_templates(identity, [(pod, 1) for pod in members], owner)
 
     def of_workload(self, identity: observed_gangs.Identity, workload: kueue.Workload) -> records.Shape | None:
         """Derive a suspended job's size and requests from its Kueue Workload, or return None if it needs no accelerators."""
         counts = [(each.template, each.count) for each in workload.podsets if each.count]
         counts = [(template, count) for template, count in counts if self.device_request(template)]
-        owner = outlines.annotations(self._view.owner(identity))
+        owner = gang_specs.annotations(self._view.owner(identity))
         return self._of_templates(identity, counts, owner, workload.priority) if counts else None
 
     def _of_templates(

@@ -9,7 +9,7 @@ from typing import Any
 import networkx as nx
 
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import gang_families, identities, outlines, watched_kinds
+from scheduler.inputs.workloads import gang_families, gang_specs, identities, watched_kinds
 from simulator.trace.dumps.times import Item
 
 Key = tuple[str, str, str]
@@ -34,7 +34,7 @@ RAY_SUFFIX = re.compile(r"(-raycluster)?-[a-z0-9]{5}$")
 """What KubeRay appends to the name of a RayJob or RayService to name its cluster."""
 
 
-class _AnyCluster(outlines.Objects):
+class _AnyCluster(gang_specs.Objects):
     """A cluster that serves every kind, so that a reference to another scheduler's PodGroup forms a gang."""
 
     def is_watched(self, kind: watched_kinds.WatchedKind[Any]) -> bool:

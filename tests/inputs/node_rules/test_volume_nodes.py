@@ -11,7 +11,7 @@ from scheduler.core.model import node_constraints
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.node_rules import framework, registry
 from scheduler.inputs.objects import pods, volumes
-from scheduler.inputs.workloads import outlines
+from scheduler.inputs.workloads import gang_specs
 from tests.support import clocks, cluster_pods, live
 from tests.support.worlds import cache
 
@@ -89,7 +89,7 @@ def test_no_plan_is_made_for_a_claim_that_keeps_its_pods_off_every_node(
     )
     mounted = [{"name": "home", "persistentVolumeClaim": {"claimName": "home"}}]
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [], "volumes": mounted}})
-    with pytest.raises(outlines.NotYet, match=awaited):
+    with pytest.raises(gang_specs.NotYet, match=awaited):
         admission(pod, there)
 
 
@@ -164,7 +164,9 @@ def test_a_pod_waits_for_a_volume_beside_the_one_that_it_has(free: str) -> None:
     if free == "a":
         assert str(admission(pod, there)) == f"{ZONE}=a (the nodes of its volume)"
         return
-    with pytest.raises(outlines.NotYet, match=f"ml/scratch on the nodes of claim home .{ZONE}=a.; .* only at {ZONE}=b"):
+    with pytest.raises(
+        gang_specs.NotYet, match=f"ml/scratch on the nodes of claim home .{ZONE}=a.; .* only at {ZONE}=b"
+    ):
         admission(pod, there)
 
 

@@ -7,7 +7,7 @@ import pytest
 
 from scheduler.core.model import requests
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import derivations, observed_gangs, outlines, recognition
+from scheduler.inputs.workloads import derivations, gang_specs, observed_gangs, recognition
 from tests.support import bodies
 
 IDENTITY = observed_gangs.Identity("ml", "job-train", "Job", "train")
@@ -49,7 +49,7 @@ class Inputs:
         lambda inputs: setattr(inputs, "cluster", bodies.Cluster(bodies.job("train", bodies.job_spec(3)))),
         lambda inputs: setattr(inputs, "cluster", bodies.Cluster()),
         lambda inputs: setattr(inputs, "request", requests.PodRequest(gpus=2)),
-        lambda inputs: setattr(inputs, "request", outlines.NotYet("a claim")),
+        lambda inputs: setattr(inputs, "request", gang_specs.NotYet("a claim")),
     ],
 )
 def test_any_other_input_outdates_it(change: Any) -> None:
@@ -62,11 +62,11 @@ def test_any_other_input_outdates_it(change: Any) -> None:
 
 @pytest.mark.parametrize(
     ("error", "reused"),
-    [(outlines.NotYet("a claim"), True), (outlines.NotYet("a pod"), False), (ValueError("a claim"), False)],
+    [(gang_specs.NotYet("a claim"), True), (gang_specs.NotYet("a pod"), False), (ValueError("a claim"), False)],
 )
 def test_an_error_is_an_answer_too(error: ValueError, reused: bool) -> None:
     inputs = Inputs()
-    inputs.request = outlines.NotYet("a claim")
+    inputs.request = gang_specs.NotYet("a claim")
     before = inputs.derive()
     inputs.request = error
     assert (inputs.reuse(before) is before) == reused

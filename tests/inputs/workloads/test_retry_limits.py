@@ -3,13 +3,13 @@
 import pytest
 
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import outlines, replacements
+from scheduler.inputs.workloads import gang_specs, replacements
 from scheduler.inputs.workloads.operators import jobsets, kubeflow, ray, ray_clusters
 
 IGNORE = {"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]}
 
 
-class Owners(outlines.Objects):
+class Owners(gang_specs.Objects):
     def __init__(self, by_kind):
         self.by_kind = by_kind
 

@@ -12,7 +12,7 @@ from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.core.gang import queue_config
 from scheduler.core.model import names, requests
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import identities, operators, outlines, well_known
+from scheduler.inputs.workloads import gang_specs, identities, operators, well_known
 from scheduler.inputs.workloads.groups import unread_keys
 from scheduler.inputs.workloads.operators import (
     coscheduling,
@@ -140,7 +140,7 @@ def test_a_replica_waits_for_the_others_of_its_pod_group() -> None:
 
 def test_a_launcher_waits_for_its_group_only_where_that_is_read() -> None:
     [launcher] = of_tasks(VOLCANO, "a")
-    for objects, waits in ((bodies.Cluster(group(VOLCANO, {})).objects, True), (outlines.NOTHING, False)):
+    for objects, waits in ((bodies.Cluster(group(VOLCANO, {})).objects, True), (gang_specs.NOTHING, False)):
         identity = identities.gang_of(launcher, objects)
         assert operators.of(identity).awaits_devices(identity, launcher, (), objects) == waits
 

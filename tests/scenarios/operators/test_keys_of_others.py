@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import scheduler
-from scheduler.inputs.workloads import operators, outlines
+from scheduler.inputs.workloads import gang_specs, operators
 from scheduler.inputs.workloads.groups import unread_keys
 from tests.scenarios.operators.batch_groups import STORAGE, VOLCANO, group, marked, said, serve, started
 from tests.support import bodies, live, mock_clusters, scenarios
@@ -15,7 +15,7 @@ from tests.support import bodies, live, mock_clusters, scenarios
 
 def named(**metadata: dict[str, str]) -> list[str]:
     cluster = bodies.Cluster()
-    return unread_keys.unknown(cluster.gang(bodies.pod("a-0", **metadata)), outlines.NOTHING)
+    return unread_keys.unknown(cluster.gang(bodies.pod("a-0", **metadata)), gang_specs.NOTHING)
 
 
 @pytest.mark.parametrize("kind", ["labels", "annotations"])

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from scheduler.inputs.workloads import interfaces, operators, outlines, watched_kinds
+from scheduler.inputs.workloads import gang_specs, interfaces, operators, watched_kinds
 from tests.scenarios.operators.operator_table import SIZE, TEMPLATE, Operator, Resource, Workload
 from tests.support import episodes, mock_clusters
 from tests.support.groups import job, running
@@ -18,14 +18,14 @@ class ToyJob(interfaces.WorkloadOperator):
     kind, prefix = "ToyJob", "toy"
     watches = (watched_kinds.WatchedKind("example.com", "toyjobs", ("v1",), "Each is a gang.", kind),)
 
-    def outline(self, identity, members, objects):
-        item = outlines.required(objects, self.kind, identity.namespace, identity.owner)
-        count, seated = item["spec"]["replicas"], tuple(outlines.IndexedPod(None, pod) for pod in members)
-        role = outlines.RoleOutline(
+    def build_gang_specs(self, identity, members, objects):
+        item = gang_specs.required(objects, self.kind, identity.namespace, identity.owner)
+        count, seated = item["spec"]["replicas"], tuple(gang_specs.IndexedPod(None, pod) for pod in members)
+        role = gang_specs.RoleSpec(
             "pods", identity.where, range(count), seated, numbered=False, full=count, template=item["spec"]["template"]
         )
-        owner = outlines.owner_of(item, "example.com/v1", self.kind)
-        return (outlines.GangOutline(identity, owner, identity.where, (role,), item),)
+        owner = gang_specs.owner_of(item, "example.com/v1", self.kind)
+        return (gang_specs.GangSpec(identity, owner, identity.where, (role,), item),)
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ from scheduler.core.gang.parts import holdings
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.queries import refilling
 from scheduler.core.model import names
-from scheduler.inputs.workloads import outlines, replacements
+from scheduler.inputs.workloads import gang_specs, replacements
 
 
 def request(ctx: Context, gang: TrackedGang) -> Step[None]:
@@ -90,7 +90,7 @@ def _on_unusable_devices(ctx: Context, gang: TrackedGang, holding: holdings.Hold
     """Return the request of a gang whose lost or terminating pods were on a drained node or a failed GPU."""
     by_rank = enumerate(map(ctx.cache.pod_of, gang.ranked))
     lost = {
-        rank for rank, pod in by_rank if not pod or ((pod.deleting or pod.gone) and not outlines.has_succeeded(pod))
+        rank for rank, pod in by_rank if not pod or ((pod.deleting or pod.gone) and not gang_specs.has_succeeded(pod))
     }
     placed, nodes = holding.counted(), ctx.compiled.topology.nodes
     unusable = set(refilling.unusable(ctx.machine, holding, lost) if lost else ())

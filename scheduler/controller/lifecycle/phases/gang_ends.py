@@ -13,7 +13,7 @@ from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.reservations import short_gangs
 from scheduler.core.model.causes import Cause
 from scheduler.core.snapshot import node_masks
-from scheduler.inputs.workloads import identities, interfaces, operators, outlines, replacements, well_known
+from scheduler.inputs.workloads import gang_specs, identities, interfaces, operators, replacements, well_known
 from scheduler.inputs.workloads.observed_gangs import ObservedGang
 
 
@@ -126,7 +126,7 @@ def _wait_after_eviction(ctx: Context, gang: TrackedGang, evicted_at: float, sin
 def _comes_back(ctx: Context, gang: TrackedGang, since: float, now: float) -> bool:
     """Return whether a gang that has had no pods since `since` is still expected to get replacements shortly."""
     there = list(filter(None, map(ctx.cache.pod_of, gang.ranked)))
-    if there and all(map(outlines.has_succeeded, there)):
+    if there and all(map(gang_specs.has_succeeded, there)):
         return False
     return now < since + _kept_s(ctx, gang) and not missing_pods.has_lost_quota(ctx, gang.workload, gang.last_pod)
 

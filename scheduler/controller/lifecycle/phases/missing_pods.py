@@ -17,7 +17,7 @@ from scheduler.controller.lifecycle.views.capacity import partial_growths, used_
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.controller.lifecycle.views.planning import plan_members
 from scheduler.inputs.objects import kueue, pods
-from scheduler.inputs.workloads import operators, outlines, recognition, replacements, well_known
+from scheduler.inputs.workloads import gang_specs, operators, recognition, replacements, well_known
 from scheduler.inputs.workloads.groups import batch_pod_groups
 from scheduler.inputs.workloads.observed_gangs import Identity, ObservedGang
 
@@ -136,7 +136,7 @@ def _release_succeeded(ctx: Context, gang: TrackedGang, since: float, now: float
     if not exists and gang.workload.gang is not None:
         return False
     ended = [pod for pod in map(ctx.cache.pod_of, gang.planned) if pod is None or pod.gone]
-    if not ended or not all(pod is not None and outlines.has_succeeded(pod) for pod in ended):
+    if not ended or not all(pod is not None and gang_specs.has_succeeded(pod) for pod in ended):
         return False
     if exists and now < since + patience.BEHIND_S:
         yield WakeAt(gang, since + patience.BEHIND_S)
@@ -260,18 +260,18 @@ def count_lacking(ctx: Context, gang: TrackedGang) -> int:
     return lacking or lost_without_group(gang, everyone, ctx.objects)
 
 
-def lost_without_group(gang: TrackedGang, everyone: list[pods.Pod], objects: outlines.Objects) -> int:
+def lost_without_group(gang: TrackedGang, everyone: list[pods.Pod], objects: gang_specs.Objects) -> int:
     """Count the lost, unreplaced pods of a gang whose PodGroup was deleted. Return 0 if the PodGroup exists.
 
     The minimum is unknown then, and an operator may recreate the PodGroup together with the replacements.
     """
     if gang.plan is None or not is_group_gone(gang, everyone, objects):
         return 0
-    accounted = {pod.uid for pod in everyone if not pod.gone or outlines.has_succeeded(pod)}
+    accounted = {pod.uid for pod in everyone if not pod.gone or gang_specs.has_succeeded(pod)}
     return max(0, len(gang.planned - accounted) - count_new(gang))
 
 
-def is_group_gone(gang: TrackedGang, everyone: list[pods.Pod], objects: outlines.Objects) -> bool:
+def is_group_gone(gang: TrackedGang, everyone: list[pods.Pod], objects: gang_specs.Objects) -> bool:
     """Return whether pods of a gang name a PodGroup that does not exist."""
     groups = (batch_pod_groups.named_by(pod, objects) for pod in everyone)
     is_marked = operators.of(gang.workload.identity).of_batch_scheduler

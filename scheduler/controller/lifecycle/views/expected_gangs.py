@@ -10,7 +10,7 @@ from scheduler.core.model import names, requests
 from scheduler.inputs.cluster import mirrored_objects
 from scheduler.inputs.node_rules import registry
 from scheduler.inputs.objects import kueue, pods
-from scheduler.inputs.workloads import identities, outlines, recognition, roles, services
+from scheduler.inputs.workloads import gang_specs, identities, recognition, roles, services
 from scheduler.inputs.workloads.observed_gangs import Identity, ObservedGang
 
 QUEUE_LABEL = f"{kueue.GROUP}/queue-name"
@@ -19,7 +19,7 @@ QUEUE_LABEL = f"{kueue.GROUP}/queue-name"
 
 def of_owner(ctx: Context, identity: Identity) -> ObservedGang | None:
     """Return the first gang that a workload's pods will form, unless Kueue has to admit the workload before that."""
-    return None if QUEUE_LABEL in outlines.labels(ctx.view.owner(identity)) else of_templates(ctx, identity)
+    return None if QUEUE_LABEL in gang_specs.labels(ctx.view.owner(identity)) else of_templates(ctx, identity)
 
 
 def of_templates(ctx: Context, identity: Identity) -> ObservedGang | None:

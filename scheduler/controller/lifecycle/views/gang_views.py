@@ -24,10 +24,10 @@ from scheduler.inputs.node_rules import (
 from scheduler.inputs.objects import claims, pods, tenants
 from scheduler.inputs.workloads import (
     derivations,
+    gang_specs,
     identities,
     observed_gangs,
     operators,
-    outlines,
     ranks,
     recognition,
     roles,
@@ -142,7 +142,7 @@ class GangView:
             return
         item = operators.of(identity).owner(identity, self.objects)
         notes = [pod.annotations for pod in members if not (pod.gone or identities.is_cleanup(pod))]
-        notes.append(outlines.annotations(item or {}))
+        notes.append(gang_specs.annotations(item or {}))
         wish = next((key for key in (*annotations.PLACING, names.GANG_SIZE) for each in notes if key in each), "")
         if wish and any(not pod.gone for pod in members) and not self.misses_pods(identity, members):
             other = next((pod.scheduler for pod in members if pod.scheduler in ownership.OTHER_SCHEDULERS), "")
@@ -303,15 +303,15 @@ class GangView:
         ownership.check_claims(pod, self.cache)
         is_unpinnable = pod.uid and not (pod.node or pod.gone or ownership.is_gated_for_plugin(pod, self.cache))
         if is_unpinnable and not pod.claims and ownership.asks_plugin(pod, self.cache):
-            raise outlines.NotYet(f"kube-scheduler to bind pod {pod.key}, which was created without Muster's gate")
+            raise gang_specs.NotYet(f"kube-scheduler to bind pod {pod.key}, which was created without Muster's gate")
         expected = not pod.node or node_name.is_fixed(pod, self.cache)
         if expected and any(self.cache.claim(pod.namespace, ref.claim) is None for ref in pod.claims):
             if awaited := self.cache.missing_templates(pod):
                 why = self.cache.admission.unmade.get((pod.namespace, awaited[0]))
                 refused = f", which Muster can't create: {why}" if why else ""
-                raise outlines.NotYet(f"ResourceClaimTemplate {pod.namespace}/{awaited[0]}{refused}")
+                raise gang_specs.NotYet(f"ResourceClaimTemplate {pod.namespace}/{awaited[0]}{refused}")
             self.wanted(pod, compiled)  # a claim that can't be planned is reported before it is waited for
-            raise outlines.NotYet(f"claims of pod {pod.key}")
+            raise gang_specs.NotYet(f"claims of pod {pod.key}")
         registry.pre_enqueue(pod, self.cache)
         if shared_claims.holder(pod, self.cache) is not None:
             return requests.PodRequest(cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib)
@@ -322,7 +322,7 @@ class GangView:
         identity = workload.identity
         named = next(filter(None, (member.pod.labels.get(names.TENANT) for member in workload.members)), "")
         above = self.cache.store["namespaces"].get(("", identity.namespace)) or {}
-        owner = outlines.labels(self.owner(identity)).get(names.TENANT)
+        owner = gang_specs.labels(self.owner(identity)).get(names.TENANT)
         owner = owner or batch_pod_groups.tenant((member.pod for member in workload.members), self.objects)
         return tenants.of(identity.namespace, above, named, owner, self.cache.may_name)
 
@@ -348,7 +348,7 @@ class GangView:
                     yield templates[pod.namespace, ref.template]
 
     @property
-    def objects(self) -> outlines.Objects:
+    def objects(self) -> gang_specs.Objects:
         """Return the read-only view of the cache that operator integrations use."""
         return mirrored_objects.MirroredObjects(self.cache)
 

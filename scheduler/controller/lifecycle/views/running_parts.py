@@ -11,7 +11,15 @@ from dataclasses import replace
 from scheduler.controller.lifecycle.views import gang_views, held_devices, large_jobs, workload_priorities
 from scheduler.core.model import annotations, gangs, requests
 from scheduler.inputs.cluster import fleet
-from scheduler.inputs.workloads import gang_builder, identities, observed_gangs, operators, outlines, recognition, roles
+from scheduler.inputs.workloads import (
+    gang_builder,
+    gang_specs,
+    identities,
+    observed_gangs,
+    operators,
+    recognition,
+    roles,
+)
 
 Holds = Callable[[observed_gangs.Member, requests.PodRequest | None], bool]
 """A predicate for whether a member has all its devices. If the request is None, the pod's own request applies."""
@@ -72,7 +80,7 @@ def _part(
         owner = view.owner(workload.identity)
         part = replace(part, gang=gang_builder.with_standing(part.gang, owner, members, view.objects))
         return workload_priorities.WorkloadPriorities(view.cache).apply(part)
-    except outlines.NotYet, ValueError:
+    except gang_specs.NotYet, ValueError:
         return None
 
 

@@ -13,7 +13,7 @@ from scheduler.core.model import gangs, requests
 from scheduler.inputs.claims import pod_requests
 from scheduler.inputs.cluster import caches, mirrored_objects, ownership, suspended_owners
 from scheduler.inputs.objects import kueue, pod_defaults, pods
-from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines, recognition
+from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators, recognition
 
 SUSPENDED = "Suspended"
 IN_KUEUE = "WaitsForKueue"
@@ -150,7 +150,7 @@ def _predicted(
 ) -> observed_gangs.ObservedGang | None:
     templates = _Templates(cache, identity.namespace)
     workload = observed_gangs.ObservedGang(
-        identity, outlines.owner_of(item, "", item.get("kind") or identity.kind), None
+        identity, gang_specs.owner_of(item, "", item.get("kind") or identity.kind), None
     )
     with contextlib.suppress(ValueError):  # An invalid job is suspended all the same, and its size unknown.
         is_own = workload.owner.kind == identity.kind

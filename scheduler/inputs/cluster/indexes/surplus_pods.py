@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from scheduler.core.model import names
 from scheduler.inputs.cluster import mirror
 from scheduler.inputs.objects import claims, kueue, pods
-from scheduler.inputs.workloads import outlines, ranks, well_known
+from scheduler.inputs.workloads import gang_specs, ranks, well_known
 
 _OWN_FIELDS = ("name", "uid", "created", "labels", "annotations", "claims", *pods.STATUS)
 _OWN_KEYS = dict.fromkeys((well_known.COMPLETION_INDEX, names.DECISION, names.TRACEPARENT), "")
@@ -41,7 +41,7 @@ def is_plain(pod: pods.Pod) -> bool:
 
 def order(pod: pods.Pod) -> Order:
     """Return the key by which a Job ranks equal pods. Raise `ValueError` if the index is malformed."""
-    return outlines.index(pod, well_known.COMPLETION_INDEX) or 0, ranks.by_numbers(pod.name), pod.name
+    return gang_specs.index(pod, well_known.COMPLETION_INDEX) or 0, ranks.by_numbers(pod.name), pod.name
 
 
 @dataclass(slots=True, eq=False)

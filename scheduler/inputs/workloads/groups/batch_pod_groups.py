@@ -13,11 +13,11 @@ from scheduler.common.apiserver import timestamps
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.core.model import annotations, names
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import operators, outlines
+from scheduler.inputs.workloads import gang_specs, operators
 from scheduler.inputs.workloads.groups import group_labels, group_objects
 
 
-def of(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup | None:
+def of(pod: pods.Pod, objects: gang_specs.Objects) -> group_objects.PodGroup | None:
     """Return the PodGroup that a pod references through one of the `BatchScheduler.group_keys`.
 
     Return None if there is no such reference or the kind is not watched. For a missing object, the result's `item` is
@@ -33,7 +33,7 @@ def of(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup | Non
     )
 
 
-def named_by(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup | None:
+def named_by(pod: pods.Pod, objects: gang_specs.Objects) -> group_objects.PodGroup | None:
     """Return the other scheduler's PodGroup that a pod references by any supported label or annotation, or None."""
     for label, kind in operators.registry().groups_by_label.items():
         if name := pod.labels.get(label):
@@ -41,13 +41,13 @@ def named_by(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup
     return of(pod, objects)
 
 
-def all_named_by(members: Sequence[pods.Pod], objects: outlines.Objects) -> list[group_objects.PodGroup]:
+def all_named_by(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> list[group_objects.PodGroup]:
     """Return the distinct PodGroups of other schedulers that the pods reference, sorted by name."""
     one_of_each = {group_labels.name_of(pod): pod for pod in members}
     return [group for _, pod in sorted(one_of_each.items()) if (group := named_by(pod, objects))]
 
 
-def linked(pod: pods.Pod, objects: outlines.Objects) -> list[str]:
+def linked(pod: pods.Pod, objects: gang_specs.Objects) -> list[str]:
     """Return the names of all groups that must start together with a pod's group, including it, or [] if it is unlinked."""
     return next(filter(None, (each.linked(pod, objects) for each in operators.registry().schedulers)), [])
 
@@ -58,13 +58,13 @@ def check(group: group_objects.PodGroup) -> None:
         scheduler.check(group)
 
 
-def closed_queue(members: Iterable[pods.Pod], objects: outlines.Objects) -> str:
+def closed_queue(members: Iterable[pods.Pod], objects: gang_specs.Objects) -> str:
     """Describe a queue that the pods' PodGroups use and that is not open, or return "" if there is none."""
     groups = (of(pod, objects) for pod in members)
     return next(filter(None, (group.closed_queue() for group in groups if group and group.item)), "")
 
 
-def terms(members: Sequence[pods.Pod], objects: outlines.Objects) -> dict[str, str]:
+def terms(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> dict[str, str]:
     """Return, by pod UID, the `names.PLANNED_GROUP` annotation that preserves the PodGroup's settings after its deletion.
 
     A value that a pod inherited by being copied from another pod is overwritten.
@@ -73,7 +73,7 @@ def terms(members: Sequence[pods.Pod], objects: outlines.Objects) -> dict[str, s
     return {pod.uid: text for pod, group in pairs if (text := _terms(pod, group))}
 
 
-def outdated(members: Iterable[pods.Pod], objects: outlines.Objects) -> Iterator[tuple[pods.Pod, str]]:
+def outdated(members: Iterable[pods.Pod], objects: gang_specs.Objects) -> Iterator[tuple[pods.Pod, str]]:
     """Yield (pod, new annotation value) for ungated pods whose saved PodGroup settings no longer match the PodGroup."""
     for pod in members:
         group = of(pod, objects) if pod.ungated and not (pod.gone or pod.deleting) else None
@@ -97,7 +97,7 @@ def _lasting(parts: JsonObject, group: group_objects.PodGroup) -> JsonDict:
     return {part: entries for part, entries in kept.items() if entries}
 
 
-def _kept_by(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup | None:
+def _kept_by(pod: pods.Pod, objects: gang_specs.Objects) -> group_objects.PodGroup | None:
     """Reconstruct a pod's deleted PodGroup from its annotation. Return None if the group exists or nothing valid was saved."""
     group = of(pod, objects) if names.PLANNED_GROUP in pod.annotations and pod.ungated else None
     if group is None or group.item is not None:
@@ -110,14 +110,14 @@ def _kept_by(pod: pods.Pod, objects: outlines.Objects) -> group_objects.PodGroup
     return replace(group, item={"spec": kept.pop("spec", {}), "metadata": kept}) if kept else None
 
 
-def _last_known(members: Sequence[pods.Pod], objects: outlines.Objects) -> list[group_objects.PodGroup | None]:
+def _last_known(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> list[group_objects.PodGroup | None]:
     """Return each pod's PodGroup. A deleted group is reconstructed from the annotation of its newest pod."""
     orphans = {(pod.created, pod.name): gone for pod in members if (gone := _kept_by(pod, objects))}
     kept = {gone.name: gone for _, gone in sorted(orphans.items())}
     return [group and kept.get(group.name, group) for group in (of(pod, objects) for pod in members)]
 
 
-def tenant(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None = None) -> str:
+def tenant(members: Iterable[pods.Pod], objects: gang_specs.Objects, owner: JsonObject | None = None) -> str:
     """Return the tenant named by the pods' PodGroups, or else by their queue labels. Return "" unless there is exactly one."""
     named, members = set(), list(members)
     for pod, group in zip(members, _last_known(members, objects), strict=True):
@@ -129,7 +129,7 @@ def tenant(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonOb
     return named.pop() if len(named) == 1 else ""
 
 
-def priority(members: Sequence[pods.Pod], objects: outlines.Objects) -> int | None:
+def priority(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> int | None:
     """Return the lowest priority among the pods, with a PodGroup's PriorityClass overriding its pods' own.
 
     Return None if no PodGroup has a PriorityClass.
@@ -141,12 +141,12 @@ def priority(members: Sequence[pods.Pod], objects: outlines.Objects) -> int | No
     return min(own["value"] if own else pod.priority for pod, own in pairs)
 
 
-def preempts(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
+def preempts(members: Iterable[pods.Pod], objects: gang_specs.Objects) -> bool:
     """Return whether the pods may preempt: none of their PodGroups has a PriorityClass with ``preemptionPolicy: Never``."""
     return all((_priority_class(pod, objects) or {}).get("preemptionPolicy") != "Never" for pod in members)
 
 
-def preempts_only_to_minimum(members: Iterable[pods.Pod], objects: outlines.Objects) -> bool:
+def preempts_only_to_minimum(members: Iterable[pods.Pod], objects: gang_specs.Objects) -> bool:
     """Return whether any of the pods is in a PodGroup that may preempt or reclaim only to reach its minimum."""
     return any((group := of(pod, objects)) and group.preempts_only_to_minimum for pod in members)
 
@@ -158,7 +158,7 @@ def cooldown_ends(members: Iterable[pods.Pod]) -> float:
     return max((timestamps.seconds(pod.started) + period_s for pod, period_s in periods if period_s > 0), default=0.0)
 
 
-def evicts_from(members: Iterable[pods.Pod], objects: outlines.Objects) -> float:
+def evicts_from(members: Iterable[pods.Pod], objects: gang_specs.Objects) -> float:
     """Return the Unix time from which the pods may preempt others, or 0 if they have no preemption delay.
 
     The delay counts from the oldest pod's creation, so it survives a scheduler restart and starts again after an
@@ -172,43 +172,43 @@ def evicts_from(members: Iterable[pods.Pod], objects: outlines.Objects) -> float
     return timestamps.seconds(first.created) + delay_s if delay_s else 0.0
 
 
-def grace_s(members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None = None) -> float:
+def grace_s(members: Iterable[pods.Pod], objects: gang_specs.Objects, owner: JsonObject | None = None) -> float:
     """Return the grace period in seconds before a gang that has lost pods may be evicted. Infinity means never."""
     members = list(members)
     return max(each.grace_s(members, objects, owner) for each in operators.registry().schedulers)
 
 
-def protects(pod: pods.Pod, objects: outlines.Objects = outlines.NOTHING, owner: JsonObject | None = None) -> bool:
+def protects(pod: pods.Pod, objects: gang_specs.Objects = gang_specs.NOTHING, owner: JsonObject | None = None) -> bool:
     """Return whether another scheduler's setting on a pod, its owner or its PodGroup forbids evicting the pod.
 
     Muster's own `names.PREEMPTIBLE` annotation takes precedence.
     """
-    if (gone := _kept_by(pod, objects)) and annotations.forbid_preemption(outlines.annotations(gone.item or {})):
+    if (gone := _kept_by(pod, objects)) and annotations.forbid_preemption(gang_specs.annotations(gone.item or {})):
         return True  # an existing PodGroup's annotation is read like any owner's
     return _is_forbidden(pod, objects, owner, group_labels.protects)
 
 
-def guarantees(pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | None = None) -> bool:
+def guarantees(pod: pods.Pod, objects: gang_specs.Objects, owner: JsonObject | None = None) -> bool:
     """Return whether a pod is marked non-preemptible in a way that also forbids it to borrow quota."""
     return _is_forbidden(pod, objects, owner, group_labels.guarantees)
 
 
 def _is_forbidden(
-    pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | None, forbids: Callable[[JsonObject], bool]
+    pod: pods.Pod, objects: gang_specs.Objects, owner: JsonObject | None, forbids: Callable[[JsonObject], bool]
 ) -> bool:
     group = _kept_by(pod, objects) or of(pod, objects)
     items = [*group_labels.carriers(pod, objects, owner), (group and group.item) or {}]
-    if any(outlines.annotations(item).get(names.PREEMPTIBLE) == "true" for item in items):
+    if any(gang_specs.annotations(item).get(names.PREEMPTIBLE) == "true" for item in items):
         return False
     return any(map(forbids, items)) or (group is not None and group.is_protected)
 
 
-def _priority_class(pod: pods.Pod, objects: outlines.Objects) -> JsonObject | None:
+def _priority_class(pod: pods.Pod, objects: gang_specs.Objects) -> JsonObject | None:
     group = of(pod, objects)
     return group.priority_class(objects) if group else None
 
 
-def kept_priorities(members: Iterable[pods.Pod], objects: outlines.Objects) -> Iterator[int]:
+def kept_priorities(members: Iterable[pods.Pod], objects: gang_specs.Objects) -> Iterator[int]:
     """Yield the priorities of deleted PodGroups, as saved in the annotations of placed pods.
 
     Anyone who can edit a pod can forge them. They are therefore only used to protect a gang from eviction, which its

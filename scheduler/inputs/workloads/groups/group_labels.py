@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import operators, outlines
+from scheduler.inputs.workloads import gang_specs, operators
 from scheduler.inputs.workloads.groups import group_objects
 
 Entries = Mapping[str, str]
@@ -69,7 +69,7 @@ def least(pod: pods.Pod) -> int | None:
     With YuniKorn, only a group's first pod has to declare it.
     """
     if (written := _minimum(pod.labels, pod.annotations)) is not None:
-        return outlines.written(written[1], f"pod {pod.key}", field(pod, written[0]), least=0)
+        return gang_specs.written(written[1], f"pod {pod.key}", field(pod, written[0]), least=0)
     return max(each.minimum(pod) for each in operators.registry().schedulers) or None
 
 
@@ -83,7 +83,7 @@ def needed(members: Sequence[pods.Pod], beside: Sequence[pods.Pod]) -> int | Non
     declared = {pod.uid: number for pod in (*(living or members), *beside) if (number := least(pod)) is not None}
     if not declared:
         return None
-    newest = outlines.latest(pod for pod in living if pod.uid in declared)
+    newest = gang_specs.latest(pod for pod in living if pod.uid in declared)
     number = declared[newest.uid] if newest else max(declared.values())
     return max(1, number - sum(bool(pod.place) for pod in beside))
 
@@ -115,7 +115,7 @@ def written_name(labels: Entries, notes: Entries) -> str:
     return next(filter(None, (labels.get(key) or notes.get(key) for key in operators.registry().name_keys)), "")
 
 
-def carriers(pod: pods.Pod, objects: outlines.Objects, owner: JsonObject | None = None) -> list[JsonObject]:
+def carriers(pod: pods.Pod, objects: gang_specs.Objects, owner: JsonObject | None = None) -> list[JsonObject]:
     """Return the objects whose labels and annotations apply to a pod: its owners, outermost first, and then the pod.
 
     Pass `owner` for a pod built from a template, which has no owner reference.
@@ -131,7 +131,7 @@ def _as_item(pod: pods.Pod) -> JsonObject:
 def value(items: Sequence[JsonObject], key: str) -> str | None:
     """Return the value of `key` on the first object that has it. As in Volcano, an annotation overrides a label."""
     for item in items:
-        for entries in (outlines.annotations(item), outlines.labels(item)):
+        for entries in (gang_specs.annotations(item), gang_specs.labels(item)):
             if key in entries:
                 return entries[key]
     return None
@@ -143,7 +143,7 @@ def queues(items: Sequence[JsonObject]) -> dict[str, str]:
     return {key: queue for key, queue in every if queue and queue not in group_objects.DEFAULT_QUEUES}
 
 
-def turn(pod: pods.Pod) -> outlines.Turn:
+def turn(pod: pods.Pod) -> gang_specs.Turn:
     """Return the sort key for ranking a group's pods: higher priority first, then leaders, then non-preemptible pods.
 
     The last ranks start last and are evicted first.

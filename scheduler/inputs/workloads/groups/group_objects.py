@@ -8,7 +8,7 @@ from scheduler.common import durations
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.core.model import names
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import outlines, topology_requests, watched_kinds, well_known
+from scheduler.inputs.workloads import gang_specs, topology_requests, watched_kinds, well_known
 from scheduler.inputs.workloads.groups import task_minimums
 
 DEFAULT_QUEUES = ("default", "default-queue", "root.default")
@@ -54,7 +54,7 @@ class PodGroup:
     namespace: str
     name: str
     item: JsonObject | None
-    objects: outlines.Objects = outlines.NOTHING
+    objects: gang_specs.Objects = gang_specs.NOTHING
 
     @property
     def where(self) -> str:
@@ -68,7 +68,7 @@ class PodGroup:
     @property
     def reference(self) -> pods.Owner:
         """Return an owner reference to the PodGroup, which must exist."""
-        return outlines.owner_of(self.item or {}, self.watch.api_version, "PodGroup")
+        return gang_specs.owner_of(self.item or {}, self.watch.api_version, "PodGroup")
 
     @property
     def level(self) -> str:
@@ -86,12 +86,12 @@ class PodGroup:
         """Return whether the PodGroup's spec forbids evicting its pods."""
         return False
 
-    def tenant(self, objects: outlines.Objects) -> str:
+    def tenant(self, objects: gang_specs.Objects) -> str:
         """Return the PodGroup's tenant label, else its queue name if a tenant of that name has a quota, else ""."""
         has_quota = bool(self.queue) and objects.has_quota(self.queue)
-        return outlines.labels(self.item or {}).get(names.TENANT) or (self.queue if has_quota else "")
+        return gang_specs.labels(self.item or {}).get(names.TENANT) or (self.queue if has_quota else "")
 
-    def priority_class(self, objects: outlines.Objects) -> JsonObject | None:
+    def priority_class(self, objects: gang_specs.Objects) -> JsonObject | None:
         """Return the PodGroup's PriorityClass, or None if it is unset, missing or a system class."""
         name = str(self.spec.get("priorityClassName") or "")
         return (
@@ -110,7 +110,7 @@ class PodGroup:
         """Return the topology level that the whole gang requires, or ""."""
         return self.level
 
-    def neighbours(self, members: Sequence[pods.Pod]) -> dict[str, outlines.Neighbours]:
+    def neighbours(self, members: Sequence[pods.Pod]) -> dict[str, gang_specs.Neighbours]:
         """Return, by pod UID, the subgroup and topology level that each pod must share with other pods.
 
         The result is empty if the pods set their own topology or ranks.
@@ -166,12 +166,12 @@ class PodGroup:
         yield f"spec.{key}"
 
     def _has_own_words(self, members: Iterable[pods.Pod]) -> bool:
-        above = outlines.annotations(self.item or {})
+        above = gang_specs.annotations(self.item or {})
         for_roles = names.SEGMENT_LEVEL in above or names.SPREAD_LEVEL in above
         return for_roles or any(key in pod.annotations for pod in members for key in OWN_WORDS)
 
     def _written(self) -> int:
-        return outlines.amount(self.spec.get("minMember"), 1, self.where, "spec.minMember")
+        return gang_specs.amount(self.spec.get("minMember"), 1, self.where, "spec.minMember")
 
 
 class Source(NamedTuple):

@@ -9,7 +9,7 @@ from dataclasses import replace
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import operators, outlines, well_known
+from scheduler.inputs.workloads import gang_specs, operators, well_known
 from scheduler.inputs.workloads.groups import group_labels
 
 Key = tuple[str, str, str]
@@ -23,7 +23,7 @@ DEEPEST = 8
 """The maximum number of parent groups to follow. The API allows four levels."""
 
 
-def top(pod: pods.Pod, objects: outlines.Objects) -> Key:
+def top(pod: pods.Pod, objects: gang_specs.Objects) -> Key:
     """Return the key of the root of the group hierarchy above a pod's PodGroup, regardless of scheduling policies."""
     key = (well_known.POD_GROUP, pod.namespace, pod.group)
     for _ in range(DEEPEST):
@@ -50,14 +50,14 @@ def marked(name: str) -> str:
     return name and f"marked/{name}"
 
 
-def beside(namespace: str, group: str, members: Iterable[pods.Pod], objects: outlines.Objects) -> list[pods.Pod]:
+def beside(namespace: str, group: str, members: Iterable[pods.Pod], objects: gang_specs.Objects) -> list[pods.Pod]:
     """Return a group's unfinished pods that are in other gangs than `members`. They also count toward its minimum."""
     gangs = objects.gangs_sharing(namespace, group)
     own = {pod.uid for pod in members} if gangs else set()
     return [pod for gang in gangs if own.isdisjoint(pod.uid for pod in gang) for pod in gang if not pod.finished]
 
 
-def has_parent(item: JsonObject, namespace: str, objects: outlines.Objects) -> bool:
+def has_parent(item: JsonObject, namespace: str, objects: gang_specs.Objects) -> bool:
     """Return whether a group's parent CompositePodGroup exists. This is also true if it declares no parent."""
     parent = (item.get("spec") or {}).get("parentCompositePodGroupName")
     return not parent or objects.get(well_known.COMPOSITE_POD_GROUP, namespace, parent) is not None
@@ -70,7 +70,7 @@ def priority(item: JsonObject) -> int | None:
     return None if spec.get("parentCompositePodGroupName") else own
 
 
-def check_alike(members: Iterable[pods.Pod], objects: outlines.Objects) -> None:
+def check_alike(members: Iterable[pods.Pod], objects: gang_specs.Objects) -> None:
     """Raise `BadInput` if pods differ from their root group or each other in priority, preemption policy or scheduler.
 
     Groups whose pods are all bound are not checked.
@@ -112,7 +112,7 @@ def _policy(pod: pods.Pod) -> str:
     return "PreemptLowerPriority" if pod.preempts else "Never"
 
 
-def with_topology(outline: outlines.GangOutline, objects: outlines.Objects) -> outlines.GangOutline:
+def with_topology(gang_spec: gang_specs.GangSpec, objects: gang_specs.Objects) -> gang_specs.GangSpec:
     """Apply a native PodGroup's topology level to the gang if all pods are in it, or to a role that has its own PodGroup.
 
     Raises
@@ -120,27 +120,27 @@ def with_topology(outline: outlines.GangOutline, objects: outlines.Objects) -> o
     BadInput
         A PodGroup has several topology constraints.
     """
-    if operators.of(outline.identity).native:  # the gang's spec already includes the levels
-        return outline
-    named = [_named(part) for part in outline.parts]
+    if operators.of(gang_spec.identity).native:  # the gang's spec already includes the levels
+        return gang_spec
+    named = [_named(part) for part in gang_spec.parts]
 
     def level(groups: set[str]) -> str:
         if len(groups) != 1 or "" in groups:
             return ""
-        key = (well_known.POD_GROUP, outline.identity.namespace, min(groups))
-        return outlines.topology(_spec(key, objects), f"{key[0]} {key[1]}/{key[2]}")
+        key = (well_known.POD_GROUP, gang_spec.identity.namespace, min(groups))
+        return gang_specs.topology(_spec(key, objects), f"{key[0]} {key[1]}/{key[2]}")
 
     if len(all_groups := set().union(*named)) < 2:
-        required = outline.required or level(all_groups)
-        return outline if required == outline.required else replace(outline, required=required)
+        required = gang_spec.required or level(all_groups)
+        return gang_spec if required == gang_spec.required else replace(gang_spec, required=required)
     parts = (
         part if part.required or named.count(groups) > 1 else replace(part, required=level(groups))
-        for part, groups in zip(outline.parts, named, strict=True)
+        for part, groups in zip(gang_spec.parts, named, strict=True)
     )
-    return replace(outline, parts=tuple(parts))
+    return replace(gang_spec, parts=tuple(parts))
 
 
-def _named(part: outlines.RoleOutline) -> set[str]:
+def _named(part: gang_specs.RoleSpec) -> set[str]:
     """Return the PodGroup names of a role's pods, or of its template if it has no pods. "" means no group."""
     return {indexed.pod.group for indexed in part.indexed_pods if not indexed.pod.gone} or {of_template(part.template)}
 
@@ -150,5 +150,5 @@ def of_template(template: JsonObject) -> str:
     return str(((template.get("spec") or {}).get("schedulingGroup") or {}).get("podGroupName") or "")
 
 
-def _spec(key: Key, objects: outlines.Objects) -> JsonObject:
+def _spec(key: Key, objects: gang_specs.Objects) -> JsonObject:
     return (objects.get(*key) or {}).get("spec") or {}

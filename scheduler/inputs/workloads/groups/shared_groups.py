@@ -7,12 +7,12 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines, well_known
+from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators, well_known
 from scheduler.inputs.workloads.groups import batch_pod_groups, group_labels, group_rules
 
 
 def share(
-    stages: Sequence[outlines.GangOutline], members: Sequence[pods.Pod], objects: outlines.Objects
+    stages: Sequence[gang_specs.GangSpec], members: Sequence[pods.Pod], objects: gang_specs.Objects
 ) -> observed_gangs.Share | None:
     """Return how many pods an unstarted gang needs from other gangs to reach its pod group's minimum, or None if none.
 
@@ -44,19 +44,19 @@ def share(
 
 
 def _minimum(
-    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
 ) -> tuple[str, int]:
     """Return the display name and the minimum of the pods' group. The minimum is 0 if it is unknown."""
     first = members[0]
     if first.group:
-        rule = outlines.gang_rule(objects.get(well_known.POD_GROUP, first.namespace, first.group) or {})
+        rule = gang_specs.gang_rule(objects.get(well_known.POD_GROUP, first.namespace, first.group) or {})
         where = f"PodGroup {first.namespace}/{first.group}"
-        return where, outlines.amount(rule.get("minCount"), 0, where, "the minimum")
+        return where, gang_specs.amount(rule.get("minCount"), 0, where, "the minimum")
     if (group := batch_pod_groups.named_by(first, objects)) is not None:
         if group_labels.by_label(first):
-            return group.where, outlines.amount(group.spec.get("minMember"), 0, group.where, "the minimum")
+            return group.where, gang_specs.amount(group.spec.get("minMember"), 0, group.where, "the minimum")
         if group.item is None and not operators.of(identity).owns_group(identity, first, group.name):
-            raise outlines.MissingGroup(group.where)
+            raise gang_specs.MissingGroup(group.where)
         return group.where, group.least()
     if not (name := group_labels.counted(first.labels, first.annotations)):
         return "", 0

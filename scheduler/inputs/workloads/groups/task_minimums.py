@@ -10,7 +10,7 @@ from typing import Protocol
 
 from scheduler.core.model import names, reasons
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import outlines, ranks, topology_requests
+from scheduler.inputs.workloads import gang_specs, ranks, topology_requests
 
 OF_ROLES = (names.ROLE, names.RANK, names.SEGMENT_SIZE, names.SPREAD_LEVEL, *topology_requests.KUEUE)
 """Annotations that refer to a user-defined role. Splitting the role by task would change their meaning."""
@@ -99,7 +99,7 @@ class Partitioned(Protocol):
     def subgroup_of(self, pod: pods.Pod) -> tuple[str, Policy | None]: ...
 
 
-def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[pods.Pod] = ()) -> outlines.GangOutline:
+def applied(whole: gang_specs.GangSpec, tasks: Tasks | None, beside: Iterable[pods.Pod] = ()) -> gang_specs.GangSpec:
     """Add per-task minimums to the description of a pod group's gang.
 
     Placed pods of other gangs (`beside`) count toward their tasks.
@@ -109,7 +109,7 @@ def applied(whole: outlines.GangOutline, tasks: Tasks | None, beside: Iterable[p
     [part] = whole.parts
     members = [indexed.pod for indexed in part.indexed_pods]
     living = [pod for pod in members if not pod.gone]
-    done = [*filter(outlines.has_succeeded, members), *(pod for pod in beside if pod.place)]
+    done = [*filter(gang_specs.has_succeeded, members), *(pod for pod in beside if pod.place)]
     needs = Counter(tasks.minimums) - Counter(map(tasks.of, done))
     indexed_pods = tuple(
         replace(indexed, task=tasks.of(indexed.pod), parted=may_part(indexed.pod)) for indexed in part.indexed_pods
@@ -144,7 +144,7 @@ def lacking(tasks: Tasks | None, members: Iterable[pods.Pod], beside: Iterable[p
 
 def counting(members: Iterable[pods.Pod], beside: Iterable[pods.Pod]) -> list[pods.Pod]:
     """Return the pods that count toward a group's minimums: unfinished or succeeded members, and placed pods in `beside`."""
-    there = (pod for pod in members if not pod.gone or outlines.has_succeeded(pod))
+    there = (pod for pod in members if not pod.gone or gang_specs.has_succeeded(pod))
     return [*(pod for pod in there if not _is_shed(pod)), *(pod for pod in beside if pod.place)]
 
 

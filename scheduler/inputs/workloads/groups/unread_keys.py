@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from scheduler.core.model import annotations, names
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines
+from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators
 from scheduler.inputs.workloads.groups import batch_pod_groups, group_labels, group_objects
 
 REMEDY = f"to form a gang, annotate all the pods with {names.GANG_NAME} and {names.GANG_SIZE}"
@@ -47,7 +47,7 @@ REMEDIES = (
 """Muster's alternative for an ignored key. The first pattern that matches the key applies."""
 
 
-def of(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> list[str]:
+def of(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> list[str]:
     """Return warnings about recognized settings for other schedulers that have no effect on this gang.
 
     This includes group labels which suggest that the gang was meant to be part of a larger one.
@@ -99,7 +99,7 @@ def _requests(workload: observed_gangs.ObservedGang, source: group_objects.Sourc
 
 
 def _fields(
-    workload: observed_gangs.ObservedGang, group: group_objects.PodGroup, objects: outlines.Objects
+    workload: observed_gangs.ObservedGang, group: group_objects.PodGroup, objects: gang_specs.Objects
 ) -> Iterator[str]:
     planned = operators.of(workload.identity).of_batch_scheduler
     try:
@@ -119,7 +119,7 @@ def _fields(
         yield f"in {group.where}, Muster does not read {', '.join(fields)}; {INSTEAD}{remedy}"
 
 
-def _ungrouped(workload: observed_gangs.ObservedGang, pod: pods.Pod, objects: outlines.Objects) -> Iterator[str]:
+def _ungrouped(workload: observed_gangs.ObservedGang, pod: pods.Pod, objects: gang_specs.Objects) -> Iterator[str]:
     """Yield a warning if a pod references a group that has no readable minimum and may be larger than the pod's gang."""
     identity, label = workload.identity, group_labels.of(pod.labels, pod.annotations)
     if (
@@ -146,14 +146,14 @@ def _is_whole(workload: observed_gangs.ObservedGang, pod: pods.Pod, group: str) 
     return identity.kind != identities.STANDALONE and operators.of(identity).owns_group(identity, pod, group)
 
 
-def unknown(workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> list[str]:
+def unknown(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> list[str]:
     """Return warnings about unrecognized labels and annotations of other schedulers on a gang's pods, owners and PodGroups."""
     keys: set[str] = set()
     for pod in (member.pod for member in workload.members):
         group = batch_pod_groups.named_by(pod, objects)
         made = group.item if group else None
         items = (*group_labels.carriers(pod, objects), made or {})
-        own = {key for item in items for key in (*outlines.labels(item), *outlines.annotations(item))} - keys
+        own = {key for item in items for key in (*gang_specs.labels(item), *gang_specs.annotations(item))} - keys
         unknown = {key for key in own if _is_unknown(key) and not (made and SOURCES.fullmatch(key))}
         keys |= unknown - group.selecting() if unknown and group else unknown
     texts = {key: f"{key} is not read; {remedy_for(key)}" for key in sorted(keys)[: annotations.MAX_SLIPS]}

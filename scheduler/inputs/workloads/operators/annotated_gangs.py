@@ -8,16 +8,16 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import (
+    gang_specs,
     identities,
     interfaces,
     observed_gangs,
     operators,
-    outlines,
     recreated_owners,
     replacements,
     well_known,
 )
-from scheduler.inputs.workloads.groups import group_labels, group_outlines
+from scheduler.inputs.workloads.groups import group_labels, pod_group_specs
 
 
 class Annotated(interfaces.GangOperator):
@@ -35,14 +35,14 @@ class Annotated(interfaces.GangOperator):
         Elastic jobs, such as autoscaling Ray clusters, get no generated name, because they have no fixed size to
         annotate.
         """
-        name, elastic = _gang_name(item, owner), outlines.annotations(item).get(well_known.KUEUE_ELASTIC) == "true"
+        name, elastic = _gang_name(item, owner), gang_specs.annotations(item).get(well_known.KUEUE_ELASTIC) == "true"
         if not name and owner.kind in operators.registry().unwatched_jobs and not elastic:
             name = f"{owner.kind.lower()}-{owner.name}"
         return self.identity(item["metadata"].get("namespace", ""), name) if name else None
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
         """Describe a gang from the name and size annotations on its pods.
 
         Pods beyond the size also join it, such as a rolling update's surge pods or pods that an autoscaler adds.
@@ -50,44 +50,45 @@ class Annotated(interfaces.GangOperator):
         where = f"gang {identity.namespace}/{identity.owner}"
         for member in members:
             _same_name(member)
-        members = group_outlines.latest_run(
-            recreated_owners.without_former(members), lambda pod: group_outlines.written_size(pod, names.GANG_SIZE)
+        members = pod_group_specs.latest_run(
+            recreated_owners.without_former(members), lambda pod: pod_group_specs.written_size(pod, names.GANG_SIZE)
         )
-        size = group_outlines.agreed_size(members, names.GANG_SIZE, where)
-        size += _has_late_pod(members, size) - sum(map(outlines.has_succeeded, members))
+        size = pod_group_specs.agreed_size(members, names.GANG_SIZE, where)
+        size += _has_late_pod(members, size) - sum(map(gang_specs.has_succeeded, members))
         living = sum(not member.gone and not member.deleting for member in members)
         elastic = any(names.MIN_MEMBER in member.annotations for member in members)
         least = 0 if living <= size or elastic else max(1, size)
         in_part = elastic or living > size  # the last ranks are optional
         indexed_pods = tuple(
-            outlines.IndexedPod(None, pod, turn=(0, in_part and not group_labels.leads(pod), False)) for pod in members
+            gang_specs.IndexedPod(None, pod, turn=(0, in_part and not group_labels.leads(pod), False))
+            for pod in members
         )
-        part = replace(group_outlines.mixed_role(where, indexed_pods, max(living, size)), full=size)
-        owner, item = group_outlines.eldest(members), self.described(identity, objects)
-        return (outlines.GangOutline(identity, owner, where, (part,), item, min_member=least),)
+        part = replace(pod_group_specs.mixed_role(where, indexed_pods, max(living, size)), full=size)
+        owner, item = pod_group_specs.eldest(members), self.described(identity, objects)
+        return (gang_specs.GangSpec(identity, owner, where, (part,), item, min_member=least),)
 
-    def owner(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> JsonObject | None:
+    def owner(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject | None:
         """Return the labels and annotations of the job after which the admission check has named a gang."""
         prefix, _, name = identity.owner.partition("-")
         kind = next((kind for kind in operators.registry().unwatched_jobs if kind.lower() == prefix), "")
         if not kind or (item := objects.get(kind, identity.namespace, name)) is None:
             return None
-        notes = {key: text for key, text in outlines.annotations(item).items() if key != names.GANG_NAME}
-        return {"metadata": {"labels": outlines.labels(item), "annotations": notes}}
+        notes = {key: text for key, text in gang_specs.annotations(item).items() if key != names.GANG_NAME}
+        return {"metadata": {"labels": gang_specs.labels(item), "annotations": notes}}
 
     def awaits_devices(
-        self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects
+        self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: gang_specs.Objects
     ) -> bool:
         """Always gate a pod without claims, because the first pod does not show whether later pods will need devices."""
         return True
 
     def replacement(
-        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: outlines.Objects
+        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: gang_specs.Objects
     ) -> interfaces.Replacement:
         return replacements.by_controllers(identity.namespace, controllers, objects)
 
     def may_restart(
-        self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: outlines.Objects
+        self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: gang_specs.Objects
     ) -> bool:
         return any(kind in operators.registry().unwatched_jobs for kind, _ in controllers)
 
@@ -96,20 +97,22 @@ def _gang_name(item: JsonObject, owner: pods.Owner) -> str:
     """Return the gang name on all of a Workload's device templates, or "" if they have none or disagree."""
     sets = ((each.get("name"), each.get("template") or {}) for each in (item.get("spec") or {}).get("podSets") or ())
     templates = [template for name, template in sets if _named(template) or name != identities.late_pod_set(owner.kind)]
-    claiming = list(filter(outlines.has_devices, templates))
+    claiming = list(filter(gang_specs.has_devices, templates))
     gang_names = set(map(_named, claiming or templates))
     return gang_names.pop() if len(gang_names) == 1 else ""
 
 
 def _named(template: JsonObject) -> str:
-    return outlines.annotations(template).get(names.GANG_NAME) or outlines.labels(template).get(names.GANG_NAME) or ""
+    return (
+        gang_specs.annotations(template).get(names.GANG_NAME) or gang_specs.labels(template).get(names.GANG_NAME) or ""
+    )
 
 
 def _has_late_pod(members: Sequence[pods.Pod], size: int) -> bool:
     """Return whether the gang's late-created pod, such as a launcher, exists or existed when the other pods were placed."""
     marked = [pod for pod in members if names.LATE_POD in pod.annotations]
     return any(
-        pod.annotations[names.LATE_POD] == names.THIS_POD or group_outlines.planned_size(pod) > size for pod in marked
+        pod.annotations[names.LATE_POD] == names.THIS_POD or pod_group_specs.planned_size(pod) > size for pod in marked
     )
 
 

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from scheduler.common import bad_input
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import disruptions, interfaces, observed_gangs, outlines, watched_kinds, well_known
+from scheduler.inputs.workloads import disruptions, gang_specs, interfaces, observed_gangs, watched_kinds, well_known
 from scheduler.inputs.workloads.groups import group_rules
 
 KIND = well_known.COMPOSITE_POD_GROUP
@@ -36,20 +36,20 @@ class CompositePodGroup(interfaces.GroupOperator):
         return ""
 
     def adopt(
-        self, own: interfaces.GangOperator, pod: pods.Pod, objects: outlines.Objects
+        self, own: interfaces.GangOperator, pod: pods.Pod, objects: gang_specs.Objects
     ) -> observed_gangs.Identity | None:
         above = _above(pod.namespace, pod.group, objects) if own.native else ()
         return self.identity(pod.namespace, above[-1]) if above else None
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
         """Describe the gang of all PodGroups under a CompositePodGroup, with one role per PodGroup.
 
         The gang is complete when ``minGroupCount`` groups have their minimum pods. Extra groups and pods start with it
         if capacity allows. An incomplete extra group does not block the others.
         """
-        item = outlines.required(objects, well_known.COMPOSITE_POD_GROUP, identity.namespace, identity.owner)
+        item = gang_specs.required(objects, well_known.COMPOSITE_POD_GROUP, identity.namespace, identity.owner)
         where, spec = f"{KIND} {identity.namespace}/{identity.owner}", item.get("spec") or {}
         by_group: dict[str, list[pods.Pod]] = {}
         for member in members:
@@ -65,13 +65,13 @@ class CompositePodGroup(interfaces.GroupOperator):
             optional = spare >= 0 and child[name] == name and not any(pod.ungated for pod in several if not pod.gone)
             part = replace(_part(identity, name, several, objects, held_up), optional=optional)
             parts.append(part if name in ready or not optional else replace(part, slots=(), least=0))
-        owner = outlines.owner_of(item, "scheduling.k8s.io/v1beta1", KIND)
-        whole = outlines.GangOutline(
-            identity, owner, where, tuple(parts), item, required=outlines.topology(spec, where)
+        owner = gang_specs.owner_of(item, "scheduling.k8s.io/v1beta1", KIND)
+        whole = gang_specs.GangSpec(
+            identity, owner, where, tuple(parts), item, required=gang_specs.topology(spec, where)
         )
         return (replace(whole, priority=spec.get("priority"), spare_parts=max(0, spare)),)
 
-    def exists(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def exists(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         return super().exists(identity, objects) and group_rules.has_parent(
             self.described(identity, objects), identity.namespace, objects
         )
@@ -83,20 +83,20 @@ class CompositePodGroup(interfaces.GroupOperator):
         return f"{group} has fewer pods than its minCount; the other groups continue without it", False
 
 
-def _above(namespace: str, group: str, objects: outlines.Objects) -> list[str]:
+def _above(namespace: str, group: str, objects: gang_specs.Objects) -> list[str]:
     """Return the names of a PodGroup's ancestors, nearest first, stopping before the first one without a gang policy."""
     above: list[str] = []
     item = objects.get(well_known.POD_GROUP, namespace, group)
     while item is not None and len(above) < group_rules.DEEPEST:
         parent = str((item.get("spec") or {}).get("parentCompositePodGroupName") or "")
         item = objects.get(well_known.COMPOSITE_POD_GROUP, namespace, parent) if parent else None
-        if item is None or not outlines.gang_rule(item):
+        if item is None or not gang_specs.gang_rule(item):
             break
         above.append(parent)
     return above
 
 
-def _below(identity: observed_gangs.Identity, group: str, objects: outlines.Objects) -> str:
+def _below(identity: observed_gangs.Identity, group: str, objects: gang_specs.Objects) -> str:
     """Return the direct child of the gang's root group that is, or contains, the given PodGroup.
 
     Raises
@@ -108,7 +108,7 @@ def _below(identity: observed_gangs.Identity, group: str, objects: outlines.Obje
     for name in between:
         item = objects.get(well_known.COMPOSITE_POD_GROUP, identity.namespace, name) or {}
         where = f"{KIND} {identity.namespace}/{name}"
-        if outlines.topology(item.get("spec") or {}, where):
+        if gang_specs.topology(item.get("spec") or {}, where):
             raise bad_input.BadInput(
                 "is set between a group and its PodGroups, where Muster does not support a topology",
                 file=where,
@@ -118,7 +118,7 @@ def _below(identity: observed_gangs.Identity, group: str, objects: outlines.Obje
     return between[-1] if between else group
 
 
-def _check_counts(namespace: str, groups: Iterable[str], objects: outlines.Objects) -> None:
+def _check_counts(namespace: str, groups: Iterable[str], objects: gang_specs.Objects) -> None:
     """Raise `NotYet` unless the given PodGroups give each of their ancestors at least ``minGroupCount`` children."""
     children: dict[str, set[tuple[bool, str]]] = {}
     for group in groups:
@@ -128,23 +128,23 @@ def _check_counts(namespace: str, groups: Iterable[str], objects: outlines.Objec
     for parent, below in sorted(children.items()):
         least = _least_groups(namespace, parent, objects)
         if len(below) < least:
-            raise outlines.NotYet(f"{least - len(below)} of {least} groups of {KIND} {namespace}/{parent}")
+            raise gang_specs.NotYet(f"{least - len(below)} of {least} groups of {KIND} {namespace}/{parent}")
 
 
-def _least_groups(namespace: str, name: str, objects: outlines.Objects) -> int:
+def _least_groups(namespace: str, name: str, objects: gang_specs.Objects) -> int:
     """Return a CompositePodGroup's ``minGroupCount``, which defaults to 1."""
-    rule, where = outlines.gang_rule(objects.get(KIND, namespace, name) or {}), f"{KIND} {namespace}/{name}"
-    return outlines.amount(rule.get("minGroupCount"), 1, where, "spec.schedulingPolicy.gang.minGroupCount")
+    rule, where = gang_specs.gang_rule(objects.get(KIND, namespace, name) or {}), f"{KIND} {namespace}/{name}"
+    return gang_specs.amount(rule.get("minGroupCount"), 1, where, "spec.schedulingPolicy.gang.minGroupCount")
 
 
-def _least(namespace: str, name: str, objects: outlines.Objects) -> int:
+def _least(namespace: str, name: str, objects: gang_specs.Objects) -> int:
     """Return a PodGroup's ``minCount``, at least 1."""
-    rule = outlines.gang_rule(outlines.required(objects, well_known.POD_GROUP, namespace, name))
+    rule = gang_specs.gang_rule(gang_specs.required(objects, well_known.POD_GROUP, namespace, name))
     where = f"PodGroup {namespace}/{name}"
-    return outlines.amount(rule.get("minCount"), 1, where, "spec.schedulingPolicy.gang.minCount") or 1
+    return gang_specs.amount(rule.get("minCount"), 1, where, "spec.schedulingPolicy.gang.minCount") or 1
 
 
-def _is_ready(namespace: str, name: str, members: Sequence[pods.Pod], objects: outlines.Objects) -> bool:
+def _is_ready(namespace: str, name: str, members: Sequence[pods.Pod], objects: gang_specs.Objects) -> bool:
     """Return whether a PodGroup has ``minCount`` pods. Like kube-scheduler, do not count finished pods."""
     return sum(not member.gone for member in members) >= _least(namespace, name, objects)
 
@@ -154,24 +154,28 @@ def _waits(pod: pods.Pod) -> bool:
 
 
 def _part(
-    identity: observed_gangs.Identity, name: str, members: Sequence[pods.Pod], objects: outlines.Objects, held_up: bool
-) -> outlines.RoleOutline:
+    identity: observed_gangs.Identity,
+    name: str,
+    members: Sequence[pods.Pod],
+    objects: gang_specs.Objects,
+    held_up: bool,
+) -> gang_specs.RoleSpec:
     """Build the role for one PodGroup, sized to its existing pods but at least its minimum.
 
     Succeeded pods count toward the minimum, unless kube-scheduler, which ignores them, still has to bind pods: a pod of
     this group is waiting, or the gang has too few complete groups (`lacks_groups`).
     """
     namespace = identity.namespace
-    spec = outlines.required(objects, well_known.POD_GROUP, namespace, name).get("spec") or {}
+    spec = gang_specs.required(objects, well_known.POD_GROUP, namespace, name).get("spec") or {}
     where, least = f"PodGroup {namespace}/{name}", _least(namespace, name, objects)
-    done = 0 if held_up or any(map(_waits, members)) else sum(map(outlines.has_succeeded, members))
+    done = 0 if held_up or any(map(_waits, members)) else sum(map(gang_specs.has_succeeded, members))
     count = max(least - done, disruptions.places(members, least))
     above = (objects.get(KIND, namespace, each) or {} for each in _above(namespace, name, objects))
     if any(map(disruptions.only_whole, (spec, *(each.get("spec") or {} for each in above)))):
         least = max(least, disruptions.running(members))
-    indexed_pods = tuple(outlines.IndexedPod(None, member) for member in members)
-    required = outlines.topology(spec, where)
-    return outlines.RoleOutline(
+    indexed_pods = tuple(gang_specs.IndexedPod(None, member) for member in members)
+    required = gang_specs.topology(spec, where)
+    return gang_specs.RoleSpec(
         name,
         where,
         range(count),

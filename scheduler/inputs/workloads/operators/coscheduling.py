@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import interfaces, observed_gangs, outlines, recreated_owners, watched_kinds
-from scheduler.inputs.workloads.groups import batch_pod_groups, group_objects, group_outlines, group_rules
+from scheduler.inputs.workloads import gang_specs, interfaces, observed_gangs, recreated_owners, watched_kinds
+from scheduler.inputs.workloads.groups import batch_pod_groups, group_objects, group_rules, pod_group_specs
 
 KIND = "SigsPodGroup"
 GROUP = "scheduling.x-k8s.io/pod-group"
@@ -44,23 +44,25 @@ class Coscheduling(interfaces.GroupOperator, interfaces.BatchScheduler):
     def owner_name(self, pod: pods.Pod) -> str:
         return pod.labels.get(GROUP, "")
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
-        item = outlines.required(objects, KIND, identity.namespace, identity.owner)
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
+        item = gang_specs.required(objects, KIND, identity.namespace, identity.owner)
         group = PodGroup(identity.namespace, identity.owner, item)
         if not any(member.ungated for member in members if not member.gone):
             batch_pod_groups.check(group)
-        least = group_outlines.remaining(
+        least = pod_group_specs.remaining(
             group.least(), identity.namespace, group_rules.sigs(identity.owner), members, objects
         )
         edited, members = item["metadata"].get("generation") != 1, recreated_owners.without_former(members, item)
-        whole = group_outlines.of_any_pods(identity, members, group.where, least, edited=edited)
+        whole = pod_group_specs.of_any_pods(identity, members, group.where, least, edited=edited)
         return (replace(whole, owner=group.reference, item=item),)
 
-    def lacking(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
+    def lacking(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> int:
         if (item := self.owner(identity, objects)) is None:
             return 0
         least = int((item.get("spec") or {}).get("minMember") or 1)
-        least = group_outlines.remaining(least, identity.namespace, group_rules.sigs(identity.owner), members, objects)
-        return group_outlines.below(least, recreated_owners.without_former(members, item))
+        least = pod_group_specs.remaining(least, identity.namespace, group_rules.sigs(identity.owner), members, objects)
+        return pod_group_specs.below(least, recreated_owners.without_former(members, item))

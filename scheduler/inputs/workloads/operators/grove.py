@@ -9,7 +9,7 @@ from dataclasses import replace
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import gangs
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import custom_workloads, identities, interfaces, observed_gangs, outlines
+from scheduler.inputs.workloads import custom_workloads, gang_specs, identities, interfaces, observed_gangs
 
 KIND = "PodGang"
 POD_GANG, CLIQUE = "grove.io/podgang", "grove.io/podclique"
@@ -31,47 +31,45 @@ class PodGang(interfaces.GangOperator):
         return CLIQUE in pod.labels
 
     def adopt(
-        self, own: interfaces.GangOperator, pod: pods.Pod, objects: outlines.Objects
+        self, own: interfaces.GangOperator, pod: pods.Pod, objects: gang_specs.Objects
     ) -> observed_gangs.Identity | None:
         """Return the PodGang of an otherwise standalone pod, provided that Muster may watch PodGangs."""
         name = pod.labels.get(POD_GANG) if own.kind == identities.STANDALONE else None
         return self.identity(pod.namespace, name) if name and objects.is_watched(POD_GANGS) else None
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
-        item = outlines.required(objects, KIND, identity.namespace, identity.owner)
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
+        item = gang_specs.required(objects, KIND, identity.namespace, identity.owner)
         spec = item.get("spec") or {}
         if not spec.get("podgroups"):
-            raise outlines.NotYet(f"Grove to list the pod groups of {identity.where}")
+            raise gang_specs.NotYet(f"Grove to list the pod groups of {identity.where}")
         configs = filter(_level, spec.get("topologyConstraintGroupConfigs") or ())
         shared = {name: config for config in configs for name in config.get("podGroupNames") or ()}
         parts = tuple(_part(group, shared.get(group["name"]), identity.where, members) for group in spec["podgroups"])
         # The level of a set that has all devices becomes the gang's. Grove ensures that it is no wider.
         sets = {part.together for part in parts if part.claims and part.slots}
         level = "" if len(sets) == 1 and all(sets) else _level(spec)
-        owner = outlines.owner_of(item, POD_GANGS.api_version, KIND)
-        return (outlines.GangOutline(identity, owner, identity.where, parts, item, required=level),)
+        owner = gang_specs.owner_of(item, POD_GANGS.api_version, KIND)
+        return (gang_specs.GangSpec(identity, owner, identity.where, parts, item, required=level),)
 
-    def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         return not self.stopped_by(stage, objects)
 
     def replacement(
-        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: outlines.Objects
+        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: gang_specs.Objects
     ) -> interfaces.Replacement:
         return interfaces.Replacement.SOON if self.wants(identity, objects) else interfaces.Replacement.NONE
 
 
-def _part(
-    group: JsonObject, shared: JsonObject | None, where: str, members: Sequence[pods.Pod]
-) -> outlines.RoleOutline:
+def _part(group: JsonObject, shared: JsonObject | None, where: str, members: Sequence[pods.Pod]) -> gang_specs.RoleSpec:
     """Build the role of a PodClique's existing pods. `shared` is a topology constraint that it has with others."""
     name, level = group["name"], _level(group)
     where = f"{where}, pod group {name}"
-    own = tuple(outlines.IndexedPod(None, pod) for pod in members if pod.labels.get(CLIQUE) == name)
-    least = outlines.amount(group.get("minReplicas"), 1, where, "minReplicas")
+    own = tuple(gang_specs.IndexedPod(None, pod) for pod in members if pod.labels.get(CLIQUE) == name)
+    least = gang_specs.amount(group.get("minReplicas"), 1, where, "minReplicas")
     count = max(least, sum(not (each.pod.gone or each.pod.deleting) for each in own))
-    part = outlines.RoleOutline(
+    part = gang_specs.RoleSpec(
         name, where, range(count), own, numbered=False, full=count, least=least or min(1, count), required=level
     )
     if shared is None:

@@ -18,6 +18,7 @@ from scheduler.core.model import names
 from scheduler.inputs.objects import job_suspensions, kueue, pods
 from scheduler.inputs.workloads import (
     disruptions,
+    gang_specs,
     identities,
     independent_pods,
     interfaces,
@@ -25,7 +26,6 @@ from scheduler.inputs.workloads import (
     launch_commands,
     observed_gangs,
     operators,
-    outlines,
     ranks,
     watched_kinds,
     well_known,
@@ -67,7 +67,7 @@ class RemainingPods:
     """
 
     slots: tuple[int, ...]
-    indexed_pods: tuple[outlines.IndexedPod, ...]
+    indexed_pods: tuple[gang_specs.IndexedPod, ...]
     indexed: bool
     stride: int
     full: int
@@ -77,7 +77,7 @@ def share(job: JsonObject | None) -> tuple[str, int]:
     """Return the key (`group_rules.key_of`) of the pod group in a Job's template, and the Job's parallelism."""
     spec = (job or {}).get("spec") or {}
     template = spec.get("template") or {}
-    named = group_labels.named(outlines.labels(template), outlines.annotations(template))
+    named = group_labels.named(gang_specs.labels(template), gang_specs.annotations(template))
     return group_rules.of_template(template) or group_rules.marked(named), spec.get("parallelism", 1)
 
 
@@ -128,7 +128,7 @@ class Job(interfaces.WorkloadOperator):
         """Return the gang of a batch/v1 Job's Workload. Ignore custom kinds that are also called Job, such as Volcano's."""
         return None if "." in owner.api_version else super().identify_workload(item, owner)
 
-    def is_part(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+    def is_part(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
         """Return whether the pod's Job is only part of a gang: its pod group needs more pods, or starts with other groups."""
         if not pod.group:
             return _is_labelled_part(pod, objects)
@@ -136,21 +136,21 @@ class Job(interfaces.WorkloadOperator):
         if own is None:
             return False
         parent = (own.get("spec") or {}).get("parentCompositePodGroupName")
-        if parent and outlines.gang_rule(objects.get(well_known.COMPOSITE_POD_GROUP, pod.namespace, parent) or {}):
+        if parent and gang_specs.gang_rule(objects.get(well_known.COMPOSITE_POD_GROUP, pod.namespace, parent) or {}):
             return True
         group, count = share(objects.get(KIND, pod.namespace, pod.owner.name))
-        return group == pod.group and 0 < count < (outlines.gang_rule(own).get("minCount") or 0)
+        return group == pod.group and 0 < count < (gang_specs.gang_rule(own).get("minCount") or 0)
 
-    def is_independent(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+    def is_independent(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
         # kube-scheduler binds the pods of a native PodGroup together, whatever its policy.
         item = None if pod.group else objects.get(KIND, pod.namespace, pod.owner.name)
         return item is not None and independent_pods.are_standalone(item, pod.annotations)
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
         """Describe the gang of a Job that is not part of a larger workload."""
-        item = outlines.required(objects, KIND, identity.namespace, identity.owner)
+        item = gang_specs.required(objects, KIND, identity.namespace, identity.owner)
         where = f"Job {identity.namespace}/{identity.owner}"
         spec = item.get("spec") or {}
         uid = item["metadata"].get("uid", "")
@@ -162,7 +162,7 @@ class Job(interfaces.WorkloadOperator):
         if 0 < (places := _places(left, objects)) < len(left.slots):
             let_in = [member for member in own if well_known.KUEUE_TOPOLOGY_GATE not in member.gates]
             left = replace(work({**defaulted(spec), "parallelism": places}, status, let_in, where), full=left.full)
-        part = outlines.RoleOutline(
+        part = gang_specs.RoleSpec(
             role="pods",
             where=f"{where}, spec.template",
             slots=left.slots,
@@ -173,10 +173,10 @@ class Job(interfaces.WorkloadOperator):
             span=left.stride,
             template=spec.get("template") or {},
         )
-        owner = outlines.owner_of(item, "batch/v1", KIND)
+        owner = gang_specs.owner_of(item, "batch/v1", KIND)
         scheduling = spec.get("scheduling") or {}
         gang = (scheduling.get("schedulingPolicy") or {}).get("gang") or {}
-        least = outlines.amount(gang.get("minCount"), 0, where, "spec.scheduling.schedulingPolicy.gang.minCount")
+        least = gang_specs.amount(gang.get("minCount"), 0, where, "spec.scheduling.schedulingPolicy.gang.minCount")
         if alone := independent_pods.start_alone(item, *(pod.annotations for pod in own)):
             least = 1
         if least and disruptions.only_whole(scheduling):
@@ -184,15 +184,15 @@ class Job(interfaces.WorkloadOperator):
         notes = [pod.annotations for pod in own]
         least = least or _minimum_for_others(identity.namespace, item, own, objects)
         least = least or elastic_minimum({**item, "spec": spec}, *notes)
-        together = outlines.Cohesion.DECLARED if least else cohesion([{**item, "spec": spec}], objects, *notes)
+        together = gang_specs.Cohesion.DECLARED if least else cohesion([{**item, "spec": spec}], objects, *notes)
         return (
-            outlines.GangOutline(
+            gang_specs.GangSpec(
                 identity,
                 owner,
                 where,
                 (part,),
                 item,
-                required=outlines.topology(scheduling, where),
+                required=gang_specs.topology(scheduling, where),
                 min_member=min(least, len(left.slots)),
                 cohesion=together,
                 communicates=not alone,
@@ -209,14 +209,18 @@ class Job(interfaces.WorkloadOperator):
         )
         return item["spec"]["jobTemplate"] or {} if is_cron else None
 
-    def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
+    def label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
         return identity.owner, identity.owner
 
     def missing_fields(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
         return remedies(spec, may_suspend)
 
     def fails_by_eviction(
-        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
+        self,
+        identity: observed_gangs.Identity,
+        evicted: Sequence[pods.Pod],
+        objects: gang_specs.Objects,
+        spare: int = 0,
     ) -> bool:
         item = self.owner(identity, objects)
         return item is None or bool(failure_reasons(item, evicted, spare, not objects.may_suspend()))
@@ -229,13 +233,13 @@ class Job(interfaces.WorkloadOperator):
         return not (waits or is_over or failure_reasons(item, [replace(pod, deleting=False)]))
 
     def pod_sets(
-        self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
+        self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: gang_specs.Objects
     ) -> tuple[kueue.PodSet, ...]:
         """Reduce a readmitted Job's pod sets to its unfinished pods that have a slot in the topology assignment.
 
         Kueue counts permanently failed indexes as remaining, and assigns domains only to full slices.
         """
-        [part] = self.outline(identity, (), objects)[0].parts
+        [part] = self.build_gang_specs(identity, (), objects)[0].parts
         if len(part.slots) >= part.full:
             return admitted
         return tuple(unfinished_pods(_with_places(podset), sorted(part.slots), part.numbered) for podset in admitted)
@@ -246,16 +250,16 @@ class Job(interfaces.WorkloadOperator):
         left = work(spec, item.get("status") or {}, (), f"Job {workload.namespace}/{workload.owner.name}")
         return {**item, "spec": {**spec, "parallelism": count}} if count < len(left.slots) else item
 
-    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
+    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects) -> str:
         return f"{identity.where} has ended" if ended(item.get("status") or {}) else ""
 
-    def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         return (
             super().wants(stage, objects) and (self.described(stage, objects).get("spec") or {}).get("parallelism") != 0
         )
 
 
-def _is_labelled_part(pod: pods.Pod, objects: outlines.Objects) -> bool:
+def _is_labelled_part(pod: pods.Pod, objects: gang_specs.Objects) -> bool:
     """Return whether a pod's Job is only part of another scheduler's pod group.
 
     That is the case if the group needs more pods than the Job runs, has an unknown minimum, has several tasks, or is
@@ -286,15 +290,17 @@ def elastic_minimum(job: JsonObject, *others: Mapping[str, str]) -> int:
     least = launch_commands.elastic_minimum(template)
     if not least or independent_pods.declares_gang(job, *others):
         return 0
-    every = outlines.annotations(job), outlines.annotations(template), *others
+    every = gang_specs.annotations(job), gang_specs.annotations(template), *others
     return 0 if any(key in each for each in every for key in OWN_SIZES) else least
 
 
-def cohesion(several: Sequence[JsonObject], objects: outlines.Objects, *others: Mapping[str, str]) -> outlines.Cohesion:
+def cohesion(
+    several: Sequence[JsonObject], objects: gang_specs.Objects, *others: Mapping[str, str]
+) -> gang_specs.Cohesion:
     """Return the cohesion of a gang of Jobs. It is evicted whole, unless that could spend retries that nobody offered."""
     if objects.may_suspend() or any(independent_pods.declares_gang(job, *others) for job in several):
-        return outlines.Cohesion.DECLARED
-    return outlines.Cohesion.WITHIN_RETRIES
+        return gang_specs.Cohesion.DECLARED
+    return gang_specs.Cohesion.WITHIN_RETRIES
 
 
 def _ignores_evictions(spec: JsonObject) -> bool:
@@ -393,14 +399,14 @@ def unfinished_pods(podset: kueue.PodSet, left: Sequence[int], by_index: bool) -
 
 
 def _minimum_for_others(
-    namespace: str, item: JsonObject, members: Sequence[pods.Pod], objects: outlines.Objects
+    namespace: str, item: JsonObject, members: Sequence[pods.Pod], objects: gang_specs.Objects
 ) -> int:
     """Return the gang minimum that a Job declares through another scheduler's annotation or PodGroup, or 0.
 
     Also return 0 if the Job has ``spec.scheduling`` or one of `OWN_SIZES`. These take precedence, because the minimum
     might not be a whole number of segments.
     """
-    notes, spec = outlines.annotations(item), item.get("spec") or {}
+    notes, spec = gang_specs.annotations(item), item.get("spec") or {}
     template, minimums = (
         spec.get("template") or {},
         (each.job_minimum(notes) for each in operators.registry().schedulers),
@@ -409,18 +415,18 @@ def _minimum_for_others(
     group = _group_of_user(namespace, template, objects) if written is None else None
     if (written is None and group is None) or spec.get("scheduling"):
         return 0
-    every = (notes, outlines.annotations(template), *(pod.annotations for pod in members))
+    every = (notes, gang_specs.annotations(template), *(pod.annotations for pod in members))
     if any(key in each for each in every for key in OWN_SIZES):
         return 0
     return group.least() if group else written or 0
 
 
-def _group_of_user(namespace: str, template: JsonObject, objects: outlines.Objects) -> group_objects.PodGroup | None:
+def _group_of_user(namespace: str, template: JsonObject, objects: gang_specs.Objects) -> group_objects.PodGroup | None:
     """Return the PodGroup that a template references if a user created it with a ``minMember`` and no subgroups, else None.
 
     Volcano and KAI generate a PodGroup with minimum 1 for every Job, so only a PodGroup without an owner counts.
     """
-    marked = {"labels": outlines.labels(template), "annotations": outlines.annotations(template)}
+    marked = {"labels": gang_specs.labels(template), "annotations": gang_specs.annotations(template)}
     pod = pods.read({"metadata": {"name": "", "namespace": namespace, **marked}, "spec": {}})
     group = batch_pod_groups.named_by(pod, objects)
     if group is None or group.item is None or group.item["metadata"].get("ownerReferences"):
@@ -428,7 +434,7 @@ def _group_of_user(namespace: str, template: JsonObject, objects: outlines.Objec
     return group if group.spec.get("minMember") and not group.spec.get(group.parts_field) else None
 
 
-def _granted(members: Sequence[pods.Pod], uid: str, objects: outlines.Objects) -> int:
+def _granted(members: Sequence[pods.Pod], uid: str, objects: gang_specs.Objects) -> int:
     """Return how many pods of an elastic Job have quota and should start while Kueue gates the rest, or 0 if none wait.
 
     The remaining quota may never arrive. Once the admitted pods are bound, the gang counts as running and waits for the
@@ -442,7 +448,7 @@ def _granted(members: Sequence[pods.Pod], uid: str, objects: outlines.Objects) -
     return count and max(count, len(let_in))
 
 
-def _places(left: RemainingPods, objects: outlines.Objects) -> int:
+def _places(left: RemainingPods, objects: gang_specs.Objects) -> int:
     """Return the pod count of Kueue's topology assignment for a partly finished Job, or 0 if there is none.
 
     Kueue assigns domains only to full slices. The remaining pods stay gated until others finish.
@@ -459,8 +465,8 @@ def work(
     A succeeded pod counts as completed even before the Job's status shows it.
     """
     spec = defaulted(spec)
-    parallelism = outlines.amount(spec["parallelism"], 1, where, "spec.parallelism")
-    completions = outlines.amount(spec.get("completions"), 0, where, "spec.completions", outlines.MAX_COMPLETIONS)
+    parallelism = gang_specs.amount(spec["parallelism"], 1, where, "spec.parallelism")
+    completions = gang_specs.amount(spec.get("completions"), 0, where, "spec.completions", gang_specs.MAX_COMPLETIONS)
     indexed = spec.get("completionMode") == "Indexed"
     full = min(parallelism, completions) if spec.get("completions") is not None else parallelism
     if ended(status):
@@ -468,11 +474,11 @@ def work(
     slots: Sequence[int]
     if indexed:
         indexed_pods = tuple(
-            outlines.IndexedPod(outlines.index(member, well_known.COMPLETION_INDEX), member) for member in members
+            gang_specs.IndexedPod(gang_specs.index(member, well_known.COMPLETION_INDEX), member) for member in members
         )
         slots = _indices(_unfinished(completions, status, indexed_pods), parallelism, indexed_pods)
     else:
-        indexed_pods = tuple(outlines.IndexedPod(None, member) for member in members)
+        indexed_pods = tuple(gang_specs.IndexedPod(None, member) for member in members)
         slots = range(_count(spec, status, members, parallelism, completions, surplus))
     return RemainingPods(tuple(slots), indexed_pods, indexed, max(parallelism, completions), full)
 
@@ -516,14 +522,14 @@ def intervals(text: str) -> Iterator[range]:
         yield range(int(first), int(last or first) + 1)
 
 
-def _unfinished(completions: int, status: JsonObject, indexed_pods: Sequence[outlines.IndexedPod]) -> list[range]:
+def _unfinished(completions: int, status: JsonObject, indexed_pods: Sequence[gang_specs.IndexedPod]) -> list[range]:
     """Return a Job's unfinished completion indexes as ascending ranges, since there may be billions.
 
     A Job that is scaled down forgets the indexes above its completions. If it grows again, they get new pods in
     addition to the succeeded ones.
     """
     living = {indexed.index for indexed in indexed_pods if not (indexed.pod.gone or indexed.pod.deleting)}
-    succeeded = {indexed.index for indexed in indexed_pods if outlines.has_succeeded(indexed.pod)} - living
+    succeeded = {indexed.index for indexed in indexed_pods if gang_specs.has_succeeded(indexed.pod)} - living
     done = [range(index, index + 1) for index in succeeded if index is not None]
     for field in ("completedIndexes", "failedIndexes"):
         done += intervals(status.get(field) or "")
@@ -534,7 +540,7 @@ def _unfinished(completions: int, status: JsonObject, indexed_pods: Sequence[out
     return [interval for interval in (*left, range(first, completions)) if interval]
 
 
-def _indices(left: Sequence[range], limit: int, indexed_pods: Sequence[outlines.IndexedPod]) -> list[int]:
+def _indices(left: Sequence[range], limit: int, indexed_pods: Sequence[gang_specs.IndexedPod]) -> list[int]:
     """Return the indexes that should run now: those with a pod, then the lowest others up to `limit`, as in the Job controller.
 
     Bound pods are included even beyond the limit, because the controller has not yet chosen which to delete.
@@ -557,7 +563,7 @@ def _count(
     spec: JsonObject, status: JsonObject, members: Sequence[pods.Pod], parallelism: int, completions: int, surplus: int
 ) -> int:
     """Return how many pods a non-indexed Job should run now. Bound pods beyond the limit count until they are deleted."""
-    succeeded = max(int(status.get("succeeded") or 0), sum(map(outlines.has_succeeded, members)))
+    succeeded = max(int(status.get("succeeded") or 0), sum(map(gang_specs.has_succeeded, members)))
     if succeeded and spec.get("completions") is None:
         return surplus + sum(not member.gone for member in members)  # a work queue that is nearly empty
     wanted = parallelism if spec.get("completions") is None else min(parallelism, completions - succeeded)

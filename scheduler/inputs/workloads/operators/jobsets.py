@@ -19,12 +19,12 @@ from scheduler.core.model import annotations, gangs
 from scheduler.inputs.objects import job_suspensions, kueue, pods
 from scheduler.inputs.workloads import (
     concurrent_stages,
+    gang_specs,
     identities,
     independent_pods,
     interfaces,
     launch_commands,
     observed_gangs,
-    outlines,
     ranks,
     watched_kinds,
     well_known,
@@ -55,7 +55,7 @@ SCALED = ("parallelism", "completions")
 class _Replicated:
     """One replicated job of a JobSet: its role, its startup stage, its exclusive topology key and the indexes per Job."""
 
-    part: outlines.RoleOutline
+    part: gang_specs.RoleSpec
     stage: tuple[str, ...]
     exclusive: str
     stride: int
@@ -96,23 +96,23 @@ class JobSet(interfaces.WorkloadOperator):
     def first_stage(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
         return self.identity(identity.namespace, identity.owner)
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
         """Describe the gang of each of a JobSet's startup stages, in order."""
         namespace, name = identity.namespace, identity.owner
-        item = outlines.required(objects, KIND, namespace, name)
+        item = gang_specs.required(objects, KIND, namespace, name)
         where = f"JobSet {namespace}/{name}"
-        owner = outlines.owner_of(item, API, KIND)
+        owner = gang_specs.owner_of(item, API, KIND)
         if (item.get("status") or {}).get("terminalState"):
-            return (outlines.GangOutline(identity, owner, where, (), item),)
+            return (gang_specs.GangSpec(identity, owner, where, (), item),)
         suspended = job_suspensions.is_suspended(item)
         current = _current(members, item["metadata"].get("uid", ""))
         stages: dict[tuple[str, ...], list[_Replicated]] = {}
         for job in _replicated(item, where, current, objects):
             stages.setdefault(job.stage, []).append(job)
         total = sum(job.part.full for stage in stages.values() for job in stage)
-        base = outlines.GangOutline(
+        base = gang_specs.GangSpec(
             identity,
             owner,
             where,
@@ -126,7 +126,7 @@ class JobSet(interfaces.WorkloadOperator):
                 for job in item["spec"].get("replicatedJobs") or ()
             ),
         )
-        gang_stages: list[outlines.GangOutline] = []
+        gang_stages: list[gang_specs.GangSpec] = []
         for count, stage in enumerate(stages.values()):
             mine = identities.staged(identity, stage[0].part.role) if count else identity
             whole = replace(base, identity=mine, parts=_with_minimums(item, where, stage))
@@ -138,7 +138,7 @@ class JobSet(interfaces.WorkloadOperator):
         joined = {stage.identity: stage for group in groups for stage in concurrent_stages.joined(group)}
         return tuple(joined.get(stage.identity, stage) for stage in gang_stages)
 
-    def blocked_stages(self, stages: Sequence[outlines.GangOutline]) -> list[observed_gangs.Identity]:
+    def blocked_stages(self, stages: Sequence[gang_specs.GangSpec]) -> list[observed_gangs.Identity]:
         return concurrent_stages.blocked(stages)
 
     def later_templates(self, item: JsonObject) -> Iterator[JsonObject]:
@@ -149,7 +149,7 @@ class JobSet(interfaces.WorkloadOperator):
     def followers(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity:
         return identities.staged(self.first_stage(leader), f"{role}.{index}")
 
-    def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
+    def label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
         return identity.owner, f"{identity.owner}-{part.role}-0" if part.slice_size == part.full else ""
 
     def missing_fields(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
@@ -158,7 +158,7 @@ class JobSet(interfaces.WorkloadOperator):
     def restarts_failed_job(
         self,
         identity: observed_gangs.Identity,
-        objects: outlines.Objects,
+        objects: gang_specs.Objects,
         evicted: Sequence[pods.Pod] = (),
         spare: int = 0,
     ) -> bool:
@@ -176,25 +176,25 @@ class JobSet(interfaces.WorkloadOperator):
         return "FailJobSet" not in actions and all(costs[action] <= left for action in actions & costs.keys())
 
     def awaits_devices(
-        self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: outlines.Objects
+        self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: gang_specs.Objects
     ) -> bool:
         spec = self.described(identity, objects).get("spec") or {}
         replicated = spec.get("replicatedJobs") or ()
         staged = _is_in_order(spec) or EXCLUSIVE in pod.annotations or any(job.get("dependsOn") for job in replicated)
         templates = (_job_spec(job).get("template") or {} for job in replicated)
-        return not staged and any(outlines.gets_claims(template, claimed) for template in templates)
+        return not staged and any(gang_specs.gets_claims(template, claimed) for template in templates)
 
     def pod_sets(
-        self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: outlines.Objects
+        self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: gang_specs.Objects
     ) -> tuple[kueue.PodSet, ...]:
         """Remove finished pods from a readmitted JobSet's pod sets.
 
         Kueue counts succeeded pods, and assigns domains to them, until their whole Job has succeeded.
         """
-        stages = self.outline(identity, (), objects)
+        stages = self.build_gang_specs(identity, (), objects)
         return tuple(_of_replicated_job(podset, stages) for podset in admitted)
 
-    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
+    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects) -> str:
         status = item.get("status") or {}
         if status.get("terminalState") or jobs.ended(status):
             return f"{identity.where} has ended"
@@ -202,7 +202,7 @@ class JobSet(interfaces.WorkloadOperator):
             f"a Job of {identity.where} has failed, and no restart is left" if _fails(identity, item, objects) else ""
         )
 
-    def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether the JobSet would recreate a startup stage's pods: it has unfinished pods and no unmet dependency.
 
         A success policy can end a Job before all its pods succeed. After a restart, the earlier stages run again first.
@@ -211,7 +211,7 @@ class JobSet(interfaces.WorkloadOperator):
             return False
         first = self.first_stage(stage)
         try:
-            stages = self.outline(first, objects.members(first), objects)
+            stages = self.build_gang_specs(first, objects.members(first), objects)
         except ValueError:
             return True
         held = held_back(stages, objects)
@@ -219,28 +219,28 @@ class JobSet(interfaces.WorkloadOperator):
             part.slots and part.role not in held for each in stages if each.identity == stage for part in each.parts
         )
 
-    def obstacle(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
+    def obstacle(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
         """Return a message if a child Job is suspended while the JobSet is not, else ""."""
         item = self.described(identity, objects)
         own = () if (item.get("spec") or {}).get("suspend") else _jobs(identity, item, objects)
         suspended = (name for name, job in own if (job.get("spec") or {}).get("suspend"))
         return next((f"its Job {name} is suspended, and creates no pods" for name in suspended), "")
 
-    def former_pods(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> list[pods.Pod]:
+    def former_pods(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> list[pods.Pod]:
         item = self.owner(identity, objects)
         return former(objects.members(self.first_stage(identity)), item["metadata"].get("uid", "")) if item else []
 
-    def follower_advice(self, stage: observed_gangs.Identity, follower: pods.Pod, objects: outlines.Objects) -> str:
+    def follower_advice(self, stage: observed_gangs.Identity, follower: pods.Pod, objects: gang_specs.Objects) -> str:
         first, item = self.first_stage(stage), self.owner(stage, objects)
         failed = failed_leaders(item, objects.members(first), follower) if item and first != stage else []
         rule = "JobSet 0.12 refuses new pods of a Job that has two leaders"
         return f"; if no pod is created, delete the failed leader {failed[0].name}: {rule}" if failed else ""
 
 
-def _cohesion(item: JsonObject, objects: outlines.Objects) -> outlines.Cohesion:
+def _cohesion(item: JsonObject, objects: gang_specs.Objects) -> gang_specs.Cohesion:
     replicated = item["spec"].get("replicatedJobs") or ()
     templates = [{**(job.get("template") or {}), "spec": _job_spec(job)} for job in replicated]
-    return jobs.cohesion(templates, objects, outlines.annotations(item))
+    return jobs.cohesion(templates, objects, gang_specs.annotations(item))
 
 
 def _is_in_order(spec: JsonObject) -> bool:
@@ -251,7 +251,7 @@ def _job_spec(replicated: JsonObject) -> JsonObject:
     return (replicated.get("template") or {}).get("spec") or {}
 
 
-def _of_replicated_job(podset: kueue.PodSet, stages: Sequence[outlines.GangOutline]) -> kueue.PodSet:
+def _of_replicated_job(podset: kueue.PodSet, stages: Sequence[gang_specs.GangSpec]) -> kueue.PodSet:
     """Return the pod set of a replicated job without its finished pods."""
     parts = [part for stage in stages for part in stage.parts if part.role == podset.name]
     if not parts:
@@ -262,7 +262,7 @@ def _of_replicated_job(podset: kueue.PodSet, stages: Sequence[outlines.GangOutli
 
 
 def _jobs(
-    identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects
+    identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects
 ) -> Iterator[tuple[str, JsonObject]]:
     """Yield (name, Job) for a JobSet's child Jobs, stopping in each replicated job at the first missing index."""
     for role in (item.get("spec") or {}).get("replicatedJobs") or ():
@@ -272,7 +272,7 @@ def _jobs(
             yield name, job
 
 
-def _fails(identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> bool:
+def _fails(identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects) -> bool:
     """Return whether a JobSet is certain to fail, because a child Job failed and no restart is left.
 
     Its status shows this only after the failed Job's last pod has terminated. With failure policy rules, restarts may
@@ -283,13 +283,13 @@ def _fails(identity: observed_gangs.Identity, item: JsonObject, objects: outline
         return False
     attempt, uid = str(status.get("restarts", 0)), item["metadata"].get("uid", "")
     return any(
-        pods.controller(job["metadata"]).uid == uid and outlines.labels(job).get(ATTEMPT) == attempt
+        pods.controller(job["metadata"]).uid == uid and gang_specs.labels(job).get(ATTEMPT) == attempt
         for _, job in _jobs(identity, item, objects)
         if jobs.failed(job.get("status") or {})
     )
 
 
-def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -> tuple[outlines.RoleOutline, ...]:
+def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -> tuple[gang_specs.RoleSpec, ...]:
     """Return a startup stage's roles with the min-member annotations of their templates applied, if several roles have devices.
 
     A template that repeats the JobSet's minimum gets no per-role minimum. Neither does a stage with exclusive topology.
@@ -297,7 +297,7 @@ def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -
     parts = tuple(job.part for job in stage)
     if sum(part.claims for part in parts) < 2 or any(job.exclusive for job in stage):
         return parts
-    whole = annotations.read(outlines.annotations(item), where, whole=False).min_member
+    whole = annotations.read(gang_specs.annotations(item), where, whole=False).min_member
     own = [annotations.read(part.annotations, part.where, whole=False).min_member for part in parts]
     return tuple(
         replace(part, least=min(least, len(part.slots))) if least and least != whole else part
@@ -305,7 +305,7 @@ def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -
     )
 
 
-def held_back(stages: Sequence[outlines.GangOutline], objects: outlines.Objects) -> set[str]:
+def held_back(stages: Sequence[gang_specs.GangSpec], objects: gang_specs.Objects) -> set[str]:
     """Return the names of the replicated jobs whose Jobs will not be created until a dependency completes."""
     first = stages[0]
     unfinished = {part.role for stage in stages for part in stage.parts if part.slots}
@@ -321,8 +321,8 @@ def held_back(stages: Sequence[outlines.GangOutline], objects: outlines.Objects)
 
 
 def _concurrent(
-    spec: JsonObject, stages: Sequence[outlines.GangOutline], exclusive: set[str]
-) -> list[list[outlines.GangOutline]]:
+    spec: JsonObject, stages: Sequence[gang_specs.GangSpec], exclusive: set[str]
+) -> list[list[gang_specs.GangSpec]]:
     """Group the unfinished stages with devices that run together, because they await the same devices to be freed.
 
     Stages with an `exclusive` replicated job are left out, since each of its Jobs is planned in a domain of its own.
@@ -333,7 +333,7 @@ def _concurrent(
         depends = job.get("dependsOn") or ()
         complete = frozenset(on["name"] for on in depends if on.get("status") == "Complete") & with_devices
         awaited[job["name"]] = complete.union(*(awaited.get(on["name"], ()) for on in depends))
-    groups: dict[frozenset[str], list[outlines.GangOutline]] = {}
+    groups: dict[frozenset[str], list[gang_specs.GangSpec]] = {}
     for stage in stages:
         unfinished = any(part.slots and part.claims for part in stage.parts)
         if unfinished and exclusive.isdisjoint(part.role for part in stage.parts):
@@ -359,7 +359,7 @@ def failed_leaders(item: JsonObject, members: Sequence[pods.Pod], follower: pods
     """
     role = follower.labels.get(REPLICATED_JOB)
     templates = (job.get("template") or {} for job in item["spec"].get("replicatedJobs") or () if job["name"] == role)
-    if not any(EXCLUSIVE in outlines.annotations(each) for each in (item, *templates)):
+    if not any(EXCLUSIVE in gang_specs.annotations(each) for each in (item, *templates)):
         return []
     own = (pod for pod in members if _job(pod) == _job(follower) and not pod.deleting)
     leaders = [pod for pod in own if {**pod.labels, **pod.annotations}.get(well_known.COMPLETION_INDEX) == "0"]
@@ -385,11 +385,11 @@ def _job(pod: pods.Pod) -> tuple[str | None, ...]:
 
 
 def _attempt(pod: pods.Pod) -> tuple[int, int]:
-    return outlines.index(pod, ATTEMPT) or 0, outlines.index(pod, JOB_ATTEMPT) or 0
+    return gang_specs.index(pod, ATTEMPT) or 0, gang_specs.index(pod, JOB_ATTEMPT) or 0
 
 
 def _replicated(
-    item: JsonObject, where: str, members: Sequence[pods.Pod], objects: outlines.Objects
+    item: JsonObject, where: str, members: Sequence[pods.Pod], objects: gang_specs.Objects
 ) -> Iterator[_Replicated]:
     spec = item["spec"]
     in_order = _is_in_order(spec)
@@ -401,21 +401,21 @@ def _replicated(
 
 
 def _part(
-    item: JsonObject, job: JsonObject, where: str, members: Sequence[pods.Pod], objects: outlines.Objects
-) -> tuple[outlines.RoleOutline, int]:
+    item: JsonObject, job: JsonObject, where: str, members: Sequence[pods.Pod], objects: gang_specs.Objects
+) -> tuple[gang_specs.RoleSpec, int]:
     """Build the role of a replicated job, and return it with its stride, the number of indexes per Job.
 
     A pod's index in the role is ``job index * stride + completion index``. `members` are the pods of all replicated
     jobs.
     """
     metadata, spec = item["metadata"], _job_spec(job)
-    replicas = outlines.amount(job.get("replicas"), 1, where, "replicas")
+    replicas = gang_specs.amount(job.get("replicas"), 1, where, "replicas")
     empty = jobs.work(spec, {}, (), where)
-    outlines.amount(replicas * empty.full, 0, where, "replicas times parallelism")
+    gang_specs.amount(replicas * empty.full, 0, where, "replicas times parallelism")
     pods_by_job: dict[int | None, list[pods.Pod]] = {}
     for pod in members:
         if pod.labels.get(REPLICATED_JOB) == job["name"]:
-            pods_by_job.setdefault(outlines.index(pod, JOB_INDEX), []).append(pod)
+            pods_by_job.setdefault(gang_specs.index(pod, JOB_INDEX), []).append(pod)
     each_job = []
     for number in range(replicas):
         mine = pods_by_job.get(number, ())
@@ -426,7 +426,7 @@ def _part(
     stride = max(max(left.stride, len(left.slots)) for left in (empty, *each_job))
     slots = [number * stride + slot for number, left in enumerate(each_job) for slot in left.slots]
     indexed_pods = [indexed for number, left in enumerate(each_job) for indexed in _indexed_pods(left, number * stride)]
-    part = outlines.RoleOutline(
+    part = gang_specs.RoleSpec(
         role=job["name"],
         where=f"{where}, template.spec.template",
         slots=tuple(slots),
@@ -440,16 +440,16 @@ def _part(
     )
     # JobSet makes its Jobs Indexed by default, so a missing `completions` does not mean a work queue.
     template = {**(job.get("template") or {}), "spec": {"completionMode": "Indexed", **spec}}
-    if independent_pods.start_alone(template, outlines.annotations(item)) and not _exclusive(item, job, where):
+    if independent_pods.start_alone(template, gang_specs.annotations(item)) and not _exclusive(item, job, where):
         part = replace(part, least=min(1, len(slots)))
-    elif replicas == 1 and (least := jobs.elastic_minimum(template, outlines.annotations(item))):
+    elif replicas == 1 and (least := jobs.elastic_minimum(template, gang_specs.annotations(item))):
         part = part if _exclusive(item, job, where) else replace(part, least=min(least, len(slots)))
     return part, stride
 
 
 def _own_level(spec: JsonObject, where: str, size: int) -> gangs.Segment | None:
     """Return a constraint that keeps each Job's pods in one domain if its ``scheduling`` (Kubernetes 1.37) sets a topology."""
-    level = outlines.topology(spec.get("scheduling") or {}, where)
+    level = gang_specs.topology(spec.get("scheduling") or {}, where)
     return gangs.Segment(size, level) if level and size else None
 
 
@@ -461,12 +461,12 @@ def _of_attempt(made: JsonObject | None, members: Sequence[pods.Pod], metadata: 
     """
     if made is None or pods.controller(made["metadata"]).uid != metadata.get("uid", ""):
         return {}
-    if members and outlines.labels(made).get(ATTEMPT) != members[0].labels.get(ATTEMPT):
+    if members and gang_specs.labels(made).get(ATTEMPT) != members[0].labels.get(ATTEMPT):
         return {}
     return {} if jobs.failed(made.get("status") or {}) else made
 
 
-def _indexed_pods(left: jobs.RemainingPods, first: int) -> Iterator[outlines.IndexedPod]:
+def _indexed_pods(left: jobs.RemainingPods, first: int) -> Iterator[gang_specs.IndexedPod]:
     """Yield a Job's pods with their indexes offset by `first`.
 
     Pods of a non-indexed Job may take any index in its range.
@@ -484,7 +484,7 @@ def _indexed_pods(left: jobs.RemainingPods, first: int) -> Iterator[outlines.Ind
 
 def _exclusive(item: JsonObject, job: JsonObject, where: str) -> str:
     """Return a replicated job's exclusive-topology key, or "". Raise `BadInput` if it uses the node-selector strategy."""
-    notes = {**outlines.annotations(item), **outlines.annotations(job.get("template") or {})}
+    notes = {**gang_specs.annotations(item), **gang_specs.annotations(job.get("template") or {})}
     if EXCLUSIVE in notes and NODE_SELECTOR in notes:
         raise bad_input.BadInput(
             "binds Jobs to nodes that were labelled beforehand, which leaves Muster nothing to place",
@@ -496,8 +496,8 @@ def _exclusive(item: JsonObject, job: JsonObject, where: str) -> str:
 
 
 def _led(
-    identity: observed_gangs.Identity, whole: outlines.GangOutline, stage: Sequence[_Replicated]
-) -> Iterator[outlines.GangOutline]:
+    identity: observed_gangs.Identity, whole: gang_specs.GangSpec, stage: Sequence[_Replicated]
+) -> Iterator[gang_specs.GangSpec]:
     """Split Jobs with exclusive topology into one gang of their leader pods, and one gang per Job for the other pods.
 
     Each leader gets its own domain.
@@ -514,7 +514,7 @@ def _led(
             yield from _followers(identity, whole, job, stage)
 
 
-def _leaders(job: _Replicated) -> outlines.RoleOutline:
+def _leaders(job: _Replicated) -> gang_specs.RoleSpec:
     slots = tuple(slot for slot in job.part.slots if slot % job.stride == 0)
     indexed_pods = tuple(
         indexed for indexed in job.part.indexed_pods if indexed.index is not None and indexed.index % job.stride == 0
@@ -535,8 +535,8 @@ def _leaders(job: _Replicated) -> outlines.RoleOutline:
 
 
 def _followers(
-    identity: observed_gangs.Identity, whole: outlines.GangOutline, job: _Replicated, stage: Sequence[_Replicated]
-) -> Iterator[outlines.GangOutline]:
+    identity: observed_gangs.Identity, whole: gang_specs.GangSpec, job: _Replicated, stage: Sequence[_Replicated]
+) -> Iterator[gang_specs.GangSpec]:
     """Yield a gang for each Job's non-leader pods, constrained to the domain of the Job's leader.
 
     If the leader has finished, only the node selector from JobSet's webhook constrains them.

@@ -10,7 +10,7 @@ from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.core.model import levels, names
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import interfaces, observed_gangs, operators, outlines, watched_kinds, well_known
+from scheduler.inputs.workloads import gang_specs, interfaces, observed_gangs, operators, watched_kinds, well_known
 from scheduler.inputs.workloads.groups import batch_pod_groups, group_labels, group_objects, task_minimums, unread_keys
 
 KIND = "KaiPodGroup"
@@ -116,7 +116,7 @@ class PodGroup(group_objects.PodGroup):
     def is_protected(self) -> bool:
         return PROTECTION in self.spec.items()
 
-    def neighbours(self, members: Sequence[pods.Pod]) -> dict[str, outlines.Neighbours]:
+    def neighbours(self, members: Sequence[pods.Pod]) -> dict[str, gang_specs.Neighbours]:
         if not any(map(self._level, self._subgroups())) or self._has_own_words(members):
             return {}
         near = self._near()
@@ -131,7 +131,7 @@ class PodGroup(group_objects.PodGroup):
         parents = {str(each.get("parent") or "").lower() for each in listed}
         inner = (each for each in listed if each["name"] not in parents)
         field = "spec.subGroups[].minMember"
-        return {each["name"]: outlines.amount(each.get("minMember"), 1, self.where, field) for each in inner}
+        return {each["name"]: gang_specs.amount(each.get("minMember"), 1, self.where, field) for each in inner}
 
     def task_of(self, pod: pods.Pod) -> str:
         return pod.labels.get(SUBGROUP, "")
@@ -150,7 +150,7 @@ class PodGroup(group_objects.PodGroup):
     def stale(self, members: Iterable[pods.Pod]) -> dict[str, list[pods.Pod]]:
         """Return the ungated pods of each leaf subgroup that is below its minimum while all its ancestors meet theirs."""
         root, members = self.subgroups(), list(members)
-        if root is None or any(map(outlines.has_succeeded, members)):  # as in KAI: the group may be finishing
+        if root is None or any(map(gang_specs.has_succeeded, members)):  # as in KAI: the group may be finishing
             return {}
         has, beside = Counter[str](), Counter[str]()
         placed: dict[str, list[pods.Pod]] = defaultdict(list)
@@ -235,18 +235,18 @@ class PodGroup(group_objects.PodGroup):
                 return order.index(outer) < order.index(level)
         return not outer or level == levels.HOSTNAME != outer
 
-    def _near(self) -> dict[str, outlines.Neighbours]:
+    def _near(self) -> dict[str, gang_specs.Neighbours]:
         """Map each subgroup to the outermost subgroup, itself or an ancestor, with whose pods it must share a domain.
 
         A role can share only one domain, so an ancestor's level is dropped if a descendant requires a different level.
         """
         own = {each["name"]: self._level(each) for each in self._subgroups()}
-        near = {name: outlines.Neighbours(name, own[name]) for name in self.tasks() if own[name]}
+        near = {name: gang_specs.Neighbours(name, own[name]) for name in self.tasks() if own[name]}
         for parent in reversed(list(root.below())) if (root := self._tree()) else ():
             below = [each.name for each in parent.below()]
             level = own[parent.name]
             if below and level and all(own[name] in ("", level) for name in below):
-                near |= dict.fromkeys((parent.name, *below), outlines.Neighbours(parent.name, level, nested=True))
+                near |= dict.fromkeys((parent.name, *below), gang_specs.Neighbours(parent.name, level, nested=True))
         return near
 
     def _tree(self) -> Subgroup | None:
@@ -261,7 +261,9 @@ class PodGroup(group_objects.PodGroup):
             children = tuple(read(each["name"], each, "spec.subGroups[]") for each in below.pop(name, ()))
             if not children:
                 return Subgroup(name, minimums.get(name, 0))
-            least = outlines.amount(item.get(LEAST_SUBGROUPS), len(children), self.where, f"{field}.{LEAST_SUBGROUPS}")
+            least = gang_specs.amount(
+                item.get(LEAST_SUBGROUPS), len(children), self.where, f"{field}.{LEAST_SUBGROUPS}"
+            )
             return Subgroup(name, least, children)
 
         return read("", self.spec, "spec")
@@ -311,10 +313,10 @@ class Kai(interfaces.BatchScheduler):
     def guarantees(self, item: JsonObject) -> bool:
         return (group_labels.value([item], PREEMPTIBILITY) or "").lower() == PROTECTED
 
-    def preemption_delay_s(self, pod: pods.Pod, objects: outlines.Objects) -> float:
+    def preemption_delay_s(self, pod: pods.Pod, objects: gang_specs.Objects) -> float:
         return _period_s(pod, objects, DELAY)
 
-    def grace_s(self, members: Iterable[pods.Pod], objects: outlines.Objects, owner: JsonObject | None) -> float:
+    def grace_s(self, members: Iterable[pods.Pod], objects: gang_specs.Objects, owner: JsonObject | None) -> float:
         """Return the longest staleness grace period among the pods, so that it does not matter which pod is lost."""
         unlike = {
             (pod.owner.uid, pod.annotations.get(GROUP), pod.annotations.get(STALENESS_KEY)): pod for pod in members
@@ -323,7 +325,10 @@ class Kai(interfaces.BatchScheduler):
         return max((math.inf if period_s < 0 else period_s for period_s in periods_s), default=0.0)
 
     def unread(
-        self, workload: observed_gangs.ObservedGang, sources: Sequence[group_objects.Source], objects: outlines.Objects
+        self,
+        workload: observed_gangs.ObservedGang,
+        sources: Sequence[group_objects.Source],
+        objects: gang_specs.Objects,
     ) -> Iterator[str]:
         gang, operator = workload.gang, operators.of(workload.identity)
         if gang is None:
@@ -401,13 +406,13 @@ def of_subgroups(
 
 
 def _period_s(
-    pod: pods.Pod, objects: outlines.Objects, written: tuple[str, str], owner: JsonObject | None = None
+    pod: pods.Pod, objects: gang_specs.Objects, written: tuple[str, str], owner: JsonObject | None = None
 ) -> float:
     """Return the first valid duration in a pod's PodGroup, its owners or the pod, or 0. `written` is (field, annotation)."""
     field, key = written
     group = batch_pod_groups.of(pod, objects)
     items = [(group and group.item) or {}, *group_labels.carriers(pod, objects, owner)]
-    texts = [group and group.spec.get(field), *(outlines.annotations(item).get(key) for item in items)]
+    texts = [group and group.spec.get(field), *(gang_specs.annotations(item).get(key) for item in items)]
     periods_s = (_valid_s(field, text) for text in texts if text)
     return next((period_s for period_s in periods_s if period_s is not None), 0.0)
 

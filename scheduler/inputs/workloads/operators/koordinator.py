@@ -14,7 +14,7 @@ from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import levels
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import interfaces, observed_gangs, operators, outlines, watched_kinds
+from scheduler.inputs.workloads import gang_specs, interfaces, observed_gangs, operators, watched_kinds
 from scheduler.inputs.workloads.groups import batch_pod_groups, group_labels, group_objects, task_minimums, unread_keys
 from scheduler.inputs.workloads.operators import coscheduling
 
@@ -73,10 +73,10 @@ class PodGroup(group_objects.PodGroup):
         if self.item is None:
             return False
         made = self.item["metadata"].get("creationTimestamp", "")
-        policies = map(outlines.annotations(self.item).get, MATCH_POLICIES)
+        policies = map(gang_specs.annotations(self.item).get, MATCH_POLICIES)
         once = next(filter(None, policies), "") == ONCE_SATISFIED
         # A pod without devices may have run before the group had its minimum.
-        return once and any(pod.ungated and outlines.has_succeeded(pod) and pod.started >= made for pod in members)
+        return once and any(pod.ungated and gang_specs.has_succeeded(pod) and pod.started >= made for pod in members)
 
 
 class Koordinator(interfaces.BatchScheduler):
@@ -89,7 +89,7 @@ class Koordinator(interfaces.BatchScheduler):
     known_keys = (*name_keys, *minimum_keys, *protection_keys, *MATCH_POLICIES, LINKED_GROUPS, QUOTA)
     ignored_keys = r"(node|pod)\.koordinator\.sh/.*|koordinator\.sh/(qosClass|networkQOS|eviction-.*|oom-.*)"
 
-    def linked(self, pod: pods.Pod, objects: outlines.Objects) -> list[str]:
+    def linked(self, pod: pods.Pod, objects: gang_specs.Objects) -> list[str]:
         group = batch_pod_groups.named_by(pod, objects)
         if group is None and not group_labels.counted(pod.labels, pod.annotations):
             return []
@@ -103,14 +103,14 @@ class Koordinator(interfaces.BatchScheduler):
         identity: observed_gangs.Identity,
         members: Sequence[pods.Pod],
         beside: Sequence[pods.Pod],
-        objects: outlines.Objects,
+        objects: gang_specs.Objects,
     ) -> task_minimums.Needs | None:
         linked = self.linked(members[0], objects) if members else []
         return _of_linked(identity.namespace, linked, members, objects) if linked else None
 
     def check(self, group: group_objects.PodGroup) -> None:
         """Raise `BadInput` if a PodGroup is linked to a group in another namespace. Two such sets could deadlock."""
-        others = listed(group.namespace, group.name, outlines.annotations(group.item or {}))
+        others = listed(group.namespace, group.name, gang_specs.annotations(group.item or {}))
         if far := [name for name in others if is_elsewhere(group.namespace, name)]:
             raise bad_input.BadInput(
                 f"requires the group to start together with {far[0]}, but Muster does not support gangs across "
@@ -120,21 +120,24 @@ class Koordinator(interfaces.BatchScheduler):
                 remedy="put these groups into one namespace, or remove the annotation",
             )
 
-    def level(self, members: Sequence[pods.Pod], objects: outlines.Objects) -> str:
+    def level(self, members: Sequence[pods.Pod], objects: gang_specs.Objects) -> str:
         return gathered(members, objects)[0]
 
     def queue(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
-        quota = outlines.labels(items[-1]).get(QUOTA)
+        quota = gang_specs.labels(items[-1]).get(QUOTA)
         return QUOTA, None if quota == DEFAULT_QUOTA else quota
 
     def protects(self, item: JsonObject) -> bool:
-        return outlines.labels(item).get(PROTECTED) == "true" or self.guarantees(item)
+        return gang_specs.labels(item).get(PROTECTED) == "true" or self.guarantees(item)
 
     def guarantees(self, item: JsonObject) -> bool:
-        return outlines.labels(item).get(PREEMPTIBLE) == "false"
+        return gang_specs.labels(item).get(PREEMPTIBLE) == "false"
 
     def unread(
-        self, workload: observed_gangs.ObservedGang, sources: Sequence[group_objects.Source], objects: outlines.Objects
+        self,
+        workload: observed_gangs.ObservedGang,
+        sources: Sequence[group_objects.Source],
+        objects: gang_specs.Objects,
     ) -> Iterator[str]:
         identity = workload.identity
         if workload.problem or not unread_keys.follows_groups(identity):
@@ -148,7 +151,7 @@ class Koordinator(interfaces.BatchScheduler):
             if others:
                 yield f"{LINKED_GROUPS} is not read, so {identity.where} does not wait for {others[0]}; {unread_keys.REMEDY}"
 
-    def partly_read(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> Mapping[str, str]:
+    def partly_read(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> Mapping[str, str]:
         level, is_all = gathered([member.pod for member in workload.members], objects)
         rest = f"in {GATHER}, Muster reads only MustGather in {level}; {unread_keys.remedy_for('segment-size')}"
         if not (level and operators.of(workload.identity).of_batch_scheduler):
@@ -157,7 +160,7 @@ class Koordinator(interfaces.BatchScheduler):
 
 
 def _of_linked(
-    namespace: str, linked: Sequence[str], members: Sequence[pods.Pod], objects: outlines.Objects
+    namespace: str, linked: Sequence[str], members: Sequence[pods.Pod], objects: gang_specs.Objects
 ) -> task_minimums.Needs:
     """Compute the start requirements of linked groups, treating each group as a task with its own minimum."""
     minimums, awaited, beside = {}, {}, []
@@ -188,7 +191,7 @@ def _of_linked(
 
 def notes(pod: pods.Pod, group: group_objects.PodGroup | None) -> Mapping[str, str]:
     """Return the PodGroup's annotations if they list linked groups, and the pod's annotations otherwise."""
-    above = outlines.annotations(group.item or {}) if group is not None else {}
+    above = gang_specs.annotations(group.item or {}) if group is not None else {}
     return above if LINKED_GROUPS in above else pod.annotations
 
 
@@ -213,14 +216,14 @@ class _Gathering(msgspec.Struct, rename="camel"):
     gather_strategy: tuple[_Rule, ...] = ()
 
 
-def gathered(members: Sequence[pods.Pod], objects: outlines.Objects) -> tuple[str, bool]:
+def gathered(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> tuple[str, bool]:
     """Return the level of the finest ``MustGather`` layer in Koordinator's annotation, and whether it is the only requirement.
 
     The level applies to all linked groups together. It is "" if there is none, or if a Muster or Kueue annotation sets
     a level.
     """
     groups = (batch_pod_groups.named_by(pod, objects) for pod in members)
-    above = [outlines.annotations(group.item) for group in groups if group and group.item]
+    above = [gang_specs.annotations(group.item) for group in groups if group and group.item]
     own = [pod.annotations for pod in members]
     texts = {each[GATHER] for each in above or own if GATHER in each}
     if not texts or any(map(group_objects.has_level, (*above, *own))):

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import custom_workloads, interfaces, observed_gangs, outlines, watched_kinds
+from scheduler.inputs.workloads import custom_workloads, gang_specs, interfaces, observed_gangs, watched_kinds
 from scheduler.inputs.workloads.groups import group_labels
 
 GROUP = "kubeflow.org"
@@ -63,7 +63,7 @@ class TrainingJob(custom_workloads.CustomWorkload):
 
     def index_of(self, pod: pods.Pod) -> int | None:
         """Return the index of a pod within its replica type."""
-        return outlines.index(pod, REPLICA_INDEX)
+        return gang_specs.index(pod, REPLICA_INDEX)
 
     def least_workers(self, spec: JsonObject, where: str, workers: int, others: int) -> int:
         """Return the minimum number of workers, given that the job has `others` non-worker pods.
@@ -72,7 +72,7 @@ class TrainingJob(custom_workloads.CustomWorkload):
         required.
         """
         policy = (spec.get("runPolicy") or {}).get("schedulingPolicy") or {}
-        least = outlines.amount(policy.get("minAvailable"), 0, where, "spec.runPolicy.schedulingPolicy.minAvailable")
+        least = gang_specs.amount(policy.get("minAvailable"), 0, where, "spec.runPolicy.schedulingPolicy.minAvailable")
         return least - others if 0 < least < workers else workers
 
     def survives_eviction(self, item: JsonObject) -> bool:
@@ -84,7 +84,11 @@ class TrainingJob(custom_workloads.CustomWorkload):
         return bool(((item.get("spec") or {}).get("runPolicy") or {}).get("activeDeadlineSeconds"))
 
     def fails_by_eviction(
-        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
+        self,
+        identity: observed_gangs.Identity,
+        evicted: Sequence[pods.Pod],
+        objects: gang_specs.Objects,
+        spare: int = 0,
     ) -> bool:
         """Return whether a bound pod may not fail. The operator keeps no count of the pods that it has recreated."""
         item = self.described(identity, objects)
@@ -92,10 +96,10 @@ class TrainingJob(custom_workloads.CustomWorkload):
         roles = {self.role_of(pod) for pod in evicted if pod.node} & types.keys()
         return any(limit == 0 or (types[role].get("restartPolicy") or self.restart_policy) == "Never" for role in roles)
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
-        [whole] = super().outline(identity, members, objects)
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
+        [whole] = super().build_gang_specs(identity, members, objects)
         return (replace(whole, movable=self.survives_eviction(whole.item)),)
 
     def templates(self, item: JsonObject) -> Iterator[JsonObject]:
@@ -107,10 +111,10 @@ class TrainingJob(custom_workloads.CustomWorkload):
         ordered = sorted(written, key=lambda name: (not group_labels.LEADING.search(name.lower()), name.lower()))
         return {name.lower(): written[name] or {} for name in ordered}
 
-    def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterator[outlines.RoleOutline]:
+    def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterator[gang_specs.RoleSpec]:
         by_role = defaultdict(list)
         for pod in members:
-            by_role[self.role_of(pod)].append(outlines.IndexedPod(self.index_of(pod), pod))
+            by_role[self.role_of(pod)].append(gang_specs.IndexedPod(self.index_of(pod), pod))
         parts = [
             _part(role, f"{where}, replica type {role}", replicas, by_role[role])
             for role, replicas in self._replica_types(item).items()
@@ -120,24 +124,24 @@ class TrainingJob(custom_workloads.CustomWorkload):
             least = max(1, self.least_workers(item["spec"], where, part.full, others))
             yield replace(part, least=least) if part.role == WORKER and least < len(part.slots) else part
 
-    def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def is_suspended(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         return bool(((self.described(identity, objects).get("spec") or {}).get("runPolicy") or {}).get("suspend"))
 
-    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> str:
+    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects) -> str:
         conditions = (item.get("status") or {}).get("conditions") or ()
         ended = any(each.get("type") in ("Succeeded", "Failed") and each.get("status") == "True" for each in conditions)
         return f"{identity.where} has ended" if ended else ""
 
 
 def _part(
-    role: str, where: str, replicas: JsonObject, indexed_pods: Sequence[outlines.IndexedPod]
-) -> outlines.RoleOutline:
+    role: str, where: str, replicas: JsonObject, indexed_pods: Sequence[gang_specs.IndexedPod]
+) -> gang_specs.RoleSpec:
     """Build the role of a replica type, omitting the indexes of succeeded pods, which are never recreated."""
-    count = outlines.amount(replicas.get("replicas"), 1, where, "replicas")
-    done = {indexed.index for indexed in indexed_pods if outlines.has_succeeded(indexed.pod)}
+    count = gang_specs.amount(replicas.get("replicas"), 1, where, "replicas")
+    done = {indexed.index for indexed in indexed_pods if gang_specs.has_succeeded(indexed.pod)}
     done -= {indexed.index for indexed in indexed_pods if not indexed.pod.gone}
     slots = tuple(index for index in range(count) if index not in done)
     template = replicas.get("template") or {}
-    return outlines.RoleOutline(
+    return gang_specs.RoleSpec(
         role, where, slots, tuple(indexed_pods), full=count, numbers=slots, span=count, template=template
     )

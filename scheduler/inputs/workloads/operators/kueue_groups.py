@@ -6,8 +6,8 @@ from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import reasons
 from scheduler.inputs.objects import kueue, pods
-from scheduler.inputs.workloads import identities, interfaces, observed_gangs, outlines, well_known
-from scheduler.inputs.workloads.groups import group_outlines
+from scheduler.inputs.workloads import gang_specs, identities, interfaces, observed_gangs, well_known
+from scheduler.inputs.workloads.groups import pod_group_specs
 
 
 class KueuePodGroup(interfaces.GangOperator):
@@ -30,21 +30,21 @@ class KueuePodGroup(interfaces.GangOperator):
         of_pods = not owner.kind and {each.get("kind") for each in metadata.get("ownerReferences") or ()} == {"Pod"}
         return self.identity(metadata.get("namespace", ""), metadata["name"]) if of_pods else None
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
         """Describe the gang of a Kueue plain pod group, whose size is annotated on its pods.
 
         If the size includes StatefulSet pods that are placed individually, the gang has only the other existing pods,
         because the set may not create its next pod until these run.
         """
         where = f"pod group {identity.namespace}/{identity.owner}"
-        size = group_outlines.agreed_size(members, well_known.KUEUE_TOTAL, where)
+        size = pod_group_specs.agreed_size(members, well_known.KUEUE_TOTAL, where)
         if objects.has_standalone_pod(identity.namespace, identity.owner):
             living = sum(not (member.gone or member.deleting) for member in members)
             ending = sum(not member.gone for member in members)
             size = min(size, max(1, (living or ending) + sum(member.phase == "Succeeded" for member in members)))
-        indexed_pods = tuple(outlines.IndexedPod(_kueue_index(member), member) for member in members)
+        indexed_pods = tuple(gang_specs.IndexedPod(_kueue_index(member), member) for member in members)
         return (_sized(identity, indexed_pods, where, size, well_known.KUEUE_TOTAL),)
 
 
@@ -60,15 +60,15 @@ class PrebuiltWorkload(interfaces.GangOperator):
         metadata = item["metadata"]
         return self.identity(metadata.get("namespace", ""), metadata["name"]) if kueue.is_unclaimed(metadata) else None
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
-        raise outlines.NotYet(f"the job of {identity.where}")
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
+        raise gang_specs.NotYet(f"the job of {identity.where}")
 
 
 def _sized(
-    identity: observed_gangs.Identity, indexed_pods: tuple[outlines.IndexedPod, ...], where: str, size: int, key: str
-) -> outlines.GangOutline:
+    identity: observed_gangs.Identity, indexed_pods: tuple[gang_specs.IndexedPod, ...], where: str, size: int, key: str
+) -> gang_specs.GangSpec:
     """Describe a gang of `size` pods minus the succeeded pods. Like Kueue, count succeeded pods that are being deleted.
 
     Raises
@@ -81,7 +81,9 @@ def _sized(
     size -= sum(indexed.pod.phase == "Succeeded" for indexed in indexed_pods)
     living = [indexed.pod for indexed in indexed_pods if not indexed.pod.gone and not indexed.pod.deleting]
     if sum(well_known.KUEUE_ADMISSION_GATE not in pod.gates for pod in living) <= size < len(living):
-        raise outlines.NotYet(f"Kueue to delete {reasons.counted(len(living) - size, 'pod')} above the size of {where}")
+        raise gang_specs.NotYet(
+            f"Kueue to delete {reasons.counted(len(living) - size, 'pod')} above the size of {where}"
+        )
     if len(living) > size:
         raise bad_input.BadInput(
             f"has {len(living)} pods, but its size allows only {size} that have not succeeded",
@@ -89,14 +91,14 @@ def _sized(
             field=f"metadata.annotations[{key}]",
             remedy="raise the size, or delete the extra pods",
         )
-    return outlines.GangOutline(
+    return gang_specs.GangSpec(
         identity,
-        group_outlines.eldest([indexed.pod for indexed in indexed_pods]),
+        pod_group_specs.eldest([indexed.pod for indexed in indexed_pods]),
         where,
-        (group_outlines.mixed_role(where, indexed_pods, size),),
+        (pod_group_specs.mixed_role(where, indexed_pods, size),),
     )
 
 
 def _kueue_index(pod: pods.Pod) -> int | None:
     key = pod.annotations.get(well_known.KUEUE_INDEX_LABEL) or well_known.KUEUE_INDEX
-    return outlines.index(pod, key)
+    return gang_specs.index(pod, key)

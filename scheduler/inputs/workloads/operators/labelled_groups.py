@@ -12,15 +12,21 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import annotations, names
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import (
+    gang_specs,
     identities,
     interfaces,
     observed_gangs,
     operators,
-    outlines,
     recreated_owners,
     replacements,
 )
-from scheduler.inputs.workloads.groups import batch_pod_groups, group_labels, group_outlines, group_rules, task_minimums
+from scheduler.inputs.workloads.groups import (
+    batch_pod_groups,
+    group_labels,
+    group_rules,
+    pod_group_specs,
+    task_minimums,
+)
 
 KIND = "Group"
 
@@ -38,7 +44,7 @@ class BatchGroup(interfaces.GroupOperator):
         return group_labels.counted(pod.labels, pod.annotations)
 
     def adopt(
-        self, own: interfaces.GangOperator, pod: pods.Pod, objects: outlines.Objects
+        self, own: interfaces.GangOperator, pod: pods.Pod, objects: gang_specs.Objects
     ) -> observed_gangs.Identity | None:
         """Return the gang for a pod that is in linked groups or whose group is defined only by a PodGroup object, else None."""
         if not (own.provisional and group_rules.key_of(pod)) or identities.is_cleanup(pod):
@@ -50,9 +56,9 @@ class BatchGroup(interfaces.GroupOperator):
     def linked_groups(self, identity: observed_gangs.Identity) -> Sequence[str]:
         return identity.owner.split(JOINT) if JOINT in identity.owner else ()
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
         """Describe a gang of the group's existing pods, with the minimums and topology from its labels or PodGroups."""
         groups = batch_pod_groups.all_named_by(members, objects)
         only = groups[0] if len(groups) == 1 and JOINT not in identity.owner else None
@@ -64,17 +70,17 @@ class BatchGroup(interfaces.GroupOperator):
             for group in groups:
                 batch_pod_groups.check(group)
             if not needs.least:
-                raise (outlines.MissingGroup if needs.is_missing else outlines.NotYet)(needs.awaited)
+                raise (gang_specs.MissingGroup if needs.is_missing else gang_specs.NotYet)(needs.awaited)
         edited = any(group.item["metadata"].get("generation") != 1 for group in groups if group.item)
         declared = {
             (group_labels.name_of(pod), least) for pod in living if (least := group_labels.least(pod)) is not None
         }
         edited |= len(declared) > len(dict(declared))
-        members, least, tasks = group_outlines.settled(members, needs.least, needs.tasks)
+        members, least, tasks = pod_group_specs.settled(members, needs.least, needs.tasks)
         if only and only.was_satisfied(members):
-            whole = group_outlines.rest(identity, members, where, least, done=least)
+            whole = pod_group_specs.rest(identity, members, where, least, done=least)
         else:
-            whole = group_outlines.grown(identity, members, where, least or 1, edited=edited)
+            whole = pod_group_specs.grown(identity, members, where, least or 1, edited=edited)
         whole = task_minimums.applied(whole, tasks, needs.beside)
         gathered = next(filter(None, (each.level(living, objects) for each in operators.registry().schedulers)), "")
         if only and only.item:
@@ -82,13 +88,15 @@ class BatchGroup(interfaces.GroupOperator):
             whole = _with_neighbours(whole, only.neighbours(living))
             return (replace(whole, owner=only.reference, item=only.item, required=only.required(living) or gathered),)
         return (
-            replace(whole, owner=group_outlines.eldest(members), item=described(members, objects), required=gathered),
+            replace(whole, owner=pod_group_specs.eldest(members), item=described(members, objects), required=gathered),
         )
 
-    def described(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> JsonObject:
+    def described(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject:
         return described(objects.members(identity), objects)
 
-    def lacking(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
+    def lacking(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> int:
         try:
             needs = _needs(identity, members, objects)
         except ValueError:
@@ -97,10 +105,10 @@ class BatchGroup(interfaces.GroupOperator):
         groups = batch_pod_groups.all_named_by(members, objects) if JOINT not in identity.owner else []
         if any(group.was_satisfied(members) for group in groups):
             return 0
-        in_all = needs.least and group_outlines.below(needs.least, members)
+        in_all = needs.least and pod_group_specs.below(needs.least, members)
         return max(in_all, task_minimums.lacking(needs.tasks, members, needs.beside))
 
-    def disagreement(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> str:
+    def disagreement(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> str:
         """Return a message if the pods declare different minimums. A started gang is exempt, as a rollout may change them."""
         members = [member.pod for member in workload.members]
         groups = [] if any(pod.ungated for pod in members) else sorted(set(map(group_labels.name_of, members)))
@@ -110,12 +118,12 @@ class BatchGroup(interfaces.GroupOperator):
         return next(filter(None, texts), "")
 
     def replacement(
-        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: outlines.Objects
+        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: gang_specs.Objects
     ) -> interfaces.Replacement:
         return replacements.by_controllers(identity.namespace, controllers, objects)
 
     def may_restart(
-        self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: outlines.Objects
+        self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: gang_specs.Objects
     ) -> bool:
         """Return whether the group's PodGroup still exists and is not being deleted, so that the job may restart."""
         kinds = {group.watch.kind for group in operators.registry().groups_by_key.values()}
@@ -133,7 +141,7 @@ class BatchGroup(interfaces.GroupOperator):
 
 
 def _needs(
-    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
+    identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
 ) -> task_minimums.Needs:
     beside = group_rules.beside(identity.namespace, group_rules.marked(identity.owner), members, objects)
     for scheduler in operators.registry().schedulers:
@@ -147,7 +155,7 @@ def _needs(
     return task_minimums.Needs(max(1, least - sum(bool(pod.place) for pod in beside)), tasks=tasks, beside=beside)
 
 
-def _with_neighbours(whole: outlines.GangOutline, near: Mapping[str, outlines.Neighbours]) -> outlines.GangOutline:
+def _with_neighbours(whole: gang_specs.GangSpec, near: Mapping[str, gang_specs.Neighbours]) -> gang_specs.GangSpec:
     """Attach to each pod in a gang's description the subgroup with which it must share a domain. `near` is keyed by pod UID."""
     if not near:
         return whole
@@ -156,7 +164,7 @@ def _with_neighbours(whole: outlines.GangOutline, near: Mapping[str, outlines.Ne
     return replace(whole, parts=(replace(part, indexed_pods=indexed_pods),))
 
 
-def described(members: Sequence[pods.Pod], objects: outlines.Objects) -> JsonObject:
+def described(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> JsonObject:
     """Merge the labels and annotations of the pods' PodGroups into one object.
 
     Raises

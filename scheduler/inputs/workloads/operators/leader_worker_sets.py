@@ -18,10 +18,10 @@ from scheduler.core.model import annotations, gangs, names, reasons
 from scheduler.inputs.objects import pod_spreading, pods, service_specs
 from scheduler.inputs.workloads import (
     gang_names,
+    gang_specs,
     identities,
     interfaces,
     observed_gangs,
-    outlines,
     ranks,
     topology_requests,
     watched_kinds,
@@ -118,7 +118,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         return replace(identity, name=identity.name.partition(".")[0])
 
     def gangs(self, namespace: str, name: str, item: JsonObject) -> Iterator[observed_gangs.Identity]:
-        count = outlines.amount(
+        count = gang_specs.amount(
             (item.get("spec") or {}).get("replicas"), 1, f"{KIND} {namespace}/{name}", "spec.replicas"
         )
         return (replica(namespace, name, str(group)) for group in range(count))
@@ -134,15 +134,15 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
     def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
         namespace, group = (
             item["metadata"].get("namespace", ""),
-            outlines.annotations(item).get(well_known.KUEUE_COMPONENT, ""),
+            gang_specs.annotations(item).get(well_known.KUEUE_COMPONENT, ""),
         )
         return replica(namespace, owner.name, group) if owner.kind == KIND and _INDEX.fullmatch(group) else None
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
         """Describe a replica as one gang, or as a leader gang followed by a worker gang."""
-        item = outlines.required(objects, KIND, identity.namespace, identity.owner)
+        item = gang_specs.required(objects, KIND, identity.namespace, identity.owner)
         where = f"LeaderWorkerSet {identity.namespace}/{identity.owner}"
         spec = item["spec"]
         revisions = objects.labelled(REVISIONS, identity.namespace, identity.owner)
@@ -151,12 +151,12 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
             key: objects.after_admission(identity.namespace, group.template.get(key) or {}) for key in TEMPLATES
         }
         group = replace(group, template={**group.template, **admitted})
-        exclusive = outlines.annotations(item).get(EXCLUSIVE, "")
-        owner = outlines.owner_of(item, API, KIND)
+        exclusive = gang_specs.annotations(item).get(EXCLUSIVE, "")
+        owner = gang_specs.owner_of(item, API, KIND)
         level = _subgroup_level(item, members)
         alone = exclusive or level
         apart = gangs.Apart(alone, f"LeaderWorkerSets of namespace {identity.namespace}") if alone else None
-        whole = outlines.GangOutline(identity, owner, where, (), item, required=exclusive, apart=apart)
+        whole = gang_specs.GangSpec(identity, owner, where, (), item, required=exclusive, apart=apart)
         late = _came_late(group, identity)
         if late is None:
             late = bool(exclusive) or spec.get("startupPolicy") == "LeaderReady"
@@ -170,7 +170,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
     def later_templates(self, item: JsonObject) -> Iterator[JsonObject]:
         yield ((item.get("spec") or {}).get("leaderWorkerTemplate") or {}).get("workerTemplate") or {}
 
-    def label_values(self, identity: observed_gangs.Identity, part: outlines.RoleOutline) -> tuple[str, str]:
+    def label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
         return identity.name, ""
 
     def owns_group(self, identity: observed_gangs.Identity, pod: pods.Pod, group: str) -> bool:
@@ -183,7 +183,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
     def is_subgroup_term(self, term: pod_spreading.AffinityTerm) -> bool:
         return of_subgroup(term)
 
-    def wants(self, stage: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         if not super().wants(stage, objects):
             return False
         identity, item = self.first_stage(stage), self.described(stage, objects)
@@ -193,7 +193,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         replicas = 1 if replicas is None else replicas
         return _is_replica(identity, replicas) or _is_surge(identity, item, replicas, objects)
 
-    def has_older_replicas(self, workload: observed_gangs.ObservedGang, objects: outlines.Objects) -> bool:
+    def has_older_replicas(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> bool:
         """Return whether a lower-numbered replica of another revision holds devices. Rollouts update the highest first."""
         return any(
             pod.namespace == own.namespace and pod.node and pod.has_devices and not (pod.gone or pod.deleting)
@@ -202,7 +202,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
             if pod.labels.get(REVISION) != own.labels.get(REVISION) and _number(pod) < _number(own)
         )
 
-    def obstacle(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
+    def obstacle(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
         """Return a message if the workers' StatefulSet was scaled by hand, which no controller reverts, else ""."""
         for leader in _leaders(self.first_stage(identity), objects):
             size, ordinals = leader.annotations.get(SIZE, ""), objects.ordinals(leader.namespace, leader.name)
@@ -233,7 +233,7 @@ def _number(pod: pods.Pod) -> int:
     return int(number) if number.isdecimal() else 0
 
 
-def _leaders(identity: observed_gangs.Identity, objects: outlines.Objects) -> list[pods.Pod]:
+def _leaders(identity: observed_gangs.Identity, objects: gang_specs.Objects) -> list[pods.Pod]:
     return [pod for pod in objects.members(identity) if pod.labels.get(WORKER_INDEX) == "0" and not pod.deleting]
 
 
@@ -242,7 +242,7 @@ def _service_spec(item: JsonObject) -> service_specs.ServiceSpec:
     return service_specs.rolling(service_specs.read(item), limits, "spec.rolloutStrategy.rollingUpdateConfiguration")
 
 
-def _is_surge(identity: observed_gangs.Identity, item: JsonObject, replicas: int, objects: outlines.Objects) -> bool:
+def _is_surge(identity: observed_gangs.Identity, item: JsonObject, replicas: int, objects: gang_specs.Objects) -> bool:
     """Return whether a gang is a surge replica that a rolling update still needs.
 
     With a partition, this can last for days.
@@ -276,18 +276,18 @@ class _Group:
     template: JsonObject
     where: str
     size: int
-    indexed_pods: tuple[outlines.IndexedPod, ...]
+    indexed_pods: tuple[gang_specs.IndexedPod, ...]
 
 
 def _group(template: JsonObject, where: str, members: Sequence[pods.Pod], revisions: Sequence[JsonObject]) -> _Group:
     """Assemble a replica from its pods. During a rollout, an old replica keeps its old size and templates."""
-    indexed_pods = tuple(outlines.IndexedPod(outlines.index(member, WORKER_INDEX), member) for member in members)
+    indexed_pods = tuple(gang_specs.IndexedPod(gang_specs.index(member, WORKER_INDEX), member) for member in members)
     leader = max(
         (indexed.pod for indexed in indexed_pods if indexed.index == 0),
         key=lambda pod: (not pod.deleting, pod.created),
         default=None,
     )
-    size = outlines.amount(template.get("size"), 1, where, "spec.leaderWorkerTemplate.size")
+    size = gang_specs.amount(template.get("size"), 1, where, "spec.leaderWorkerTemplate.size")
     if leader is not None:
         revision = leader.labels.get(REVISION)
         indexed_pods = tuple(indexed for indexed in indexed_pods if indexed.pod.labels.get(REVISION) == revision)
@@ -308,7 +308,7 @@ def _as_of(revision: str | None, template: JsonObject, revisions: Sequence[JsonO
     """
     for item in revisions:
         then = ((item.get("data") or {}).get("spec") or {}).get("leaderWorkerTemplate")
-        if then and outlines.labels(item).get(REVISION) == revision:
+        if then and gang_specs.labels(item).get(REVISION) == revision:
             return {**template, **{key: then.get(key) for key in TEMPLATES}}
     return template
 
@@ -323,7 +323,7 @@ def _size(leader: pods.Pod, workers: Sequence[pods.Pod], wanted: int) -> int:
         return wanted
     source = max(living, key=lambda pod: pod.created, default=leader)
     field = f"metadata.annotations[{SIZE}]"
-    return outlines.written(source.annotations.get(SIZE), f"pod {source.key}", field) or wanted
+    return gang_specs.written(source.annotations.get(SIZE), f"pod {source.key}", field) or wanted
 
 
 def _came_late(group: _Group, identity: observed_gangs.Identity) -> bool | None:
@@ -360,7 +360,7 @@ def _without_leader_affinity(pod: pods.Pod, leader: pods.Pod | None) -> pods.Pod
     return replace(pod, affinity=tuple(left))
 
 
-def _together(whole: outlines.GangOutline, group: _Group, level: str) -> outlines.GangOutline:
+def _together(whole: gang_specs.GangSpec, group: _Group, level: str) -> gang_specs.GangSpec:
     """Describe leader and workers as one gang. They form a single role if they share a template and a topology rule."""
     segment, beside = _segment(group, level), _beside_leader(group, level)
     alike = not group.template.get("leaderTemplate") or _older_than_leader_template(group)
@@ -386,26 +386,26 @@ def _older_than_leader_template(group: _Group) -> bool:
 
     The evidence is an annotation for groups of several co-located pods, which a single pod cannot fill.
     """
-    template = outlines.annotations(group.template.get("leaderTemplate") or {})
+    template = gang_specs.annotations(group.template.get("leaderTemplate") or {})
     leaders = [indexed.pod.annotations for indexed in group.indexed_pods if indexed.index == 0]
     keys = names.SEGMENT_SIZE, well_known.KUEUE_SLICE_SIZE
     return any(notes.get(key, "1") != "1" and key not in template for notes in leaders for key in keys)
 
 
-def _share_topology(whole: outlines.GangOutline, group: _Group) -> bool:
+def _share_topology(whole: gang_specs.GangSpec, group: _Group) -> bool:
     """Return whether leader and workers have the same, non-empty topology request. An old leader's may differ."""
-    template = outlines.annotations(group.template.get("workerTemplate") or {})
+    template = gang_specs.annotations(group.template.get("workerTemplate") or {})
     declared = [indexed.pod.annotations for indexed in group.indexed_pods if not indexed.pod.gone] or [template]
     asked = {tuple(notes.get(key) for key in AMONG_PODS) for notes in declared}
-    for_roles = {names.SEGMENT_SIZE, names.SPREAD_LEVEL} & set(outlines.annotations(whole.item))
+    for_roles = {names.SEGMENT_SIZE, names.SPREAD_LEVEL} & set(gang_specs.annotations(whole.item))
     return len(asked) == 1 and (any(asked.pop()) or bool(for_roles))
 
 
-def _in_stages(whole: outlines.GangOutline, group: _Group, level: str) -> tuple[outlines.GangOutline, ...]:
+def _in_stages(whole: gang_specs.GangSpec, group: _Group, level: str) -> tuple[gang_specs.GangSpec, ...]:
     """Split a replica into a leader gang and a worker gang that is constrained to the leader's domains."""
     sources = (whole.item, group.template.get("workerTemplate") or {})
     required = whole.required or next(
-        filter(None, (outlines.annotations(source).get(names.REQUIRED_LEVEL) for source in sources)), ""
+        filter(None, (gang_specs.annotations(source).get(names.REQUIRED_LEVEL) for source in sources)), ""
     )
     beside, node = _beside_leader(group, level), ranks.node_of_leader(group.indexed_pods, 0)
     followers = gangs.Followers(required or _leader_affinity_label(group) or CLUSTER, group.size - 1)
@@ -433,7 +433,7 @@ def _leader_affinity_label(group: _Group) -> str:
     template = group.template.get("workerTemplate") or {}
     for leader in (indexed.pod for indexed in group.indexed_pods if indexed.index == 0):
         own = {key: value for key, value in leader.labels.items() if key in (NAME, GROUP_INDEX, GROUP_KEY)}
-        metadata = {"namespace": leader.namespace, "labels": {**outlines.labels(template), **own}}
+        metadata = {"namespace": leader.namespace, "labels": {**gang_specs.labels(template), **own}}
         for term in pod_spreading.terms(metadata, template.get("spec") or {}):
             of_group = any(label.key in (GROUP_INDEX, GROUP_KEY) for label in term.pods.labels)
             if of_group and not term.apart and term.pods.selects(leader.namespace, leader.labels, {}):
@@ -441,7 +441,7 @@ def _leader_affinity_label(group: _Group) -> str:
     return ""
 
 
-def _shares_level(whole: outlines.GangOutline, group: _Group) -> bool:
+def _shares_level(whole: gang_specs.GangSpec, group: _Group) -> bool:
     """Return whether the topology level that the workers require also applies to their leader.
 
     It does not if the leader has no devices, because kube-scheduler places it freely. Nor does it for a leader that
@@ -453,27 +453,27 @@ def _shares_level(whole: outlines.GangOutline, group: _Group) -> bool:
     )
     if workers.claims and not leader.claims:
         return False
-    return names.REQUIRED_LEVEL in outlines.annotations(whole.item) or outlines.same_nodes(
+    return names.REQUIRED_LEVEL in gang_specs.annotations(whole.item) or gang_specs.same_nodes(
         workers.template, leader.template
     )
 
 
-def _leader(group: _Group) -> outlines.RoleOutline:
+def _leader(group: _Group) -> gang_specs.RoleSpec:
     template = group.template.get("leaderTemplate") or group.template.get("workerTemplate") or {}
     return _part(group, "leader", range(1), template)
 
 
-def _followed(group: _Group, followers: gangs.Followers) -> outlines.RoleOutline:
+def _followed(group: _Group, followers: gangs.Followers) -> gang_specs.RoleSpec:
     """Return the leader's role with a reservation for its future workers, unless they target different nodes."""
     leader, template = _leader(group), group.template.get("workerTemplate") or {}
     if not group.template.get("leaderTemplate"):
         return replace(leader, followers=followers)
-    if not outlines.same_nodes(template, leader.template):
+    if not gang_specs.same_nodes(template, leader.template):
         return leader
     return replace(leader, followers=followers, followed_by=_part(group, WORKER, range(1, 2), template))
 
 
-def _workers(group: _Group, level: str) -> tuple[outlines.RoleOutline, ...]:
+def _workers(group: _Group, level: str) -> tuple[gang_specs.RoleSpec, ...]:
     """Return the non-empty worker roles: the workers in the leader's subgroup, and all other workers."""
     template, border = group.template.get("workerTemplate") or {}, 1 + _beside_leader(group, level)
     beside = replace(_part(group, WORKER, range(1, border), template), role=BESIDE)
@@ -500,11 +500,11 @@ def _beside_leader(group: _Group, level: str) -> int:
 
 def _level_of_workers(group: _Group) -> str:
     """Return the required topology level in the worker template's annotations, or "". It spans all worker roles."""
-    notes = outlines.annotations(group.template.get("workerTemplate") or {})
+    notes = gang_specs.annotations(group.template.get("workerTemplate") or {})
     return notes.get(names.REQUIRED_LEVEL) or notes.get(well_known.KUEUE_REQUIRED) or ""
 
 
-def _exclusively(part: outlines.RoleOutline, segment: gangs.Segment | None) -> outlines.RoleOutline:
+def _exclusively(part: gang_specs.RoleSpec, segment: gangs.Segment | None) -> gang_specs.RoleSpec:
     """Return the role constrained so that each subgroup (`segment`) gets its own domain."""
     return replace(part, segment=segment, spread=gangs.Spread(segment.level, segment.size) if segment else None)
 
@@ -515,21 +515,21 @@ def _segment(group: _Group, level: str) -> gangs.Segment | None:
     Without a level, subgroups do not affect placement.
     """
     policy = group.template.get("subGroupPolicy") or {}
-    size = outlines.amount(
+    size = gang_specs.amount(
         policy.get("subGroupSize"), 0, group.where, "spec.leaderWorkerTemplate.subGroupPolicy.subGroupSize"
     )
     return gangs.Segment(size, level) if size and level else None
 
 
 def _subgroup_level(item: JsonObject, members: Sequence[pods.Pod]) -> str:
-    sources = [outlines.annotations(item), *(member.annotations for member in members)]
+    sources = [gang_specs.annotations(item), *(member.annotations for member in members)]
     return next(
         (notes[SUBGROUP_EXCLUSIVE] for notes in sources if SUBGROUP_EXCLUSIVE in notes),
         "",
     )
 
 
-def _part(group: _Group, role: str, slots: range, template: JsonObject) -> outlines.RoleOutline:
+def _part(group: _Group, role: str, slots: range, template: JsonObject) -> gang_specs.RoleSpec:
     indexed_pods = tuple(indexed for indexed in group.indexed_pods if indexed.index in slots)
     where = f"{group.where}, {role} template"
-    return outlines.RoleOutline(role, where, slots, indexed_pods, full=len(slots), template=template)
+    return gang_specs.RoleSpec(role, where, slots, indexed_pods, full=len(slots), template=template)

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import custom_workloads, interfaces, observed_gangs, outlines
+from scheduler.inputs.workloads import custom_workloads, gang_specs, interfaces, observed_gangs
 from scheduler.inputs.workloads.operators import jobs, kubeflow
 
 KIND = "MPIJob"
@@ -29,7 +29,7 @@ class MPIJob(kubeflow.TrainingJob):
     )
 
     def adopt(
-        self, own: interfaces.GangOperator, pod: pods.Pod, objects: outlines.Objects
+        self, own: interfaces.GangOperator, pod: pods.Pod, objects: gang_specs.Objects
     ) -> observed_gangs.Identity | None:
         """Move the launcher Job's pod into the MPIJob's gang, ignoring any PodGroup that Kubernetes created for that Job."""
         name = pod.labels.get(kubeflow.JOB_NAME, "")
@@ -56,24 +56,24 @@ class MPIJob(kubeflow.TrainingJob):
     def least_workers(self, spec: JsonObject, where: str, workers: int, others: int) -> int:
         return workers if _waits_for_workers(spec) else super().least_workers(spec, where, workers, others)
 
-    def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterator[outlines.RoleOutline]:
+    def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterator[gang_specs.RoleSpec]:
         """Yield the roles, omitting a missing launcher without devices.
 
         Its Job may back off for minutes before replacing it.
         """
         for part in super().parts(item, where, members):
-            counts = part.role != LAUNCHER or outlines.has_devices(part.template)
+            counts = part.role != LAUNCHER or gang_specs.has_devices(part.template)
             if counts or any(not indexed.pod.gone for indexed in part.indexed_pods):
                 yield part
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
         """Describe the gang. Under ``WaitForWorkersReady``, the workers start without the launcher.
 
         They reserve capacity for it.
         """
-        [whole] = super().outline(identity, members, objects)
+        [whole] = super().build_gang_specs(identity, members, objects)
         by_role = {part.role: part for part in whole.parts}
         launcher, workers = by_role.get(LAUNCHER), by_role.get(kubeflow.WORKER)
         if not (launcher and workers and workers.slots and _waits_for_workers(whole.item["spec"])):
@@ -90,7 +90,11 @@ class MPIJob(kubeflow.TrainingJob):
         return self.templates(item) if _waits_for_workers(item.get("spec") or {}) else ()
 
     def fails_by_eviction(
-        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
+        self,
+        identity: observed_gangs.Identity,
+        evicted: Sequence[pods.Pod],
+        objects: gang_specs.Objects,
+        spare: int = 0,
     ) -> bool:
         launchers = [pod for pod in evicted if self.role_of(pod) == LAUNCHER]  # only in v1 is it not a Job's pod
         return super().fails_by_eviction(identity, launchers, objects, spare)

@@ -8,14 +8,14 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import (
     disruptions,
+    gang_specs,
     interfaces,
     observed_gangs,
-    outlines,
     recreated_owners,
     watched_kinds,
     well_known,
 )
-from scheduler.inputs.workloads.groups import group_outlines, group_rules
+from scheduler.inputs.workloads.groups import group_rules, pod_group_specs
 
 KIND = well_known.POD_GROUP
 MIN_COUNT = "spec.schedulingPolicy.gang.minCount"
@@ -40,46 +40,48 @@ class PodGroup(interfaces.GroupOperator):
     def owner_name(self, pod: pods.Pod) -> str:
         return pod.group
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
         """Describe the gang of a native PodGroup. With the ``basic`` policy, the minimum is one pod."""
-        item = outlines.required(objects, well_known.POD_GROUP, identity.namespace, identity.owner)
+        item = gang_specs.required(objects, well_known.POD_GROUP, identity.namespace, identity.owner)
         where, spec = f"PodGroup {identity.namespace}/{identity.owner}", item.get("spec") or {}
         check_alone(identity, item, objects)
-        least = outlines.amount(outlines.gang_rule(item).get("minCount"), 0, where, MIN_COUNT) or 1
-        least = group_outlines.remaining(least, identity.namespace, identity.owner, members, objects)
+        least = gang_specs.amount(gang_specs.gang_rule(item).get("minCount"), 0, where, MIN_COUNT) or 1
+        least = pod_group_specs.remaining(least, identity.namespace, identity.owner, members, objects)
         members = recreated_owners.without_former(members, item)
         # kube-scheduler ignores finished pods, and binds no pod while the group is below its minimum.
         waits = any(not (member.node or member.gone) for member in members)
         # This kind has no `metadata.generation`. `keeps` already makes new pods wait for a raised minimum.
-        whole = group_outlines.of_any_pods(identity, members, where, least, keeps=waits, edited=False)
+        whole = pod_group_specs.of_any_pods(identity, members, where, least, keeps=waits, edited=False)
         if disruptions.only_whole(spec):
             whole = replace(whole, min_member=max(whole.min_member, disruptions.running(members)))
         return (
             replace(
                 whole,
-                owner=outlines.owner_of(item, "scheduling.k8s.io/v1beta1", "PodGroup"),
+                owner=gang_specs.owner_of(item, "scheduling.k8s.io/v1beta1", "PodGroup"),
                 item=item,
-                required=outlines.topology(spec, where),
+                required=gang_specs.topology(spec, where),
                 priority=group_rules.priority(item),
             ),
         )
 
-    def lacking(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
+    def lacking(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> int:
         if (item := self.owner(identity, objects)) is None:
             return 0
-        least = int(outlines.gang_rule(item).get("minCount") or 1)
-        least = group_outlines.remaining(least, identity.namespace, identity.owner, members, objects)
-        return group_outlines.below(least, recreated_owners.without_former(members, item))
+        least = int(gang_specs.gang_rule(item).get("minCount") or 1)
+        least = pod_group_specs.remaining(least, identity.namespace, identity.owner, members, objects)
+        return pod_group_specs.below(least, recreated_owners.without_former(members, item))
 
-    def exists(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def exists(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         return super().exists(identity, objects) and group_rules.has_parent(
             self.described(identity, objects), identity.namespace, objects
         )
 
 
-def check_alone(identity: observed_gangs.Identity, item: JsonObject, objects: outlines.Objects) -> None:
+def check_alone(identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects) -> None:
     """Check that a PodGroup whose parent has no gang policy can be scheduled independently.
 
     Raises
@@ -92,10 +94,10 @@ def check_alone(identity: observed_gangs.Identity, item: JsonObject, objects: ou
     parent = (item.get("spec") or {}).get("parentCompositePodGroupName")
     if not parent:
         return
-    above = outlines.required(objects, well_known.COMPOSITE_POD_GROUP, identity.namespace, parent)
+    above = gang_specs.required(objects, well_known.COMPOSITE_POD_GROUP, identity.namespace, parent)
     spec, where = above.get("spec") or {}, f"{well_known.COMPOSITE_POD_GROUP} {identity.namespace}/{parent}"
     fields = {
-        "schedulingConstraints.topology": outlines.topology(spec, where),
+        "schedulingConstraints.topology": gang_specs.topology(spec, where),
         "parentCompositePodGroupName": spec.get("parentCompositePodGroupName"),
     }
     for name, value in fields.items():

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.inputs.workloads import custom_workloads, launch_commands, outlines
+from scheduler.inputs.workloads import custom_workloads, gang_specs, launch_commands
 from scheduler.inputs.workloads.operators import kubeflow
 
 
@@ -28,7 +28,7 @@ class PyTorchJob(kubeflow.TrainingJob):
         fewer pods would hold GPUs while waiting for the rest.
         """
         policy = spec.get("elasticPolicy") or {}
-        nodes = outlines.amount(policy.get("minReplicas", policy.get("maxReplicas")), 0, where, "spec.elasticPolicy")
+        nodes = gang_specs.amount(policy.get("minReplicas", policy.get("maxReplicas")), 0, where, "spec.elasticPolicy")
         if not nodes:
             return super().least_workers(spec, where, workers, others)
         stated = (int(text) if re.fullmatch("[0-9]{1,9}", text) else workers + others for text in self._nnodes(spec))

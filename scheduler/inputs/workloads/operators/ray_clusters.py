@@ -12,7 +12,7 @@ from dataclasses import replace
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import gangs, names
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import custom_workloads, interfaces, observed_gangs, outlines, roles, well_known
+from scheduler.inputs.workloads import custom_workloads, gang_specs, interfaces, observed_gangs, roles, well_known
 from scheduler.inputs.workloads.groups import task_minimums
 from scheduler.inputs.workloads.operators import ray
 
@@ -54,7 +54,7 @@ class RayCluster(custom_workloads.CustomWorkload):
         for group in (spec.get("headGroupSpec") or {}, *(spec.get("workerGroupSpecs") or ())):
             yield group.get("template") or {}
 
-    def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> list[outlines.RoleOutline]:
+    def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> list[gang_specs.RoleSpec]:
         spec, by_group = item.get("spec") or {}, defaultdict(list)
         for pod in members:
             by_group[pod.labels.get(ray.GROUP, "")].append(pod)
@@ -68,35 +68,39 @@ class RayCluster(custom_workloads.CustomWorkload):
             parts = [_needed(part) if part is running[0] else part for part in parts]
         return parts
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
         """Describe the gang. A RayJob's cluster is not movable if its head has devices, since losing the head ends the job."""
-        [whole] = super().outline(identity, members, objects)
-        notes = outlines.annotations(whole.item), *(part.annotations for part in whole.parts)
+        [whole] = super().build_gang_specs(identity, members, objects)
+        notes = gang_specs.annotations(whole.item), *(part.annotations for part in whole.parts)
         if not any(names.MIN_MEMBER in each for each in notes):
-            whole = replace(whole, cohesion=outlines.Cohesion.BY_ROLE)
-        head = (part for part in whole.parts if part.role == HEAD and outlines.has_devices(part.template))
-        return (replace(whole, movable=not (outlines.labels(whole.item).get(ray.OWNER) == "RayJob" and any(head))),)
+            whole = replace(whole, cohesion=gang_specs.Cohesion.BY_ROLE)
+        head = (part for part in whole.parts if part.role == HEAD and gang_specs.has_devices(part.template))
+        return (replace(whole, movable=not (gang_specs.labels(whole.item).get(ray.OWNER) == "RayJob" and any(head))),)
 
     def fails_by_eviction(
-        self, identity: observed_gangs.Identity, evicted: Sequence[pods.Pod], objects: outlines.Objects, spare: int = 0
+        self,
+        identity: observed_gangs.Identity,
+        evicted: Sequence[pods.Pod],
+        objects: gang_specs.Objects,
+        spare: int = 0,
     ) -> bool:
-        is_of_job = outlines.labels(self.described(identity, objects)).get(ray.OWNER) == "RayJob"
+        is_of_job = gang_specs.labels(self.described(identity, objects)).get(ray.OWNER) == "RayJob"
         return is_of_job and any(pod.node and pod.labels.get(ray.GROUP) == HEAD for pod in evicted)
 
-    def has_no_end(self, pod: pods.Pod, objects: outlines.Objects) -> bool:
+    def has_no_end(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
         """Return whether the cluster is no RayJob's. KubeRay replaces its pods whatever their restart policy is."""
         cluster = objects.get(KIND, pod.namespace, pod.owner.name)
-        return SERVE in pod.labels if cluster is None else outlines.labels(cluster).get(ray.OWNER) != "RayJob"
+        return SERVE in pod.labels if cluster is None else gang_specs.labels(cluster).get(ray.OWNER) != "RayJob"
 
-    def has_replica_pods(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def has_replica_pods(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         cluster = self.described(identity, objects)
         groups = (cluster.get("spec") or {}).get("workerGroupSpecs") or ()
         on_one_host = all((group.get("numOfHosts") or 1) == 1 for group in groups)
-        return on_one_host and outlines.labels(cluster).get(ray.OWNER) == "RayService"
+        return on_one_host and gang_specs.labels(cluster).get(ray.OWNER) == "RayService"
 
-    def is_suspended(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> bool:
+    def is_suspended(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         return bool((self.described(identity, objects).get("spec") or {}).get("suspend"))
 
     def created_by(self, item: JsonObject) -> JsonObject | None:
@@ -109,16 +113,16 @@ class RayCluster(custom_workloads.CustomWorkload):
         )
         if not (field and item["spec"].get(field)):
             return None
-        labels = {**outlines.labels(item), ray.OWNER: item["kind"]}
+        labels = {**gang_specs.labels(item), ray.OWNER: item["kind"]}
         return {"metadata": {**item["metadata"], "labels": labels}, "spec": item["spec"][field]}
 
 
 def _of_group(
     cluster: JsonObject, group: JsonObject, where: str, members: Sequence[pods.Pod]
-) -> Iterator[outlines.RoleOutline]:
+) -> Iterator[gang_specs.RoleSpec]:
     """Yield the roles of a worker group."""
     least, wanted, hosts = _counts(group, where)
-    minimum = outlines.GroupMinimum(group["groupName"], least * hosts)
+    minimum = gang_specs.GroupMinimum(group["groupName"], least * hosts)
     least = least if _starts_in_part(cluster, least) else wanted
     if hosts > 1 and all(REPLICA_INDEX in pod.labels for pod in members):
         yield from (replace(part, survives_with=minimum) for part in _replicas(group, where, members, least))
@@ -136,33 +140,33 @@ def _starts_in_part(cluster: JsonObject, min_replicas: int) -> bool:
     """
     if cluster["spec"].get("enableInTreeAutoscaling"):
         return True
-    return min_replicas > 0 and outlines.labels(cluster).get(ray.OWNER) != "RayJob"
+    return min_replicas > 0 and gang_specs.labels(cluster).get(ray.OWNER) != "RayJob"
 
 
 def _counts(group: JsonObject, where: str) -> tuple[int, int, int]:
     """Return a worker group's (minimum replicas, desired replicas, hosts per replica), as KubeRay computes them."""
     least, most = (
-        outlines.amount(group.get(field), default, where, field, outlines.MAX_COMPLETIONS)
-        for field, default in (("minReplicas", 0), ("maxReplicas", outlines.MAX_COMPLETIONS))
+        gang_specs.amount(group.get(field), default, where, field, gang_specs.MAX_COMPLETIONS)
+        for field, default in (("minReplicas", 0), ("maxReplicas", gang_specs.MAX_COMPLETIONS))
     )
-    wanted = max(least, min(most, outlines.amount(group.get("replicas"), 0, where, "replicas")))
-    hosts = outlines.amount(group.get("numOfHosts"), 1, where, "numOfHosts") or 1
-    outlines.amount(wanted * hosts, 0, where, "replicas times numOfHosts")
+    wanted = max(least, min(most, gang_specs.amount(group.get("replicas"), 0, where, "replicas")))
+    hosts = gang_specs.amount(group.get("numOfHosts"), 1, where, "numOfHosts") or 1
+    gang_specs.amount(wanted * hosts, 0, where, "replicas times numOfHosts")
     return (0, 0, hosts) if group.get("suspend") else (least, wanted, hosts)
 
 
 def _unnumbered(
     role: str, where: str, group: JsonObject, count: int, members: Sequence[pods.Pod]
-) -> outlines.RoleOutline:
+) -> gang_specs.RoleSpec:
     """Build a role for randomly named pods. Pods beyond `count` stay in it until the autoscaler chooses which to delete."""
     count = max(count, sum(map(_stays, members)))
-    indexed_pods = tuple(outlines.IndexedPod(outlines.index(pod, REPLICA_INDEX), pod) for pod in members)
-    return outlines.RoleOutline(
+    indexed_pods = tuple(gang_specs.IndexedPod(gang_specs.index(pod, REPLICA_INDEX), pod) for pod in members)
+    return gang_specs.RoleSpec(
         role, where, range(count), indexed_pods, numbered=False, full=count, template=group.get("template") or {}
     )
 
 
-def _replicas(group: JsonObject, where: str, members: Sequence[pods.Pod], least: int) -> Iterator[outlines.RoleOutline]:
+def _replicas(group: JsonObject, where: str, members: Sequence[pods.Pod], least: int) -> Iterator[gang_specs.RoleSpec]:
     """Yield one role per multi-host replica, running replicas first. The first `least` roles are required.
 
     Missing replicas get the lowest free indexes, as in KubeRay.
@@ -170,13 +174,13 @@ def _replicas(group: JsonObject, where: str, members: Sequence[pods.Pod], least:
     _, wanted, hosts = _counts(group, where)
     by_index = defaultdict(list)
     for pod in members:
-        by_index[outlines.index(pod, REPLICA_INDEX) or 0].append(
-            outlines.IndexedPod(outlines.index(pod, ray.HOST), pod)
+        by_index[gang_specs.index(pod, REPLICA_INDEX) or 0].append(
+            gang_specs.IndexedPod(gang_specs.index(pod, ray.HOST), pod)
         )
     there = {index for index, indexed_pods in by_index.items() if any(_stays(indexed.pod) for indexed in indexed_pods)}
     coming = itertools.islice((index for index in itertools.count() if index not in there), max(0, wanted - len(there)))
     parts = (
-        outlines.RoleOutline(
+        gang_specs.RoleSpec(
             f"{group['groupName']}.{index}",
             where,
             range(hosts),
@@ -192,7 +196,7 @@ def _replicas(group: JsonObject, where: str, members: Sequence[pods.Pod], least:
         yield _needed(part) if turn < least else part
 
 
-def _needed(part: outlines.RoleOutline) -> outlines.RoleOutline:
+def _needed(part: gang_specs.RoleSpec) -> gang_specs.RoleSpec:
     """Mark a multi-host Ray replica's role as required, and make its pods start all at once even in a running gang."""
     has_segments = any(key in part.annotations for key in OWN_SEGMENTS)
     return replace(part, optional=False, segment=None if has_segments else gangs.Segment(part.full, roles.ANYWHERE))
@@ -202,6 +206,6 @@ def _stays(pod: pods.Pod) -> bool:
     return not (pod.gone or pod.deleting)
 
 
-def _runs(part: outlines.RoleOutline) -> bool:
+def _runs(part: gang_specs.RoleSpec) -> bool:
     """Return whether the role has a non-terminating pod that was ungated by a plan or is bound with devices."""
     return any(_stays(indexed.pod) and task_minimums.has_started(indexed.pod) for indexed in part.indexed_pods)

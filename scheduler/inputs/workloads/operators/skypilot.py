@@ -8,8 +8,8 @@ import re
 from collections.abc import Sequence
 
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import holds, interfaces, observed_gangs, outlines
-from scheduler.inputs.workloads.groups import group_outlines
+from scheduler.inputs.workloads import gang_specs, holds, interfaces, observed_gangs
+from scheduler.inputs.workloads.groups import pod_group_specs
 
 CLUSTER, FORMER_CLUSTER = "skypilot-cluster-name", "skypilot-cluster"
 
@@ -40,14 +40,14 @@ class SkyPilotCluster(interfaces.GangOperator):
         """Return a plain pod's cluster. SkyPilot's own controllers may run as Deployments, with the same labels."""
         return "" if pod.owner.kind else pod.labels.get(CLUSTER) or pod.labels.get(FORMER_CLUSTER, "")
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
         living = [pod for pod in members if not pod.gone]
         size = max((len(living), *(_number(pod) + 1 for pod in living)))
-        indexed_pods = tuple(outlines.IndexedPod(_number(pod), pod) for pod in living)
-        part = group_outlines.mixed_role(identity.where, indexed_pods, size)
-        return (outlines.GangOutline(identity, group_outlines.eldest(members), identity.where, (part,)),)
+        indexed_pods = tuple(gang_specs.IndexedPod(_number(pod), pod) for pod in living)
+        part = pod_group_specs.mixed_role(identity.where, indexed_pods, size)
+        return (gang_specs.GangSpec(identity, pod_group_specs.eldest(members), identity.where, (part,)),)
 
 
 def _number(pod: pods.Pod) -> int:

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import identities, interfaces, observed_gangs, operators, outlines
-from scheduler.inputs.workloads.groups import group_outlines
+from scheduler.inputs.workloads import gang_specs, identities, interfaces, observed_gangs, operators
+from scheduler.inputs.workloads.groups import pod_group_specs
 
 
 class StandalonePod(interfaces.GangOperator):
@@ -20,34 +20,34 @@ class StandalonePod(interfaces.GangOperator):
     def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
         return self.identity(item["metadata"].get("namespace", ""), owner.name) if owner.kind == "Pod" else None
 
-    def outline(
-        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: outlines.Objects
-    ) -> tuple[outlines.GangOutline, ...]:
-        indexed_pods = tuple(outlines.IndexedPod(0, member) for member in members)
+    def build_gang_specs(
+        self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
+    ) -> tuple[gang_specs.GangSpec, ...]:
+        indexed_pods = tuple(gang_specs.IndexedPod(0, member) for member in members)
         where = f"pod {identity.namespace}/{identity.owner}"
         slots = range(0 if members and all(member.finished for member in members) else 1)
-        part = outlines.RoleOutline("pod", where, slots, indexed_pods, full=1)
-        owner = next((group_outlines.as_owner(member) for member in members), pods.Owner())
+        part = gang_specs.RoleSpec("pod", where, slots, indexed_pods, full=1)
+        owner = next((pod_group_specs.as_owner(member) for member in members), pods.Owner())
         # A cleanup pod inherits a larger gang's minimum, so it counts as that gang's last stage.
-        whole = outlines.MAX_COMPLETIONS if any(map(identities.is_cleanup, members)) else 0
+        whole = gang_specs.MAX_COMPLETIONS if any(map(identities.is_cleanup, members)) else 0
         item = _inherited(members, objects)
-        return (outlines.GangOutline(identity, owner, where, (part,), item, in_all_stages=whole),)
+        return (gang_specs.GangSpec(identity, owner, where, (part,), item, in_all_stages=whole),)
 
-    def described(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> JsonObject:
+    def described(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject:
         return _inherited(objects.members(identity), objects)
 
     def replacement(
-        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: outlines.Objects
+        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: gang_specs.Objects
     ) -> interfaces.Replacement:
         """Return ``AT_ONCE`` if a controller, such as a StatefulSet, recreates the pod under the same name, else ``NONE``."""
         same_name = controllers.complete and not controllers.renamed
         return interfaces.Replacement.AT_ONCE if same_name else interfaces.Replacement.NONE
 
 
-def _inherited(members: Sequence[pods.Pod], objects: outlines.Objects) -> JsonObject:
+def _inherited(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> JsonObject:
     """Return the metadata of an independent pod's Job, whose tenant, limits and protection apply to the pod, or {}."""
     for pod in members:
         operator = operators.registry().workloads.get(pod.owner.kind)
         if operator and operator.is_independent(pod, objects):
-            return {"metadata": outlines.required(objects, operator.kind, pod.namespace, pod.owner.name)["metadata"]}
+            return {"metadata": gang_specs.required(objects, operator.kind, pod.namespace, pod.owner.name)["metadata"]}
     return {}

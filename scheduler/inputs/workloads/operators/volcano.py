@@ -6,7 +6,7 @@ from typing import Any
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names
 from scheduler.inputs.objects import node_selection, pods
-from scheduler.inputs.workloads import holds, interfaces, observed_gangs, operators, outlines, watched_kinds
+from scheduler.inputs.workloads import gang_specs, holds, interfaces, observed_gangs, operators, watched_kinds
 from scheduler.inputs.workloads.groups import batch_pod_groups, group_labels, group_objects, task_minimums
 
 KIND = "VolcanoPodGroup"
@@ -106,7 +106,7 @@ class PodGroup(group_objects.PodGroup):
 
     def required(self, members: Iterable[pods.Pod]) -> str:
         """Return the level of the group's ``networkTopology``, or "" if a Muster or Kueue annotation overrides it."""
-        notes = (outlines.annotations(self.item or {}), *(pod.annotations for pod in members))
+        notes = (gang_specs.annotations(self.item or {}), *(pod.annotations for pod in members))
         return "" if any(map(group_objects.has_level, notes)) else self.level
 
     def awaits_verdict(self) -> bool:
@@ -117,13 +117,13 @@ class PodGroup(group_objects.PodGroup):
         state = self.objects.projected(QUEUES, queue) or OPEN
         return f"Volcano's Queue {queue}, which is {state}, to be opened" if state != OPEN else ""
 
-    def neighbours(self, members: Sequence[pods.Pod]) -> dict[str, outlines.Neighbours]:
+    def neighbours(self, members: Sequence[pods.Pod]) -> dict[str, gang_specs.Neighbours]:
         listed = self._policies()
         if not any(map(self._level, listed)) or self._has_own_words(members):
             return {}
         parts = {pod.uid: _partition(listed, pod) for pod in members}
         named = {uid: (name, self._level(policy)) for uid, (name, policy) in parts.items()}
-        return {uid: outlines.Neighbours(name, level) for uid, (name, level) in named.items() if level}
+        return {uid: gang_specs.Neighbours(name, level) for uid, (name, level) in named.items() if level}
 
     def least(self) -> int:
         return max(sum(policy.size * policy.least for policy in self.policies()), super().least())
@@ -131,7 +131,7 @@ class PodGroup(group_objects.PodGroup):
     def tasks(self) -> dict[str, int]:
         """Return the ``minTaskMember`` minimums. As in Volcano, they are all 0 if their sum exceeds ``minMember``."""
         tasks = {
-            name: outlines.amount(least, 0, self.where, f"spec.minTaskMember[{name}]")
+            name: gang_specs.amount(least, 0, self.where, f"spec.minTaskMember[{name}]")
             for name, least in (self.spec.get("minTaskMember") or {}).items()
         }
         return tasks if sum(tasks.values()) <= self._written() else dict.fromkeys(tasks, 0)
@@ -192,8 +192,8 @@ class PodGroup(group_objects.PodGroup):
         return [each for each in self.spec.get(POLICIES) or () if isinstance(each, Mapping)]
 
     def _policy(self, item: JsonObject) -> task_minimums.Policy | None:
-        size = max(1, outlines.amount(item.get(SIZE), 1, self.where, f"spec.{POLICIES}[].{SIZE}"))
-        least = outlines.amount(item.get(LEAST_OF_POLICY), 0, self.where, f"spec.{POLICIES}[].{LEAST_OF_POLICY}")
+        size = max(1, gang_specs.amount(item.get(SIZE), 1, self.where, f"spec.{POLICIES}[].{SIZE}"))
+        least = gang_specs.amount(item.get(LEAST_OF_POLICY), 0, self.where, f"spec.{POLICIES}[].{LEAST_OF_POLICY}")
         return (
             task_minimums.Policy(_policy_name(item), size, least)
             if item.get("matchLabelKeys") and (size > 1 or least)
@@ -252,7 +252,7 @@ class Volcano(interfaces.BatchScheduler):
     def explains_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
         return any(member.pod.owner.api_version == JOB_API for member in workload.members)
 
-    def missing_pods_advice(self, identity: observed_gangs.Identity, objects: outlines.Objects) -> str:
+    def missing_pods_advice(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
         item = (
             objects.get(KIND, identity.namespace, identity.owner) if operators.of(identity).of_batch_scheduler else None
         )
@@ -264,10 +264,13 @@ class Volcano(interfaces.BatchScheduler):
         )
 
     def unread(
-        self, workload: observed_gangs.ObservedGang, sources: Sequence[group_objects.Source], objects: outlines.Objects
+        self,
+        workload: observed_gangs.ObservedGang,
+        sources: Sequence[group_objects.Source],
+        objects: gang_specs.Objects,
     ) -> Iterator[str]:
         for source in sources:
-            written = {key for item in source.items for key in outlines.annotations(item)}
+            written = {key for item in source.items for key in gang_specs.annotations(item)}
             yield from (f"{key} is not read; {remedy}" for key, remedy in UNREAD_TERMS.items() if key in written)
             if group_labels.value(source.items, COOLDOWN) and _cooldown_s(source.pod) is None:
                 yield f"{COOLDOWN} is not read; write it on the pod template, as a duration such as 10m"

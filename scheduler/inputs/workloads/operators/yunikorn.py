@@ -7,7 +7,7 @@ import orjson
 from scheduler.common import bad_input
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import interfaces, observed_gangs, operators, outlines
+from scheduler.inputs.workloads import gang_specs, interfaces, observed_gangs, operators
 from scheduler.inputs.workloads.groups import batch_pod_groups, group_labels, group_objects, task_minimums
 from scheduler.inputs.workloads.operators import ray
 from scheduler.inputs.workloads.operators.spark import applications
@@ -51,7 +51,7 @@ class YuniKorn(interfaces.BatchScheduler):
         identity: observed_gangs.Identity,
         members: Sequence[pods.Pod],
         beside: Sequence[pods.Pod],
-        objects: outlines.Objects,
+        objects: gang_specs.Objects,
     ) -> task_minimums.Needs | None:
         everyone = [*members, *beside]
         if not any(key in pod.annotations for pod in everyone for key in self.grouping_keys):
@@ -65,7 +65,7 @@ class YuniKorn(interfaces.BatchScheduler):
         return task_minimums.Needs(least, awaited, _task_groups(everyone, least), beside)
 
     def queue(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
-        labels, notes = outlines.labels(items[-1]), outlines.annotations(items[-1])
+        labels, notes = gang_specs.labels(items[-1]), gang_specs.annotations(items[-1])
         queue = labels.get(QUEUE) or notes.get(QUEUE)
         if queue or not any(key in labels or key in notes for key in APPLICATIONS):
             return QUEUE, queue
@@ -75,7 +75,10 @@ class YuniKorn(interfaces.BatchScheduler):
         return pod.annotations.get(PREEMPTION) == "false"
 
     def unread(
-        self, workload: observed_gangs.ObservedGang, sources: Sequence[group_objects.Source], objects: outlines.Objects
+        self,
+        workload: observed_gangs.ObservedGang,
+        sources: Sequence[group_objects.Source],
+        objects: gang_specs.Objects,
     ) -> Iterable[str]:
         return (
             _unlisted([source.pod for source in sources]) if operators.of(workload.identity).of_batch_scheduler else ()
@@ -102,7 +105,7 @@ def task_groups(pod: pods.Pod) -> dict[str, int]:
         listed = listed or [(pod.annotations.get(TASK_GROUP, ""), 1)]
     if ray.NODE_TYPE in pod.labels and pod.annotations.get(TASK_GROUP) != ray.SUBMITTER:
         listed = [(name, count) for name, count in listed if name != ray.SUBMITTER]
-    return {str(name): outlines.amount(count, 0, where, place) for name, count in listed}
+    return {str(name): gang_specs.amount(count, 0, where, place) for name, count in listed}
 
 
 def _task_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Tasks | None:

@@ -32,7 +32,7 @@ from scheduler.controller.writer import kubernetes_events
 from scheduler.core.gang import events
 from scheduler.inputs.cluster import control_targets
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines
+from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators
 from scheduler.inputs.workloads.groups import batch_pod_groups
 from scheduler.programs.service.loop import decisions, executors, intakes, suspensions
 
@@ -331,7 +331,7 @@ def report_excesses(core: decisions.Decisions, inherited: inherited_claims.Claim
         core.executor.recorder.record(subject, kubernetes_events.Reason.QUOTA_EXCEEDED, text)
 
 
-def _turn(members: list[pods.Pod], queued_s: float, objects: outlines.Objects) -> tuple[bool, int, float]:
+def _turn(members: list[pods.Pod], queued_s: float, objects: gang_specs.Objects) -> tuple[bool, int, float]:
     """Return a gang's sort key from its pods alone: running gangs first, then higher priority, then older.
 
     A running gang may still need adoption, for example when it inherits a shared claim.

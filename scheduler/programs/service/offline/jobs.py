@@ -13,7 +13,7 @@ from scheduler.endpoints.webhook.pod_rules import former_places
 from scheduler.inputs.cluster import caches, fleet, mirrored_objects, shared_claims, suspended_owners
 from scheduler.inputs.node_rules import registry
 from scheduler.inputs.objects import kueue, node_selection, pod_defaults, pods
-from scheduler.inputs.workloads import identities, observed_gangs, operators, outlines, recognition, roles, well_known
+from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators, recognition, roles, well_known
 from scheduler.inputs.workloads.groups import batch_pod_groups
 
 DEFAULT_SCHEDULER = "default-scheduler"
@@ -54,7 +54,7 @@ class Job:
     @property
     def lacks_owner(self) -> bool:
         """Return whether the job's owner object is missing from the listing, so that its size is unknown."""
-        return isinstance(self.seen.error, outlines.NotYet) and not self.seen.owner.uid
+        return isinstance(self.seen.error, gang_specs.NotYet) and not self.seen.owner.uid
 
 
 class _ResubmittedView(gang_views.GangView):
@@ -64,7 +64,7 @@ class _ResubmittedView(gang_views.GangView):
         if (listed := self.cache.pod_of(pod.uid)) is not None and not listed.node:
             registry.pre_enqueue(pod, self.cache)
             if queue := batch_pod_groups.closed_queue([pod], self.objects):
-                raise outlines.NotYet(queue)
+                raise gang_specs.NotYet(queue)
         if shared_claims.holder(pod, self.cache) is not None:
             return requests.PodRequest(cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib)
         return registry.admit(pod, self.wanted(pod, compiled), self.context(compiled))
@@ -114,13 +114,13 @@ class JobReader:
 
     def _may_be_refused(self, identity: observed_gangs.Identity, pod: pods.Pod) -> bool:
         """Return whether a job that runs without Muster has annotations that Muster would enforce."""
-        keys = (*pod.annotations, *outlines.annotations(self._view.owner(identity)))
+        keys = (*pod.annotations, *gang_specs.annotations(self._view.owner(identity)))
         return not pod.ungated and any(key.startswith((f"{names.GROUP}/", well_known.KUEUE_REQUIRED)) for key in keys)
 
     def _lacks_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> bool:
         """Return whether a gang has fewer pods than its owner specifies. This is also True if the size is unknown."""
         try:
-            stages = operators.of(identity).outline(identity, members, self._view.objects)
+            stages = operators.of(identity).build_gang_specs(identity, members, self._view.objects)
         except ValueError:
             return True
         return sum(len(part.slots) for stage in stages for part in stage.parts) > sum(not pod.gone for pod in members)
@@ -171,7 +171,7 @@ class JobReader:
         stopped = {each.owner.uid for each in workloads} - queued
         for identity, item in self._suspended():
             uid = item["metadata"]["uid"]
-            if uid in queued or (suspended_owners.QUEUE_NAME in outlines.labels(item) and uid not in stopped):
+            if uid in queued or (suspended_owners.QUEUE_NAME in gang_specs.labels(item) and uid not in stopped):
                 read.add(identity.key)
                 if seen := self._of_templates(identity, item):
                     yield Job(
@@ -219,8 +219,8 @@ class JobReader:
                     seen = replace(seen, gang=gang_views.spelled(seen.gang, self._compiled.spellings))
                     return registry.constrain_templates(seen, templates, self._view.context(self._compiled))
         except ValueError as error:
-            unread = observed_gangs.ObservedGang(identity, outlines.owner_of(item, "", identity.kind), None)
-            waits = isinstance(error, outlines.NotYet)
+            unread = observed_gangs.ObservedGang(identity, gang_specs.owner_of(item, "", identity.kind), None)
+            waits = isinstance(error, gang_specs.NotYet)
             if with_devices:
                 return replace(unread, waiting_for=str(error)) if waits else replace(unread, problem=str(error))
         return None

@@ -12,7 +12,7 @@ from scheduler.endpoints.extender import answers
 from scheduler.endpoints.webhook.pod_rules import extended_requests
 from scheduler.inputs.cluster import caches, mirror
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import outlines, services
+from scheduler.inputs.workloads import gang_specs, services
 from scheduler.programs.service import extender_preemption
 from scheduler.programs.service.loop import control_loop
 
@@ -76,7 +76,7 @@ class ExtenderAnswers:
             return None  # the informer store is stale: a leader has ungated the pod and pinned it to its node
         try:
             request = loop.view.offered(known, loop.compiled)
-        except outlines.NotYet:
+        except gang_specs.NotYet:
             return None
         except ValueError as error:
             if known.plugin_devices:  # An error would fail the pod, or let it preempt a part of a gang.

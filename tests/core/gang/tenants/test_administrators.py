@@ -11,7 +11,7 @@ from scheduler.core.gang import effects, events
 from scheduler.core.gang.diagnosis import verdicts
 from scheduler.core.model.advance_reservations import AdvanceReservation
 from scheduler.core.model.time_limits import TimeLimits
-from scheduler.inputs.workloads import outlines
+from scheduler.inputs.workloads import gang_specs
 from tests.core.gang.tenants.teams import quota, tenant
 from tests.core.gang.time_model import Days, Eviction
 from tests.support.small_core import core, gang
@@ -155,7 +155,7 @@ def test_a_wait_names_all_that_blocks_it(users, capped, with_minimum, parent_of_
         machine=days.machine,
         refusal=days.machine.why(name),
         workload=SimpleNamespace(gang=days.machine.queue.waiting[name].gang, members=()),
-        objects=outlines.NOTHING,
+        objects=gang_specs.NOTHING,
         cooldown_end=lambda other: math.inf if running[other][2] == "cooldown" else 0,
         epoch_s=0,
         is_far_back=False,

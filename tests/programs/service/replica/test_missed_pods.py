@@ -16,7 +16,7 @@ from scheduler.core.gang import decision_machine, effects
 from scheduler.endpoints.webhook import admission
 from scheduler.inputs.cluster import webhook_lookup
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import outlines, replacements
+from scheduler.inputs.workloads import gang_specs, replacements
 from tests.support import clocks, live
 from tests.support.statuses import events_with_reason
 from tests.testbed.embedded.requests import patches
@@ -170,7 +170,7 @@ async def test_a_registered_webhook_is_probed_while_no_pod_comes(
         assert await metric() == 1
 
 
-class Owners(outlines.Objects):
+class Owners(gang_specs.Objects):
     def __init__(self, **by_kind: Any) -> None:
         self.by_kind = by_kind
 
@@ -209,4 +209,4 @@ def test_two_pods_of_a_job_are_replaced_within_its_retries_or_those_of_its_jobse
 @pytest.mark.parametrize(("kind", "allowed"), [("StatefulSet", True), ("MPIJob", True), ("Workflow", False)])
 def test_only_pods_of_known_controllers_are_replaced(kind: str, allowed: bool) -> None:
     pod = pods.Pod("ml", "a", "a", "", {}, {}, pods.Owner("example.com/v1", kind, "train", "1"))
-    assert replacements.are_allowed([pod], outlines.NOTHING) is allowed
+    assert replacements.are_allowed([pod], gang_specs.NOTHING) is allowed

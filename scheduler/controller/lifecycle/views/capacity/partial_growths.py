@@ -15,7 +15,7 @@ from scheduler.core.gang.ways import repairs
 from scheduler.core.model import gangs
 from scheduler.core.placement.feasibility import refusals
 from scheduler.inputs.workloads import observed_gangs, operators, roles
-from scheduler.inputs.workloads.groups import group_outlines
+from scheduler.inputs.workloads.groups import pod_group_specs
 
 Members = tuple[observed_gangs.Member, ...]
 
@@ -81,7 +81,7 @@ def _least(gang: tracked_gangs.TrackedGang, seen: observed_gangs.ObservedGang) -
     """
     assert seen.gang is not None
     ranked = set(gang.ranked)
-    sizes = (group_outlines.planned_size(member.pod) for member in seen.members if member.pod.uid in ranked)
+    sizes = (pod_group_specs.planned_size(member.pod) for member in seen.members if member.pod.uid in ranked)
     return seen.gang.min_member or min(seen.gang.size, max([len(gang.ranked), *sizes]))
 
 

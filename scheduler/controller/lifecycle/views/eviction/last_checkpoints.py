@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from scheduler.common.apiserver import timestamps
 from scheduler.controller.lifecycle.views import gang_views
 from scheduler.core.model import names
-from scheduler.inputs.workloads import observed_gangs, outlines
+from scheduler.inputs.workloads import gang_specs, observed_gangs
 
 NEWER_S = 1.0
 """How much later than the last recorded checkpoint a time must be to count as new. This absorbs clock drift."""
@@ -33,5 +33,5 @@ def annotations_of(view: gang_views.GangView, workload: observed_gangs.ObservedG
     """Yield the annotations of the gang's owners and pods."""
     owners = {workload.owner, *(member.pod.owner for member in workload.members)}
     for owner in owners:
-        yield outlines.annotations(view.objects.get(owner.kind, workload.identity.namespace, owner.name) or {})
+        yield gang_specs.annotations(view.objects.get(owner.kind, workload.identity.namespace, owner.name) or {})
     yield from (member.pod.annotations for member in workload.members)

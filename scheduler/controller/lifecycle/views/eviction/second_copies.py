@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from scheduler.core.model import names
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.objects import kueue, pods
-from scheduler.inputs.workloads import operators, outlines, services
+from scheduler.inputs.workloads import gang_specs, operators, services
 
 
 def are_allowed(pod: pods.Pod, cache: caches.ClusterCache, by_default: bool) -> bool:
@@ -31,16 +31,16 @@ def _annotations(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[Mapping[
     """Yield the annotations of a pod, of its owners from the innermost, and of the object that defines its gang."""
     objects, gang = cache.gangs.objects, cache.gang_of(pod)
     yield pod.annotations
-    yield outlines.annotations(objects.get(pod.owner.kind, pod.namespace, pod.owner.name) or {})
+    yield gang_specs.annotations(objects.get(pod.owner.kind, pod.namespace, pod.owner.name) or {})
     if (member := services.membership(pod)) and (spec := cache.services.spec(member.service)):
         yield dict(spec.consent)
     for each in reversed(operators.owning(pod)):
-        yield outlines.annotations(each.described(each.identity(pod.namespace, each.owner_name(pod)), objects))
+        yield gang_specs.annotations(each.described(each.identity(pod.namespace, each.owner_name(pod)), objects))
     if gang is not None:
-        yield outlines.annotations(operators.of(gang).described(gang, objects))
+        yield gang_specs.annotations(operators.of(gang).described(gang, objects))
 
 
-def _is_replaced_while_terminating(pod: pods.Pod, objects: outlines.Objects) -> bool:
+def _is_replaced_while_terminating(pod: pods.Pod, objects: gang_specs.Objects) -> bool:
     if (pod.owner.api_version, pod.owner.kind) == ("apps/v1", "ReplicaSet"):
         return True
     operator = operators.registry().workloads.get(pod.owner.kind)

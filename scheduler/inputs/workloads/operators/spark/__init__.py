@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import interfaces, observed_gangs, outlines
+from scheduler.inputs.workloads import gang_specs, interfaces, observed_gangs
 from scheduler.inputs.workloads.groups import group_objects
 from scheduler.inputs.workloads.operators.spark import applications, driver_gates, drivers, executors
 
@@ -29,7 +29,7 @@ class Spark(interfaces.Operator):
     def stands_alone(self, pod: pods.Pod) -> bool:
         return self.is_executor(pod)
 
-    def executors(self, driver: pods.Pod, objects: outlines.Objects) -> Iterable[pods.Pod] | None:
+    def executors(self, driver: pods.Pod, objects: gang_specs.Objects) -> Iterable[pods.Pod] | None:
         if not applications.is_driver(driver) or driver.gone or driver.deleting:
             return None
         own = objects.pods_with_label(applications.APPLICATION, driver.labels.get(applications.APPLICATION, ""))

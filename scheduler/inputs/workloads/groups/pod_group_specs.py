@@ -7,7 +7,7 @@ from dataclasses import replace
 from scheduler.common import bad_input
 from scheduler.core.model import names
 from scheduler.inputs.objects import pods
-from scheduler.inputs.workloads import disruptions, observed_gangs, operators, outlines, ranks, well_known
+from scheduler.inputs.workloads import disruptions, gang_specs, observed_gangs, operators, ranks, well_known
 from scheduler.inputs.workloads.groups import group_labels, group_rules, task_minimums
 
 
@@ -18,7 +18,7 @@ def of_any_pods(
     least: int,
     keeps: bool = False,
     edited: bool = True,
-) -> outlines.GangOutline:
+) -> gang_specs.GangSpec:
     """Describe the gang of a pod group's existing pods, where the group declares only the total minimum `least`.
 
     Per-task minimums are inferred from the pods, for example for Ray worker groups. See `grown` for the flags.
@@ -34,7 +34,7 @@ def grown(
     least: int,
     keeps: bool = False,
     edited: bool = True,
-) -> outlines.GangOutline:
+) -> gang_specs.GangSpec:
     """Describe the gang of a group's existing pods, with the minimum `least`. Succeeded pods count toward the minimum.
 
     Once a group has run, the minimum is waived while fewer pods exist, because pods may have finished and been deleted,
@@ -59,24 +59,24 @@ def grown(
     elif placed and not raised:
         done = least
     else:
-        done = sum(map(outlines.has_succeeded, members))
+        done = sum(map(gang_specs.has_succeeded, members))
     return rest(identity, members, where, least, done)
 
 
 def rest(
     identity: observed_gangs.Identity, members: Sequence[pods.Pod], where: str, least: int, done: int
-) -> outlines.GangOutline:
+) -> gang_specs.GangSpec:
     """Describe the gang of a group in which `done` pods already count toward the minimum `least`."""
-    indexed_pods = tuple(outlines.IndexedPod(_any_index(pod), pod, turn=group_labels.turn(pod)) for pod in members)
+    indexed_pods = tuple(gang_specs.IndexedPod(_any_index(pod), pod, turn=group_labels.turn(pod)) for pod in members)
     part = replace(mixed_role(where, indexed_pods, max(disruptions.places(members, least), least - done)), grows=True)
     needed = max(1, least - done, min(least, disruptions.running(members)))
-    return outlines.GangOutline(identity, pods.Owner(), where, (part,), min_member=needed)
+    return gang_specs.GangSpec(identity, pods.Owner(), where, (part,), min_member=needed)
 
 
 def below(least: int, members: Sequence[pods.Pod]) -> int:
     """Return how many pods the group's current run lacks to reach the minimum `least`. Succeeded pods count."""
     members = latest_run(members, lambda _: least)
-    return max(0, least - sum(not member.gone or outlines.has_succeeded(member) for member in members))
+    return max(0, least - sum(not member.gone or gang_specs.has_succeeded(member) for member in members))
 
 
 def latest_run(members: Sequence[pods.Pod], size_of: Callable[[pods.Pod], int]) -> Sequence[pods.Pod]:
@@ -110,10 +110,10 @@ def as_owner(pod: pods.Pod) -> pods.Owner:
     return pods.Owner("v1", "Pod", pod.name, pod.uid)
 
 
-def mixed_role(where: str, indexed_pods: tuple[outlines.IndexedPod, ...], count: int) -> outlines.RoleOutline:
+def mixed_role(where: str, indexed_pods: tuple[gang_specs.IndexedPod, ...], count: int) -> gang_specs.RoleSpec:
     """Build one unnamed role for all pods of a group. The ranks of succeeded pods are not reused."""
     numbers = ranks.numbers_left((indexed.pod for indexed in indexed_pods), count)
-    return outlines.RoleOutline(
+    return gang_specs.RoleSpec(
         "", where, range(len(numbers)), indexed_pods, numbered=False, full=count, numbers=numbers
     )
 
@@ -128,16 +128,16 @@ def agreed_size(members: Sequence[pods.Pod], key: str, where: str) -> int:
     for member in sorted(members, key=lambda pod: pod.name):
         pod_by_size.setdefault(written_size(member, key), member)
     if not pod_by_size:
-        raise outlines.NotYet(f"the first pod of {where}")
+        raise gang_specs.NotYet(f"the first pod of {where}")
     if len(pod_by_size) > 1:
-        if (latest := outlines.latest(members)) is not None:
+        if (latest := gang_specs.latest(members)) is not None:
             return written_size(latest, key)
         each = ", ".join(f"pod {member.key} says {number}" for number, member in sorted(pod_by_size.items()))
         raise bad_input.BadInput(
             f"differs: {each}",
             file=where,
             field=f"metadata.annotations[{key}]",
-            remedy=outlines.remedy(members, "set the same size on all pods"),
+            remedy=gang_specs.remedy(members, "set the same size on all pods"),
         )
     return next(iter(pod_by_size))
 
@@ -145,7 +145,7 @@ def agreed_size(members: Sequence[pods.Pod], key: str, where: str) -> int:
 def written_size(pod: pods.Pod, key: str) -> int:
     """Parse the gang size in a pod's annotation `key`. Raise `BadInput` if it is missing or malformed."""
     field = f"metadata.annotations[{key}]"
-    number = outlines.written(pod.annotations.get(key), f"pod {pod.key}", field)
+    number = gang_specs.written(pod.annotations.get(key), f"pod {pod.key}", field)
     if number is None:
         raise bad_input.BadInput("is missing", file=f"pod {pod.key}", field=field, remedy="write the gang's size")
     return number
@@ -153,7 +153,7 @@ def written_size(pod: pods.Pod, key: str) -> int:
 
 def _any_index(pod: pods.Pod) -> int | None:
     for key in (well_known.COMPLETION_INDEX, well_known.ORDINAL):
-        index = outlines.index(pod, key)
+        index = gang_specs.index(pod, key)
         if index is not None:
             return index
     return None
@@ -172,6 +172,6 @@ def settled(
     return task_minimums.without_short(members, needs.tasks), needs.least, needs.tasks
 
 
-def remaining(least: int, namespace: str, group: str, members: Sequence[pods.Pod], objects: outlines.Objects) -> int:
+def remaining(least: int, namespace: str, group: str, members: Sequence[pods.Pod], objects: gang_specs.Objects) -> int:
     """Return a group's minimum minus its pods that are already placed in other gangs, such as a separate Job. At least 1."""
     return max(1, least - sum(bool(pod.place) for pod in group_rules.beside(namespace, group, members, objects)))

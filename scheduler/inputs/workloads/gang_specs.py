@@ -137,7 +137,7 @@ class IndexedPod:
     among : range or None
         The indexes that an unindexed pod may take in an otherwise indexed role.
     task : str
-        The pod's task or subgroup (see `RoleOutline.task_minimums`), or "".
+        The pod's task or subgroup (see `RoleSpec.task_minimums`), or "".
     parted : bool
         Whether that task may become a separate role.
     neighbours : Neighbours or None
@@ -161,7 +161,7 @@ class Cohesion(enum.Enum):
     DECLARED = enum.auto()
     """They go too if they fall below the minimum with which the gang starts."""
     BY_ROLE = enum.auto()
-    """They go too if a role falls below its `RoleOutline.survives_with`."""
+    """They go too if a role falls below its `RoleSpec.survives_with`."""
     WITHIN_RETRIES = enum.auto()
     """As `DECLARED`, but only within the retry limits of a job that counts Muster's evictions."""
 
@@ -175,7 +175,7 @@ class GroupMinimum:
 
 
 @dataclass(frozen=True, slots=True)
-class RoleOutline:
+class RoleSpec:
     """Describes the pods of one template, as the owner object defines them.
 
     Attributes
@@ -205,7 +205,7 @@ class RoleOutline:
         Roles with the same value share one domain at their `required` level, overriding their templates.
     followers : Followers or None
         Pods that the owner creates once this role's pods are bound.
-    followed_by : RoleOutline or None
+    followed_by : RoleSpec or None
         The followers' spec, if their requests differ from this role's.
     slice_size : int
         The default size of a Kueue slice, or 0 if there is no default.
@@ -213,7 +213,7 @@ class RoleOutline:
         How many of these pods must start with the gang. The rest start as capacity allows. 0 if only the gang has a
         minimum.
     optional : bool
-        The gang may start without this role, within the limit of `GangOutline.spare_parts`.
+        The gang may start without this role, within the limit of `GangSpec.spare_parts`.
     task_minimums : Mapping
         How many pods of each task must start with the gang. Only used if `role` is "".
     optional_tasks : frozenset of str
@@ -240,7 +240,7 @@ class RoleOutline:
     required: str = ""
     least: int = 0
     together: str = ""
-    followed_by: RoleOutline | None = None
+    followed_by: RoleSpec | None = None
     optional: bool = False
     task_minimums: Mapping[str, int] = field(default_factory=dict)
     optional_tasks: frozenset[str] = frozenset()
@@ -259,7 +259,7 @@ class RoleOutline:
 
 
 @dataclass(frozen=True, slots=True)
-class GangOutline:
+class GangSpec:
     """Describes a gang's roles and constraints as its owner defines them, without the pods' resource requests.
 
     Attributes
@@ -290,7 +290,7 @@ class GangOutline:
         Describes the tasks below their minimums that the gang waits for, or "".
     movable : bool
         False if evicting the pods would end the owner's job.
-    later : tuple of GangOutline
+    later : tuple of GangSpec
         The pods that are created later and run together with these. The gang starts only where they fit too.
     leader : Identity or None
         The first of the stages that run together with this one, which may be this one. See `concurrent_stages`.
@@ -301,7 +301,7 @@ class GangOutline:
     identity: observed_gangs.Identity
     owner: pods.Owner
     where: str
-    parts: tuple[RoleOutline, ...]
+    parts: tuple[RoleSpec, ...]
     item: JsonObject = field(default_factory=dict)
     required: str = ""
     min_member: int = 0
@@ -315,7 +315,7 @@ class GangOutline:
     ranked_with: str = ""
     lacks: str = ""
     movable: bool = True
-    later: tuple[GangOutline, ...] = ()
+    later: tuple[GangSpec, ...] = ()
     leader: observed_gangs.Identity | None = None
     cohesion: Cohesion = Cohesion.DECLARED
     communicates: bool = True
