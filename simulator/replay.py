@@ -324,14 +324,16 @@ class Replay:
         if self._usage is None:
             return None
         account = self._usage.account if self._done == len(self.trace) else copy.deepcopy(self._usage.account)
-        account.advance(now)
+        account.accrue_usage_until(now)
         return account
 
     def _lose(self, row: int, placement: placements.Placement, first: float, last: float) -> None:
         """Record that a job made no progress from `first` to `last`, charged to the cause of its latest eviction."""
         self._meter.lose(placement, first, last)
         if self._usage is not None and last > first:
-            self._usage.account.lose(placement.gang.tenant, placement.gang.name, self._restarted_by[row], first, last)
+            self._usage.account.reclassify_usage_as_lost(
+                placement.gang.tenant, placement.gang.name, self._restarted_by[row], first, last
+            )
 
     def _step(self) -> bool:
         """Handle the next job arrival or timed event, and return False if the replay has ended."""
@@ -545,7 +547,7 @@ class Replay:
             if self.queue.reservation_s and isinstance(effect, effects.Start):
                 self.machine.handle(events.Bound(effect.gang.name), now)
         if self._usage is not None:
-            self._usage.update(now)
+            self._usage.refresh_rates_of_changed_nodes(now)
         # A search for moves of jobs that do not resume is not worth waking for: it is repeated when something happens.
         waits_for_time = (
             self.queue.least_bandwidth or self.machine.held.resumable or (self.queue.preempt and self.queue.tenants)
@@ -686,7 +688,7 @@ class Replay:
         self.jobs.lost_s[row] += ran - kept
         restarted = min(now, started + self._again_s(row))
         self._lose(row, eviction.placement, started, restarted)
-        self._restarted_by[row] = gpu_meters.cause_of(eviction.reason)
+        self._restarted_by[row] = gpu_meters.lost_work_state_for_eviction(eviction.reason)
         self._lose(row, eviction.placement, restarted + kept, now)
         self._remaining_s[row] = max(0.0, self._remaining_s[row] - kept / self._stretch[row])
         self.jobs.state[row] = outcomes.State.PENDING

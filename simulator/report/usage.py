@@ -25,7 +25,7 @@ TITLES = {
 
 def rows(outcome: outcomes.Outcome, by: Sequence[str]) -> list[dict[str, Any]]:
     """Return the account's rows for programs."""
-    summed = statements.of(outcome.account or _of_jobs(outcome), by)
+    summed = statements.build_usage_statement(outcome.account or _of_jobs(outcome), by)
     unknown = {} if _knows_reserved(outcome) else {"reserved": None}
     return [
         {**dict(zip(statements.DIMENSIONS, names, strict=True)), "hours": {**hours, **unknown}}

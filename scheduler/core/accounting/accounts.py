@@ -11,7 +11,7 @@ from scheduler.core.model import devices
 
 HOUR_S, DAY_S = 3600.0, 86400.0
 
-HOURLY_S, KEPT_S = 2 * DAY_S, 92 * DAY_S
+HOURLY_RETENTION_S, RETENTION_S = 2 * DAY_S, 92 * DAY_S
 """The ages at which the hours of a day are merged, and at which the day is dropped."""
 
 MAX_ENTRIES = 20_000
@@ -47,7 +47,7 @@ class Key(NamedTuple):
     model: str
     state: State
 
-    def merged(self) -> Key:
+    def without_workload_name(self) -> Key:
         """Return the key without the workload's name. The namespace stays, because it decides who may read the entry."""
         namespace, slash, _ = self.workload.rpartition("/")
         return Key(self.tenant, self.workload and namespace + slash + OTHER, self.model, self.state)
@@ -107,39 +107,47 @@ class Account:
     _models: dict[str, None] = field(default_factory=dict)
     _tenants: set[str] = field(default_factory=lambda: {""})
 
-    def change(self, by: Rates, now: float) -> None:
+    def add_to_rates(self, deltas: Rates, now: float) -> None:
         """Add `deltas` to the milli-GPUs that each key has from `now` on. The usage before `now` is booked first."""
-        for key, milli in by.items():
+        for key, milli in deltas.items():
             if milli:
-                self._settle(key, now)
+                self._accrue_usage_of_key(key, now)
                 self._models[key.model] = None
                 self.rates[key], self._since[key] = self.rates.get(key, 0) + milli, now
                 if not self.rates[key]:
                     del self.rates[key], self._since[key]
 
-    def advance(self, now: float) -> None:
+    def accrue_usage_until(self, now: float) -> None:
         """Book the GPU time of all keys up to `now`, at their current rates."""
         for key in self.rates:
-            self._settle(key, now)
-        for period, seconds in self._spans(self.until, now) if self._measures_idle or self._omitted else ():
+            self._accrue_usage_of_key(key, now)
+        for period, seconds in (
+            self._split_interval_into_periods(self.until, now) if self._measures_idle or self._omitted else ()
+        ):
             period.idle_measured_s += seconds * self._measures_idle
             period.omitted |= self._omitted
         self.until = max(self.until, now)
 
-    def measure_idle(self, measures: bool, now: float) -> None:
+    def set_idle_metrics_available(self, measures: bool, now: float) -> None:
         """Record whether any gang has GPU metrics from `now` on."""
         if measures != self._measures_idle:
-            self.advance(now)
+            self.accrue_usage_until(now)
             self._measures_idle = measures
 
-    def omit(self, kinds: frozenset[str], now: float) -> None:
+    def set_omitted_accelerator_kinds(self, kinds: frozenset[str], now: float) -> None:
         """Record which kinds of accelerator the cluster has from `now` on that this account does not count."""
         if kinds != self._omitted:
-            self.advance(now)
+            self.accrue_usage_until(now)
             self._omitted = kinds
 
-    def lose(
-        self, tenant: str, workload: str, cause: State, first: float, last: float, part: Mapping[str, int] | None = None
+    def reclassify_usage_as_lost(
+        self,
+        tenant: str,
+        workload: str,
+        cause: State,
+        lost_from: float,
+        lost_until: float,
+        milli_by_model: Mapping[str, int] | None = None,
     ) -> None:
         """Rebook the GPU time that a workload used between two past times as lost, under the state `cause`.
 
@@ -149,40 +157,40 @@ class Account:
         for model in self._models:
             own = Key(tenant, workload, model, State.USED)
             milli = self.rates.get(own, 0) + self.rates.get(own._replace(state=State.IDLE), 0)
-            milli = milli if part is None else min(milli, part.get(model, 0))
+            milli = milli if milli_by_model is None else min(milli, milli_by_model.get(model, 0))
             if not milli:
                 continue
-            self._settle(own, last)
+            self._accrue_usage_of_key(own, lost_until)
             for (start, end), period in self.periods.items():
-                if (seconds := min(end, last) - max(start, first)) <= 0:
+                if (seconds := min(end, lost_until) - max(start, lost_from)) <= 0:
                     continue
-                key = own if own in period.gpu_s else own.merged()
+                key = own if own in period.gpu_s else own.without_workload_name()
                 if gpu_s := min(period.gpu_s.get(key, 0.0), seconds * milli / devices.WHOLE_GPU_MILLI):
                     period.gpu_s[key] -= gpu_s
                     period.gpu_s[key._replace(state=cause)] += gpu_s
-                    self._count(key._replace(state=cause), gpu_s)
+                    self._add_to_totals(key._replace(state=cause), gpu_s)
 
-    def inherit(self, earlier: Account, first_rates: Rates, unsaved_s: float) -> None:
+    def merge_previous_leader_account(self, earlier: Account, first_rates: Rates, unsaved_s: float) -> None:
         """Add the previous leader's account, and fill the gap between its end and the beginning of this one.
 
         That leader saved each change within `unsaved_s`, so its last rates probably held for most of a long gap.
         """
         for span, period in earlier.periods.items():
             self.periods[span].add(period)
-        first, last = max(earlier.until, self.began - KEPT_S), self.began
+        first, last = max(earlier.until, self.began - RETENTION_S), self.began
         if last - first > MAX_ESTIMATE_S:
             for key, milli in earlier.rates.items():
-                self._book(Key("", "", key.model, State.MISSING), milli, first, last)
+                self._add_usage_to_periods(Key("", "", key.model, State.MISSING), milli, first, last)
         else:
             turn = last - min((last - first) / 2, unsaved_s)
             for rates, start, end in ((earlier.rates, first, turn), (first_rates, turn, last)):
                 for key, milli in rates.items():
-                    self._book(key, milli, start, end)
-            for period, seconds in self._spans(first, last):
+                    self._add_usage_to_periods(key, milli, start, end)
+            for period, seconds in self._split_interval_into_periods(first, last):
                 period.estimated_s += seconds
         self.began = min(self.began, earlier.began)
 
-    def compact(self, most: int) -> None:
+    def compact_history(self, max_entries: int) -> None:
         """Merge old hours into days, and keep at most `max_entries` entries.
 
         Small and old workloads lose their names first, which changes no tenant's sum. The oldest periods are dropped
@@ -190,25 +198,30 @@ class Account:
         """
         for start, end in sorted(self.periods):
             day = start - start % DAY_S
-            if end <= self.until - KEPT_S:
-                self._drop(start, end)
-            elif end - start < DAY_S and day + DAY_S <= self.until - HOURLY_S:
+            if end <= self.until - RETENTION_S:
+                self._drop_period(start, end)
+            elif end - start < DAY_S and day + DAY_S <= self.until - HOURLY_RETENTION_S:
                 self.periods[day, day + DAY_S].add(self.periods.pop((start, end)))
-        if sum(len(period.gpu_s) for period in self.periods.values()) <= most:
+        if sum(len(period.gpu_s) for period in self.periods.values()) <= max_entries:
             return
-        merged = {key: key.merged() for key in set[Key]().union(*(each.gpu_s for each in self.periods.values()))}
+        merged = {
+            key: key.without_workload_name()
+            for key in set[Key]().union(*(each.gpu_s for each in self.periods.values()))
+        }
         sizes = {span: len({merged[key] for key in self.periods[span].gpu_s}) for span in sorted(self.periods)}
         for span in list(sizes):
-            if sum(sizes.values()) > most // 2:
-                self._drop(*span)
+            if sum(sizes.values()) > max_entries // 2:
+                self._drop_period(*span)
                 del sizes[span]
-        named = self._largest(most * 9 // 10 - sum(sizes.values()))  # the spare tenth postpones the next merge
+        named = self._workloads_to_keep_named(
+            max_entries * 9 // 10 - sum(sizes.values())
+        )  # the spare tenth postpones the next merge
         for period in self.periods.values():
             for key in [key for key in period.gpu_s if key.workload not in named]:
                 gpu_s = period.gpu_s.pop(key)
                 period.gpu_s[merged[key]] += gpu_s
 
-    def _largest(self, space: int) -> set[str]:
+    def _workloads_to_keep_named(self, max_entries: int) -> set[str]:
         """Return the workloads that keep their names within `max_entries`: running, then large and recent ones."""
         weights, sizes = defaultdict[str, float](float), Counter[str]()
         for (start, _), period in self.periods.items():
@@ -217,35 +230,35 @@ class Account:
                 sizes[key.workload] += 1
         running, named = {key.workload for key in self.rates}, set()
         for name in sorted(weights, key=lambda name: (name not in running, -weights[name], name)):
-            if name and not name.endswith(OTHER) and sizes[name] <= space:
+            if name and not name.endswith(OTHER) and sizes[name] <= max_entries:
                 named.add(name)
-                space -= sizes[name]
+                max_entries -= sizes[name]
         return named
 
-    def _drop(self, start: float, end: float) -> None:
+    def _drop_period(self, start: float, end: float) -> None:
         del self.periods[start, end]
         self.began = max(self.began, min(end, self.until))
 
-    def _settle(self, key: Key, now: float) -> None:
+    def _accrue_usage_of_key(self, key: Key, now: float) -> None:
         """Book the GPU time of one key from its last update up to `now`."""
         since = self._since.get(key, now)
         if since < now:
-            self._book(key, self.rates[key], since, now)
-            self._count(key, self.rates[key] * (now - since) / devices.WHOLE_GPU_MILLI)
+            self._add_usage_to_periods(key, self.rates[key], since, now)
+            self._add_to_totals(key, self.rates[key] * (now - since) / devices.WHOLE_GPU_MILLI)
             self._since[key] = now
 
-    def _count(self, key: Key, gpu_s: float) -> None:
+    def _add_to_totals(self, key: Key, gpu_s: float) -> None:
         """Add GPU-seconds to `totals`. Tenants beyond the first `MAX_TENANTS` are counted as "other"."""
         if len(self._tenants) <= MAX_TENANTS:
             self._tenants.add(key.tenant)
         self.totals[key.tenant if key.tenant in self._tenants else "other", key.model, key.state] += gpu_s
 
-    def _book(self, key: Key, milli: int, first: float, last: float) -> None:
+    def _add_usage_to_periods(self, key: Key, milli: int, first: float, last: float) -> None:
         """Add the use of `milli` milli-GPUs between two times to the periods that this interval overlaps."""
-        for period, seconds in self._spans(first, last):
+        for period, seconds in self._split_interval_into_periods(first, last):
             period.gpu_s[key] += milli * seconds / devices.WHOLE_GPU_MILLI
 
-    def _spans(self, first: float, last: float) -> Iterator[tuple[Period, float]]:
+    def _split_interval_into_periods(self, first: float, last: float) -> Iterator[tuple[Period, float]]:
         """Yield each period that overlaps an interval, with the seconds of the overlap. Missing periods are created."""
         while first < last:
             hour = first // HOUR_S * HOUR_S

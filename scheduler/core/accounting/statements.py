@@ -30,11 +30,11 @@ class Statement:
     """The products in `omitted` that have hours too, because other nodes have them as whole devices."""
 
 
-def of(
+def build_usage_statement(
     account: accounts.Account,
-    by: Collection[str],
+    group_by: Collection[str],
     since: float = -math.inf,
-    shows: Callable[[str], bool] = lambda _workload: True,
+    is_workload_visible: Callable[[str], bool] = lambda _workload: True,
 ) -> Statement:
     """Sum the GPU-hours of the account's periods that end after `since`, grouped by some of `DIMENSIONS`."""
     whole, periods = accounts.Period(), {}
@@ -43,13 +43,13 @@ def of(
             whole.add(period)
             own = defaultdict[State, float](float)
             for key, gpu_s in period.gpu_s.items():
-                own[key.state] += gpu_s if shows(key.workload) else 0.0
-            periods[max(start, account.began), min(end, account.until)] = _hours(own, period)
+                own[key.state] += gpu_s if is_workload_visible(key.workload) else 0.0
+            periods[max(start, account.began), min(end, account.until)] = _to_gpu_hours_by_state(own, period)
     rows = defaultdict[tuple[str, ...], dict[State, float]](lambda: defaultdict(float))
     total = defaultdict[State, float](float)
     for key, gpu_s in whole.gpu_s.items():
-        if shows(key.workload):
-            rows[tuple(getattr(key, name) if name in by else "" for name in DIMENSIONS)][key.state] += gpu_s
+        if is_workload_visible(key.workload):
+            rows[tuple(getattr(key, name) if name in group_by else "" for name in DIMENSIONS)][key.state] += gpu_s
             total[key.state] += gpu_s
     return Statement(
         since=min((start for start, _ in periods), default=account.until),
@@ -57,14 +57,17 @@ def of(
         estimated_s=whole.estimated_s,
         idle_measured_s=whole.idle_measured_s,
         omitted=sorted(whole.omitted),
-        total=_hours(total, whole),
-        rows={names: _hours(rows[names], whole) for names in sorted(rows, key=lambda names: (not names[0], names))},
+        total=_to_gpu_hours_by_state(total, whole),
+        rows={
+            names: _to_gpu_hours_by_state(rows[names], whole)
+            for names in sorted(rows, key=lambda names: (not names[0], names))
+        },
         periods=periods,
         omitted_in_part=whole.omitted.intersection(key.model for key in whole.gpu_s),
     )
 
 
-def _hours(gpu_s: Mapping[State, float], period: accounts.Period) -> Hours:
+def _to_gpu_hours_by_state(gpu_s: Mapping[State, float], period: accounts.Period) -> Hours:
     hours: Hours = {state.value: round(gpu_s.get(state, 0.0) / accounts.HOUR_S, 6) for state in State}
     if not (period.idle_measured_s or hours[State.IDLE]):
         hours[State.IDLE] = None

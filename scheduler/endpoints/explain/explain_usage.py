@@ -54,7 +54,9 @@ async def usage(explainer: explain_gangs.Explain, since: str, by: str) -> Usage:
     if readable.limits is not None:
         names = {key.workload for period in account.periods.values() for key in period.gpu_s}
         await readable.learn({name.partition("/")[0] for name in names if "/" in name})
-    summed = statements.of(loop.current_account(), by.split(","), account.until - since_s, readable.shows)
+    summed = statements.build_usage_statement(
+        loop.current_account(), by.split(","), account.until - since_s, readable.shows
+    )
     notes = _notes(summed)
     if readable.limits is not None:
         notes.append("Only the workloads of namespaces that you may read are counted.")

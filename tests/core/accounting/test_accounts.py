@@ -27,9 +27,9 @@ def hourly(*steps):
     machine = small_core.core(preempt=True)
     meter = gpu_meters.Meter(machine, accounts.Account())
     for hour, event in enumerate(steps):
-        meter.decided(event, machine.handle(event, hour * HOUR_S), hour * HOUR_S)
-        meter.update(hour * HOUR_S)
-    meter.account.advance(len(steps) * HOUR_S)
+        meter.record_decision(event, machine.handle(event, hour * HOUR_S), hour * HOUR_S)
+        meter.refresh_rates_of_changed_nodes(hour * HOUR_S)
+    meter.account.accrue_usage_until(len(steps) * HOUR_S)
     return meter.account
 
 
@@ -60,14 +60,18 @@ def booking(tenant):
 )
 def test_each_hour_has_one_state(steps, expected):
     expected = {"total": 24 * len(steps)} | expected
-    total = statements.of(hourly(*steps), ()).total
+    total = statements.build_usage_statement(hourly(*steps), ()).total
     assert {state: total[state] for state in expected} == expected
 
 
 def test_a_loss_is_booked_in_its_own_hours_and_lowers_no_counter():
     account = hourly(TRAIN, events.CheckpointWritten("train", 1800), URGENT)
-    assert [each["lostToEvictions"] for each in statements.of(account, ()).periods.values()] == [12, 24, 0]
-    assert statements.of(account, (), since=1.5 * HOUR_S).since == HOUR_S
+    assert [each["lostToEvictions"] for each in statements.build_usage_statement(account, ()).periods.values()] == [
+        12,
+        24,
+        0,
+    ]
+    assert statements.build_usage_statement(account, (), since=1.5 * HOUR_S).since == HOUR_S
     spent, lost = (sum(each.value for each in family.samples) / HOUR_S for family in usage.families(account))
     assert (spent, lost) == (72, 36)
 
@@ -75,8 +79,8 @@ def test_a_loss_is_booked_in_its_own_hours_and_lowers_no_counter():
 @pytest.mark.parametrize(("gap_s", "estimated_s", "missing"), [(900, 900, 0), (7200, 0, 48)])
 def test_a_gap_between_leaders_is_estimated_or_missing(gap_s, estimated_s, missing):
     earlier, later = hourly(TRAIN), accounts.Account(HOUR_S + gap_s, HOUR_S + gap_s)
-    later.inherit(usage_records.decode(usage_records.encode(earlier)), earlier.rates, 60)
-    summed = statements.of(later, ())
+    later.merge_previous_leader_account(usage_records.decode(usage_records.encode(earlier)), earlier.rates, 60)
+    summed = statements.build_usage_statement(later, ())
     assert (summed.since, summed.estimated_s, summed.total["missing"]) == (0, estimated_s, missing)
     assert summed.total["total"] == 24 + 24 * gap_s / HOUR_S
 
@@ -88,16 +92,16 @@ def test_the_record_stays_small_and_keeps_the_sums_of_tenants(monkeypatch, entri
     account, draw = accounts.Account(), random.Random(0)
     for step in range(1200):
         key = Key(f"t{step % 2}", f"ml/{draw.randbytes(60).hex()}", "H100", State.USED)
-        account.change({key: 1000}, step * 2 * HOUR_S)
-        account.change({key: -1000}, (step + 1) * 2 * HOUR_S)
-    account.advance(100 * DAY_S)
+        account.add_to_rates({key: 1000}, step * 2 * HOUR_S)
+        account.add_to_rates({key: -1000}, (step + 1) * 2 * HOUR_S)
+    account.accrue_usage_until(100 * DAY_S)
     text = usage_records.encode(account)
     read = usage_records.decode(text)
     assert len(text) <= size and sum(len(each.gpu_s) for each in read.periods.values()) <= entries
-    summed = statements.of(read, ["tenant"])
+    summed = statements.build_usage_statement(read, ["tenant"])
     assert summed.since == 8 * DAY_S if entries > 100 else summed.since > 8 * DAY_S
     assert [each["used"] for each in summed.rows.values()] == [(summed.until - summed.since) / HOUR_S / 2] * 2
-    assert ("", "ml/(other)", "") in statements.of(read, ["workload"]).rows
+    assert ("", "ml/(other)", "") in statements.build_usage_statement(read, ["workload"]).rows
 
 
 @pytest.mark.parametrize("name", ["=1+1", "+a", "-a", "@a", " =a", "a;=b", "a\n=b", "\t=a", '"=a', "\uff1da"])
@@ -118,6 +122,8 @@ def test_a_wrong_price_is_refused(price):
 
 
 def test_hidden_workloads_are_in_no_sum():
-    summed = statements.of(hourly(TRAIN, URGENT), ["workload"], shows=lambda name: name == "urgent")
+    summed = statements.build_usage_statement(
+        hourly(TRAIN, URGENT), ["workload"], is_workload_visible=lambda name: name == "urgent"
+    )
     assert list(summed.rows) == [("", "urgent", "")] and summed.total["total"] == 4
     assert [each["total"] for each in summed.periods.values()] == [0, 4]

@@ -26,7 +26,7 @@ async def install(cluster, text=""):
 
 
 def statement(cluster, *by):
-    return statements.of(cluster.home.scheduler.loop.current_account(), by)
+    return statements.build_usage_statement(cluster.home.scheduler.loop.current_account(), by)
 
 
 async def watch_pods(cluster, spans):
@@ -99,7 +99,7 @@ def test_a_leader_saves_at_shutdown_if_it_safely_can(tmp_path, monkeypatch, trou
         text = cluster.store.get("configmaps", "muster-system", usage_records.NAME)["data"][usage_records.KEY]
         assert bool(text) == (not trouble)
         if text:
-            used = statements.of(usage_records.decode(text), ()).total["used"]
+            used = statements.build_usage_statement(usage_records.decode(text), ()).total["used"]
             assert used == pytest.approx(16 * 40 / 3600, rel=0.05)
 
     scenarios.run(tmp_path, monkeypatch, play, PLUGIN)
@@ -115,7 +115,9 @@ def test_slices_are_reported_as_missing_for_the_time_in_which_they_existed(tmp_p
         await cluster.restart()
         await asyncio.sleep(3600)
         assert any("not counted" in note and resource in note for note in explain_usage._notes(statement(cluster)))
-        assert not statements.of(cluster.home.scheduler.loop.current_account(), (), time.time() - 1).omitted
+        assert not statements.build_usage_statement(
+            cluster.home.scheduler.loop.current_account(), (), time.time() - 1
+        ).omitted
 
     scenarios.run(tmp_path, monkeypatch, play, PLUGIN)
 

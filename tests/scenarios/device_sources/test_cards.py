@@ -350,7 +350,7 @@ def test_gpu_hours_include_whole_cards_and_name_counted_ones_as_missing(run) -> 
         await furnish(cluster, [H100, FPGA], MI300X)
         await start(cluster, "train", define(cluster, 4, of_product(4, "MI300X")))
         await asyncio.sleep(3600 - 30)
-        statement = statements.of(cluster.home.scheduler.loop.current_account(), ("model",))
+        statement = statements.build_usage_statement(cluster.home.scheduler.loop.current_account(), ("model",))
         assert statement.rows["", "", "MI300X"]["used"] == pytest.approx(4, rel=0.01)
         assert statement.omitted == [FPGA]
 
@@ -361,7 +361,9 @@ def test_gpu_hours_say_which_cards_of_a_product_are_missing(run) -> None:
     async def play(cluster: MockCluster) -> None:
         await furnish(cluster, [H100, FPGA, U280], [FPGA])
         await asyncio.sleep(60)
-        notes = explain_usage._notes(statements.of(cluster.home.scheduler.loop.current_account(), ()))
+        notes = explain_usage._notes(
+            statements.build_usage_statement(cluster.home.scheduler.loop.current_account(), ())
+        )
         assert f"{FPGA} (only the cards beside GPUs), {U280}." in "".join(notes)
 
     run(play)

@@ -69,14 +69,14 @@ def test_nobody_is_evicted_by_default_or_in_an_outage(tmp_path, monkeypatch):
         await asyncio.sleep(400)
         assert scenarios.running(cluster) == {"notebook"} and cluster.made["notebook"] == 2
         assert not scenarios.message(cluster, "job-notebook")
-        hours = statements.of(cluster.home.scheduler.loop.current_account(), ()).total
+        hours = statements.build_usage_statement(cluster.home.scheduler.loop.current_account(), ()).total
         assert 120 < hours["idle"] * 3600 / 16 < 310, "only the time between the report and the outage is idle"
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(2), **SETTINGS)
 
 
 def hours(cluster):
-    return statements.of(cluster.home.scheduler.loop.current_account(), ()).total
+    return statements.build_usage_statement(cluster.home.scheduler.loop.current_account(), ()).total
 
 
 @pytest.mark.parametrize("then", [IDLE, BUSY, IDLE._replace(watts=420), None], ids=["idle", "busy", "power", "outage"])

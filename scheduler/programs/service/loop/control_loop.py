@@ -242,7 +242,7 @@ class ControlLoop:
 
     def current_account(self) -> accounts.Account:
         """Return the account of GPU-hours, counted up to now."""
-        self.account.advance(self.core.epoch_s + self.clock())
+        self.account.accrue_usage_until(self.core.epoch_s + self.clock())
         return self.account
 
     def gangs_in_mix(self) -> int:

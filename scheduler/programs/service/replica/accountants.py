@@ -36,7 +36,7 @@ EVICTED_BY_KUBERNETES = frozenset({"EvictionByEvictionAPI", "PreemptionBySchedul
 log = structlog.get_logger()
 
 
-class LivePods(gpu_meters.Pods):
+class LivePods(gpu_meters.PodStatusSource):
     """Answers the meter's questions from the cache. `terminating` collects the nodes whose pods may get stuck."""
 
     def __init__(self, loop: control_loop.ControlLoop) -> None:
@@ -98,12 +98,12 @@ class Accountant(leader_listeners.Listener):
         loop.cache.listen(self._changed)
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
-        self.meter.decided(event, follows, self._loop.machine.now)
+        self.meter.record_decision(event, follows, self._loop.machine.now)
         self._stale.set()
 
     def touch(self, node: str) -> None:
         """Have a node read again soon."""
-        self.meter.touch(node)
+        self.meter.mark_node_stale(node)
         self._stale.set()
 
     async def run(self) -> None:
@@ -118,7 +118,7 @@ class Accountant(leader_listeners.Listener):
 
     async def _count(self) -> None:
         await asyncio.sleep(READ_S)  # a new leader writes its first plans before every node is read
-        self.meter.update(self._began)
+        self.meter.refresh_rates_of_changed_nodes(self._began)
         async with asyncio.TaskGroup() as group:
             group.create_task(self._save(dict(self.meter.account.rates)), name="usage record")
             while True:
@@ -128,8 +128,8 @@ class Accountant(leader_listeners.Listener):
                 await asyncio.sleep(READ_S)
                 self._stale.clear()
                 while self._pods.terminating:
-                    self.meter.touch(self._pods.terminating.pop())
-                if self.meter.update(self._loop.clock()):
+                    self.meter.mark_node_stale(self._pods.terminating.pop())
+                if self.meter.refresh_rates_of_changed_nodes(self._loop.clock()):
                     self._unsaved.set()
 
     def _changed(self, change: mirror.Change) -> None:
@@ -142,14 +142,14 @@ class Accountant(leader_listeners.Listener):
         if before is None or after is None or not _runs(before) or _loss(before):
             return
         if cause := accounts.State.LOST_TO_FAILURES if after.crashes > before.crashes else _loss(after):
-            self.meter.lose_pod(self._loop.cache.plans.holders.get(pod.uid, ""), cause, self._loop.clock())
+            self.meter.record_pod_loss(self._loop.cache.plans.holders.get(pod.uid, ""), cause, self._loop.clock())
 
     async def _save(self, first_rates: accounts.Rates) -> None:
         """Write the record regularly, but never before the previous leader's has been read."""
         account = self.meter.account
         while True:
             self._unsaved.clear()
-            account.advance(self.meter.epoch_s + self._loop.clock())
+            account.accrue_usage_until(self.meter.epoch_s + self._loop.clock())
             try:
                 if self._inherited:
                     await self._write()
@@ -164,7 +164,7 @@ class Accountant(leader_listeners.Listener):
                     self._unsaved.set()
                 verb = "written" if self._inherited else "read"
                 self._loop.account_problem = f"ConfigMap {usage_records.NAME} can't be {verb}; see the scheduler's log"
-                account.compact(accounts.MAX_ENTRIES)
+                account.compact_history(accounts.MAX_ENTRIES)
             await asyncio.sleep(SAVE_S)
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(QUIET_SAVE_S - SAVE_S):
@@ -173,7 +173,7 @@ class Accountant(leader_listeners.Listener):
     async def _save_last(self) -> None:
         if not (self._inherited and self._api.leads()):
             return
-        self.meter.account.advance(self.meter.epoch_s + self._loop.clock())
+        self.meter.account.accrue_usage_until(self.meter.epoch_s + self._loop.clock())
         try:
             async with asyncio.timeout(LAST_SAVE_S):
                 await self._write()
@@ -187,7 +187,7 @@ class Accountant(leader_listeners.Listener):
         data = (await self._api.get(self._path)).get("data") or {}
         try:
             if text := data.get(usage_records.KEY):
-                self.meter.account.inherit(usage_records.decode(text), first_rates, SAVE_S)
+                self.meter.account.merge_previous_leader_account(usage_records.decode(text), first_rates, SAVE_S)
         except usage_records.UNREADABLE as error:
             log.warning("GPU-hours are counted from scratch", configmap=usage_records.NAME, problem=str(error))
 

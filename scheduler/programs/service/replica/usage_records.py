@@ -30,10 +30,10 @@ def encode(account: accounts.Account) -> str:
     """Compact an account until it fits in `MAX_BYTES`, and return it as text."""
     most = accounts.MAX_ENTRIES
     while True:
-        account.compact(most)
+        account.compact_history(most)
         rates = Counter[accounts.Key]()
         for key, milli in account.rates.items():
-            rates[key if len(account.rates) <= most // 4 else key.merged()] += milli
+            rates[key if len(account.rates) <= most // 4 else key.without_workload_name()] += milli
         periods = [
             (*span, list(each.gpu_s.items()), each.estimated_s, each.idle_measured_s, each.omitted)
             for span, each in account.periods.items()
