@@ -76,7 +76,10 @@ def right() -> Right:
     counted = by_gpus = over = 0
     for seed in range(STATES):
         machine, asked = busy("80x8", random.Random(seed).uniform(0.5, 0.98), seed), REPLICAS[seed % len(REPLICAS)]
-        answer, guess = capacities.startable(machine, asked, MOST), machine.snapshot.free_gpus // asked.gpus
+        answer, guess = (
+            capacities.count_copies_startable_now(machine, asked, MOST),
+            machine.snapshot.free_gpus // asked.gpus,
+        )
         started = 0
         while started < MOST:
             name = f"real-{started}"
@@ -98,7 +101,7 @@ def latencies() -> tuple[float, ...]:
     machine, spent = busy("5000x8", 0.9, 1), []
     for number in range(QUESTIONS):
         began = time.thread_time()
-        capacities.startable(machine, REPLICAS[number % len(REPLICAS)], MOST)
+        capacities.count_copies_startable_now(machine, REPLICAS[number % len(REPLICAS)], MOST)
         spent.append(1000 * (time.thread_time() - began))
     return tuple(spent)
 
@@ -126,7 +129,7 @@ def _full_run(machine: decision_machine.Machine) -> list[float]:
         machine.handle(events.GangFinished(ended.gang.name), machine.now + 1)
         machine.handle(events.GangSubmitted(replace(ended.gang, name=f"next-{number}")), machine.now)
         began = time.thread_time()
-        capacities.count(machine, asked, MOST)
+        capacities.forecast_capacity_for_copies(machine, asked, MOST)
         spent.append(1000 * (time.thread_time() - began))
     return spent
 

@@ -42,25 +42,25 @@ class Run:
     """A busy cluster, with what the leader remembers for its forecasts."""
 
     cluster: clusters.Cluster
-    past: past_gangs.PastGangs
+    past: past_gangs.GangHistory
 
     @classmethod
     def warm(cls, size: clusters.Size, seed: int = 0) -> Run:
         """Make up a past, which would take minutes to play: the gangs that started in the last hour arrived then."""
-        cluster, past = clusters.Cluster(size, seed), past_gangs.PastGangs(clusters.START - clusters.HOUR)
+        cluster, past = clusters.Cluster(size, seed), past_gangs.GangHistory(clusters.START - clusters.HOUR)
         machine = cluster.machine
         for each in sorted(machine.held, key=lambda each: -each.ran_s(machine.now)):
             if 0 < (ran_s := each.ran_s(machine.now)) < clusters.HOUR:
-                past.decided(events.GangSubmitted(cluster.draw(each.gang.tenant)), (), machine.now - ran_s)
+                past.record_decision(events.GangSubmitted(cluster.draw(each.gang.tenant)), (), machine.now - ran_s)
         for gang in map(cluster.draw, LEARNED * sorted({each.gang.tenant for each in machine.held})):
             machine.runs.learn(gang, cluster._run_s[gang.name])
-        past.adopt(machine.held, machine.now)
+        past.record_already_running_gangs(machine.held, machine.now)
         return cls(cluster, past)
 
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
         decided = self.cluster.machine.handle(event, now)
         self.cluster.follow(decided)
-        self.past.decided(event, decided, now)
+        self.past.record_decision(event, decided, now)
         return decided
 
     def forecast(self) -> tuple[forecast_workers.Expectations, float]:
@@ -133,7 +133,9 @@ def message(machine: decision_machine.Machine, cache: caches.ClusterCache, name:
     return wait_summaries.summarize(wait, cause_finders.find(wait, cause_finders.WAITING), lambda _: None).message
 
 
-def inside(expected: Mapping[str, start_times.Expected], starts: Mapping[str, float], now: float) -> tuple[float, str]:
+def inside(
+    expected: Mapping[str, start_times.StartForecast], starts: Mapping[str, float], now: float
+) -> tuple[float, str]:
     """Return the percentage of starts inside their interval, from all bounds that had passed at the last start."""
     pairs, end = [(each, starts.get(name, math.inf)) for name, each in expected.items()], max(starts.values())
     early = [start < each.earliest for each, start in pairs if min(start, each.earliest) <= end]

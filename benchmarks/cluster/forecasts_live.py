@@ -39,7 +39,7 @@ class Run:
 
     home: live.Cluster
     dice: random.Random
-    said: dict[str, start_times.Expected] = field(default_factory=dict)
+    said: dict[str, start_times.StartForecast] = field(default_factory=dict)
     judged: list[bool] = field(default_factory=list)
     early: int = 0
     _ends: dict[str, float] = field(default_factory=dict)

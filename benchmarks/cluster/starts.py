@@ -32,7 +32,7 @@ class RecordTable(still.Table):
 
     Attributes
     ----------
-    planned : Future of float
+    planned : QueueSimulation of float
         The processor time of this process when the first plan came.
     writes : int
     """

@@ -64,7 +64,7 @@ class Survey:
             case events.GangSubmitted(gang):
                 self._close(event.instead_of)
                 self._submitted[gang.name] = entry.number
-                self.pods.update(policy_trials.pods_of([gang]))
+                self.pods.update(policy_trials.count_pods_by_request([gang]))
             case events.HandoverBegan(names):  # Replicas end when they are replaced, however long they have run.
                 for name in names:
                     self._close(name)
@@ -73,7 +73,7 @@ class Survey:
                     self._close(name)
             case events.Adopted(gang):
                 self._submitted[gang.name] = None
-                self.pods.update(policy_trials.pods_of([gang]))
+                self.pods.update(policy_trials.count_pods_by_request([gang]))
             case events.GangFinished(name) | events.GangCancelled(name):
                 submission, start = self._close(name)
                 if submission is not None and start is not None:
@@ -93,19 +93,19 @@ class Survey:
 
 
 def compare(
-    survey: Survey, change: policy_trials.Change, progress: Callable[[int, int], None] = lambda *_: None
+    survey: Survey, change: policy_trials.PolicyChange, progress: Callable[[int, int], None] = lambda *_: None
 ) -> policy_trials.Comparison:
     """Replay a log under the original and the changed policies, and compare the outcomes.
 
     Raise `LogError` if the log cannot be read.
     """
-    trial = policy_trials.Trial.of(survey.log.machine(), change, survey.pods)
+    trial = policy_trials.PolicyTrial.from_machine_copies(survey.log.machine(), change, survey.pods)
     times = np.linspace(survey.last_s, survey.first_s, SAMPLES).tolist()
     for step in survey.steps():
         while times and times[-1] < step.now:
-            trial.sample(times.pop())
-        trial.take(step)
+            trial.advance_and_sample_stranded_gpus(times.pop())
+        trial.replay_step_on_both_sides(step)
         progress(step.order, survey.entries)
     while times:
-        trial.sample(times.pop(), survey.entries + 1)
-    return trial.comparison()
+        trial.advance_and_sample_stranded_gpus(times.pop(), survey.entries + 1)
+    return trial.build_comparison()

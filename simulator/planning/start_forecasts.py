@@ -18,7 +18,7 @@ class Judged:
 
     gang: str
     made_s: float
-    expected: start_times.Expected
+    expected: start_times.StartForecast
     started_s: float
 
     @property
@@ -43,15 +43,15 @@ class Forecasts:
 
     running: replay.Replay
     every_s: float = 3600.0
-    futures: int = start_times.FUTURES
+    futures: int = start_times.SIMULATIONS_PER_FORECAST
     judged: list[Judged] = field(default_factory=list)
-    _first: dict[str, tuple[float, start_times.Expected]] = field(default_factory=dict)
-    _past: past_gangs.PastGangs = field(init=False)
-    _ended: past_forecasts.PastForecasts = field(default_factory=past_forecasts.PastForecasts)
+    _first: dict[str, tuple[float, start_times.StartForecast]] = field(default_factory=dict)
+    _past: past_gangs.GangHistory = field(init=False)
+    _ended: past_forecasts.ForecastCalibrator = field(default_factory=past_forecasts.ForecastCalibrator)
 
     def __post_init__(self) -> None:
         submits = self.running.trace.submit_s
-        self._past = past_gangs.PastGangs(float(submits[0]) if len(submits) else 0.0)
+        self._past = past_gangs.GangHistory(float(submits[0]) if len(submits) else 0.0)
         self.running.answered = self._answered
 
     def run(self) -> list[Judged]:
@@ -68,13 +68,15 @@ class Forecasts:
     def _look(self) -> None:
         """Say of each gang when it starts."""
         machine = self.running.machine
-        looks = [start_times.look_ahead(machine, self._past, number) for number in range(self.futures)]
-        for name, expected in self._ended.calibrate(start_times.summary(looks, machine.now), machine.now).items():
+        looks = [start_times.simulate_start_times_once(machine, self._past, number) for number in range(self.futures)]
+        for name, expected in self._ended.calibrate_and_record_forecasts(
+            start_times.combine_simulations_into_forecasts(looks, machine.now), machine.now
+        ).items():
             self._first.setdefault(name, (machine.now, expected))
 
     def _answered(self, event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:
-        self._past.decided(event, follows, now)
-        self._ended.decided(event, follows, now)
+        self._past.record_decision(event, follows, now)
+        self._ended.learn_from_actual_starts(event, follows, now)
         for effect in follows:
             if isinstance(effect, effects.Start) and effect.gang.name in self._first:
                 self.judged.append(Judged(effect.gang.name, *self._first.pop(effect.gang.name), now))

@@ -193,12 +193,12 @@ def fingerprint(item: Mapping[str, Any], current_status: Mapping[str, Any]) -> b
     return hashlib.blake2b(orjson.dumps(content, option=orjson.OPT_SORT_KEYS), digest_size=16).digest()
 
 
-def expected_start(expected: start_times.Expected, now: float) -> JsonDict:
+def expected_start(expected: start_times.StartForecast, now: float) -> JsonDict:
     """Convert a start forecast to the timestamps of `status.starts`. `now` is the decision machine's time."""
     return start_stamps(expected, time.time() - now)
 
 
-def start_stamps(expected: start_times.Expected, offset_s: float) -> dict[str, str | None]:
+def start_stamps(expected: start_times.StartForecast, offset_s: float) -> dict[str, str | None]:
     """Return the earliest, median and latest expected start as timestamps, with None for unknown ones.
 
     `offset_s` is the Unix time minus the decision machine's time.

@@ -277,11 +277,11 @@ class GangReports:
             self._write_status(gang, summary.refusal.reason.value, text)
 
     def report_expected(
-        self, gang: tracked_gangs.TrackedGang, expected: start_times.Expected, now: float, quiet: bool = False
+        self, gang: tracked_gangs.TrackedGang, expected: start_times.StartForecast, now: float, quiet: bool = False
     ) -> None:
         """Report a gang's new estimated start time in its status and, unless `quiet`, in an Event."""
         if not quiet:
-            self.record(gang, kubernetes_events.Reason.START_EXPECTED, expected.in_words(now))
+            self.record(gang, kubernetes_events.Reason.START_EXPECTED, expected.format_for_users(now))
         if gang.status.recorded:
             times = gang_placement.expected_start(expected, now)
             self.tasks.later(f"say when {gang.key}", self.writer.records.expect(gang.workload.identity, times))

@@ -20,10 +20,10 @@ from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import engine
 from scheduler.core.placement.feasibility import refusals
 
-COPY = "/copy-"
+COPY_SEPARATOR = "/copy-"
 """The separator between a gang's name and its copy number. No API object can have such a name."""
 
-STARTS = 2000
+MAX_SIMULATED_STARTS = 2000
 """The maximum number of gang starts that are simulated before a start time is reported as unknown."""
 
 Start = tuple[float, Sequence[int]]
@@ -58,50 +58,58 @@ class Capacity:
     without: tuple[str, ...] = ()
 
 
-def count(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> Capacity:
+def forecast_capacity_for_copies(machine: decision_machine.Machine, gang: gangs.Gang, max_copies: int) -> Capacity:
     """Count how many copies of a gang could start now, up to `max_copies`, and forecast the next. Changes nothing."""
-    first = _copied(gang, 0)
-    copies = equal_gangs.find(machine, first) if engine.permanent_rejection(first, machine.scoring) is None else None
-    known = None if copies is None else equal_gangs.allowed(machine, copies, most)
-    if known == most:
-        return Capacity(most)
+    first = _numbered_copy_of_gang(gang, 0)
+    copies = (
+        equal_gangs.find_fitting_copies(machine, first)
+        if engine.permanent_rejection(first, machine.scoring) is None
+        else None
+    )
+    known = None if copies is None else equal_gangs.limit_copies_by_quota(machine, copies, max_copies)
+    if known == max_copies:
+        return Capacity(max_copies)
     if copies is not None and not (machine.ledger.quotas or machine.config.offers or gang.replica):
-        answer = _by_counts(machine, gang, copies)
+        answer = _forecast_without_simulation(machine, gang, copies)
         if answer is not None:
             return answer
-    counted, trial = (known and _together(machine, gang, known)) or _submitted(machine, gang, most)
-    name = _copied(gang, counted.now).name
+    counted, trial = (known and _simulate_copies_as_one_gang(machine, gang, known)) or _simulate_submitting_copies(
+        machine, gang, max_copies
+    )
+    name = _numbered_copy_of_gang(gang, counted.now).name
     if name not in trial.queue.waiting:
         return counted
     offer = trial.offer(name, machine.now) if machine.config.offers else None
-    without = tuple(holding.gang.name for holding in offer.gone) if offer else ()
-    start = _behind(trial, name)
+    without = tuple(placed.gang.name for placed in offer.gone) if offer else ()
+    start = _simulate_until_gang_starts(trial, name)
     if start is None:
         return replace(counted, without=without)
     time, nodes = start
-    users = (holding.gang.name for node in nodes for holding in machine.held.on_node(node))
+    users = (placed.gang.name for node in nodes for placed in machine.held.on_node(node))
     return replace(counted, after=tuple(dict.fromkeys(users)), wait_s=time - machine.now, without=without)
 
 
-def most_at_once(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], most: int) -> int:
+def max_copies_in_empty_cluster(
+    machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], max_copies: int
+) -> int:
     """Return an upper bound on how many copies of all `wanted` gangs fit in an empty cluster and quota.
 
     It is at most `max_copies`. Constraints other than resource counts can make the real number lower.
     """
 
     def exceeds(number: int) -> bool:
-        return engine.permanent_rejection(_beside(wanted, number), machine.scoring) is not None
+        return engine.permanent_rejection(_merge_copies_into_relaxed_gang(wanted, number), machine.scoring) is not None
 
     idle = machine.ledger.idle()
-    allowed = min((idle.allowed(machine.charged(gang), most) for gang in wanted), default=most)
+    allowed = min((idle.allowed(machine.charged(gang), max_copies) for gang in wanted), default=max_copies)
     return bisect.bisect_left(range(1, allowed + 1), True, key=exceeds)
 
 
-def _beside(wanted: Sequence[gangs.Gang], number: int) -> gangs.Gang:
+def _merge_copies_into_relaxed_gang(wanted: Sequence[gangs.Gang], number: int) -> gangs.Gang:
     """Merge `number` copies of each wanted gang into one relaxed gang, which fits whenever the copies do."""
     [first, *others] = wanted
     if not others and gangs.is_plain(first):
-        return equal_gangs.joined(first, number)
+        return equal_gangs.merge_copies_into_one_gang(first, number)
     roles = tuple(
         gangs.Role(f"{row}-{role.name}", number * role.count, replace(role.request, caps=()))
         for row, gang in enumerate(wanted)
@@ -110,7 +118,9 @@ def _beside(wanted: Sequence[gangs.Gang], number: int) -> gangs.Gang:
     return gangs.Gang(first.name, roles)
 
 
-def _by_counts(machine: decision_machine.Machine, gang: gangs.Gang, copies: equal_gangs.Copies) -> Capacity | None:
+def _forecast_without_simulation(
+    machine: decision_machine.Machine, gang: gangs.Gang, copies: equal_gangs.FittingCopies
+) -> Capacity | None:
     """Compute how many copies of a gang fit now and when one more will, by counting; None if that needs a simulation.
 
     That is the case if other gangs may interfere, or for MIG, where the remaining capacity depends on the placement.
@@ -118,8 +128,8 @@ def _by_counts(machine: decision_machine.Machine, gang: gangs.Gang, copies: equa
     parted = copies.number and gang.roles[0].request.mig
     if parted or machine.reservations.starving or machine.foreign.ending or machine.foreign.short:
         return None
-    following, pod = _copied(gang, copies.number), machine.scoring.demand(copies.asked.roles[0].request)
-    block = refusals.role_block(copies.free, pod, copies.held.bounds, gang.size, before=copies.pods)
+    following, pod = _numbered_copy_of_gang(gang, copies.number), machine.scoring.demand(copies.asked.roles[0].request)
+    block = refusals.role_block(copies.free, pod, copies.pod_capacity.bounds, gang.size, before=copies.pods)
     if block is None:
         return None
     refused = block.of(following)
@@ -127,32 +137,38 @@ def _by_counts(machine: decision_machine.Machine, gang: gangs.Gang, copies: equa
     alone.held, alone.queue = holdings.Holdings(), queues.Queue()
     alone.queue.add(following, 0, machine.now).shape.block(refused, machine.snapshot.version)
     counted = Capacity(copies.number, replace(alone.why(following.name) or refused, gang=gang.name))
-    later = next_capacity.find(machine, copies)
+    later = next_capacity.find_when_next_copy_fits(machine, copies)
     if later is None:
         return counted
-    if min(alone.next_tick(), machine.next_deadline()) <= later.time or next_capacity.is_contested(machine, later):
+    if min(alone.next_tick(), machine.next_deadline()) <= later.time or next_capacity.could_waiting_gang_take_capacity(
+        machine, later
+    ):
         return None
-    return replace(counted, after=next_capacity.users(machine, later), wait_s=later.time - machine.now)
+    return replace(
+        counted, after=next_capacity.gangs_on_forecast_nodes(machine, later), wait_s=later.time - machine.now
+    )
 
 
-def _together(
+def _simulate_copies_as_one_gang(
     machine: decision_machine.Machine, gang: gangs.Gang, number: int
 ) -> tuple[Capacity, decision_machine.Machine] | None:
     """Simulate exactly `number` copies of a gang starting, by submitting them as one gang to a copy of the scheduler.
 
     Returns the result and that scheduler state, or None if they do not all start or one more starts too.
     """
-    trial, joined = machine.copy(), equal_gangs.joined(_copied(gang, 0), number)
+    trial, joined = machine.copy(), equal_gangs.merge_copies_into_one_gang(_numbered_copy_of_gang(gang, 0), number)
     trial.skip_notices()
     trial.handle(events.GangSubmitted(joined), machine.now)
-    following = _copied(gang, number)
+    following = _numbered_copy_of_gang(gang, number)
     answer = trial.handle(events.GangSubmitted(following), machine.now)
     if joined.name not in trial.held or following.name in trial.held:
         return None
-    return Capacity(number, _refusal(answer, gang, following)), trial
+    return Capacity(number, _extract_rejection_of_copy(answer, gang, following)), trial
 
 
-def _refusal(answer: Sequence[effects.Effect], gang: gangs.Gang, copied: gangs.Gang) -> reasons.Rejection:
+def _extract_rejection_of_copy(
+    answer: Sequence[effects.Effect], gang: gangs.Gang, copied: gangs.Gang
+) -> reasons.Rejection:
     """Extract the rejection of `copied` from a list of scheduling decisions, and rename it to `gang`."""
     [refusal] = [
         replace(effect.rejection, gang=gang.name)
@@ -162,35 +178,37 @@ def _refusal(answer: Sequence[effects.Effect], gang: gangs.Gang, copied: gangs.G
     return refusal
 
 
-def _submitted(
-    machine: decision_machine.Machine, gang: gangs.Gang, most: int
+def _simulate_submitting_copies(
+    machine: decision_machine.Machine, gang: gangs.Gang, max_copies: int
 ) -> tuple[Capacity, decision_machine.Machine]:
     """Simulate submitting up to `max_copies` of a gang until one waits; return the result and the simulated state."""
     trial = machine.copy()
     trial.skip_notices()
     evicted: dict[str, None] = {}
-    for number in range(most):
-        copied = _copied(gang, number)
+    for number in range(max_copies):
+        copied = _numbered_copy_of_gang(gang, number)
         answer = trial.handle(events.GangSubmitted(copied), machine.now)
-        gone = (effect.gang.name for effect in answer if _loses_pods(effect))
+        victims = (effect.gang.name for effect in answer if _evicts_or_shrinks_gang(effect))
         # Omit the copies, which may be moved for each other.
-        evicted |= dict.fromkeys(name for name in gone if name in machine.held)
+        evicted |= dict.fromkeys(name for name in victims if name in machine.held)
         if copied.name not in trial.held:
-            return Capacity(number, _refusal(answer, gang, copied), evicted=tuple(evicted)), trial
-    return Capacity(most, evicted=tuple(evicted)), trial
+            return Capacity(number, _extract_rejection_of_copy(answer, gang, copied), evicted=tuple(evicted)), trial
+    return Capacity(max_copies, evicted=tuple(evicted)), trial
 
 
-def _loses_pods(effect: effects.Effect) -> bool:
+def _evicts_or_shrinks_gang(effect: effects.Effect) -> bool:
     return isinstance(effect, effects.Evict) or (isinstance(effect, effects.Refill) and effect.shrunk is not None)
 
 
-def startable(machine: decision_machine.Machine, gang: gangs.Gang, most: int) -> int:
+def count_copies_startable_now(machine: decision_machine.Machine, gang: gangs.Gang, max_copies: int) -> int:
     """Return how many copies of a gang would start now, up to `max_copies`, without changing the scheduling state."""
-    counted = equal_gangs.count(machine, _copied(gang, 0), most)
-    return _submitted(machine, gang, most)[0].now if counted is None else counted
+    counted = equal_gangs.count_startable_without_simulation(machine, _numbered_copy_of_gang(gang, 0), max_copies)
+    return _simulate_submitting_copies(machine, gang, max_copies)[0].now if counted is None else counted
 
 
-def after_jobs(machine: decision_machine.Machine, gang: gangs.Gang, most: int, nodes_come: bool) -> int:
+def count_replicas_after_jobs_finish(
+    machine: decision_machine.Machine, gang: gangs.Gang, max_copies: int, can_add_nodes: bool
+) -> int:
     """Return how many more replicas of a service, up to `max_copies`, would start by waiting in the queue.
 
     They get the capacity that jobs and terminating pods use now. If `can_add_nodes`, they get all that their quota
@@ -209,13 +227,20 @@ def after_jobs(machine: decision_machine.Machine, gang: gangs.Gang, most: int, n
     trial.handle(events.QueueAged(), trial.now)
     whole = followed_gangs.with_followers(gang, trial.scoring.topology)
     whole = replace(whole, roles=tuple(replace(role, followers=None) for role in whole.roles))
-    return trial.ledger.allowed(trial.charged(whole), most) if nodes_come else startable(trial, whole, most)
+    return (
+        trial.ledger.allowed(trial.charged(whole), max_copies)
+        if can_add_nodes
+        else count_copies_startable_now(trial, whole, max_copies)
+    )
 
 
-def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], number: int) -> bool:
+def can_all_copies_start_now(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], number: int) -> bool:
     """Return whether `number` copies of every wanted gang would all start now, without changing the scheduling state."""
     leaders = [gang.name for gang in wanted if any(role.followers for role in gang.roles)]
-    trial, copies = machine.copy(), [_copied(gang, copied, leaders) for gang in wanted for copied in range(number)]
+    trial, copies = (
+        machine.copy(),
+        [_numbered_copy_of_gang(gang, copied, leaders) for gang in wanted for copied in range(number)],
+    )
     trial.skip_notices()
     for copied in copies:
         trial.handle(events.GangSubmitted(copied), machine.now)
@@ -225,27 +250,29 @@ def start_together(machine: decision_machine.Machine, wanted: Sequence[gangs.Gan
     return all(copied.name in trial.held for copied in copies)
 
 
-def _copied(gang: gangs.Gang, number: int, leaders: Sequence[str] = ()) -> gangs.Gang:
+def _numbered_copy_of_gang(gang: gangs.Gang, number: int, leaders: Sequence[str] = ()) -> gangs.Gang:
     """Return a uniquely named copy of a gang.
 
     If its pods follow a leader gang named in `leaders`, the copy follows that gang's copy with the same number.
     """
-    parents = tuple(f"{name}{COPY}{number}" if name in leaders else name for name in gang.parents)
-    return replace(gang, name=f"{gang.name}{COPY}{number}", parents=parents)
+    parents = tuple(f"{name}{COPY_SEPARATOR}{number}" if name in leaders else name for name in gang.parents)
+    return replace(gang, name=f"{gang.name}{COPY_SEPARATOR}{number}", parents=parents)
 
 
-def _behind(trial: decision_machine.Machine, name: str) -> Start | None:
+def _simulate_until_gang_starts(trial: decision_machine.Machine, name: str) -> Start | None:
     """Run `trial` forward until the named waiting gang starts; return the time and its nodes, or None if it does not."""
 
     def lasts(gang: gangs.Gang, ran_s: float) -> float | None:
         return (
-            math.inf if COPY in gang.name or gang.serves else trial.runs.expected_s(gang, ran_s)
+            math.inf if COPY_SEPARATOR in gang.name or gang.serves else trial.runs.expected_s(gang, ran_s)
         )  # The copies never finish.
 
-    held = list(trial.held)
-    ends = expected_ends.in_order(expected_ends.of(trial, held), held)
-    future = futures.Future(trial, lasts, running=(end for end in ends if COPY not in end.name))
-    for time, started in itertools.islice(future.starts(), STARTS):
+    placed_gangs = list(trial.held)
+    ends = expected_ends.iterate_ends_earliest_first(
+        expected_ends.estimate_end_times(trial, placed_gangs), placed_gangs
+    )
+    future = futures.QueueSimulation(trial, lasts, running=(end for end in ends if COPY_SEPARATOR not in end.name))
+    for time, started in itertools.islice(future.simulate_gang_starts(), MAX_SIMULATED_STARTS):
         if started == name:
             return time, trial.held[name].placement.nodes
     return None

@@ -21,39 +21,46 @@ from scheduler.core.placement.packing import role_choice
 from scheduler.core.snapshot import snapshots
 
 
-def count(machine: decision_machine.MachineView, gang: gangs.Gang, most: int) -> int | None:
+def count_startable_without_simulation(
+    machine: decision_machine.MachineView, gang: gangs.Gang, max_copies: int
+) -> int | None:
     """Return how many copies of a gang would start now, up to `max_copies`, or None if counting alone cannot decide.
 
     The gang's name must differ from those of all waiting and running gangs.
     """
     if engine.permanent_rejection(gang, machine.scoring) is not None:
         return 0
-    certain = find(machine, gang)
-    return None if certain is None else allowed(machine, certain, most)
+    certain = find_fitting_copies(machine, gang)
+    return None if certain is None else limit_copies_by_quota(machine, certain, max_copies)
 
 
-def allowed(machine: decision_machine.MachineView, certain: Copies, most: int) -> int | None:
+def limit_copies_by_quota(machine: decision_machine.MachineView, copies: FittingCopies, max_copies: int) -> int | None:
     """Limit the number of fitting copies by `max_copies` and by the tenant's quota.
 
     Returns None if some copies would borrow while nodes are reserved, since the reservation may exclude only those.
     """
-    number = min(most, certain.number)
+    number = min(max_copies, copies.number)
     if not machine.ledger.quotas:
         return number
-    asked = machine.charged(certain.asked)
+    asked = machine.charged(copies.asked)
     number = machine.ledger.allowed(asked, number)
     differ = machine.reservations.starving and number > 1
-    return None if differ and not machine.ledger.entitled(joined(asked, number)) else number
+    return None if differ and not machine.ledger.entitled(merge_copies_into_one_gang(asked, number)) else number
 
 
-def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> Copies | None:
+def find_fitting_copies(machine: decision_machine.MachineView, gang: gangs.Gang) -> FittingCopies | None:
     """Count how many copies of a gang fit now and on which nodes, or return None if counting alone cannot decide.
 
     The gang must be able to fit in an empty cluster.
     """
     config, expected_s = machine.config, machine.runs.expected_s(gang)
     patient = config.least_bandwidth and gang.gpus > 1 and expected_s is not None
-    if patient or machine.ledger.tree.has_tenant_objects or not gangs.is_plain(gang) or not _rests(machine):
+    if (
+        patient
+        or machine.ledger.tree.has_tenant_objects
+        or not gangs.is_plain(gang)
+        or not _would_next_pass_change_nothing(machine)
+    ):
         return None
     if any(each.concerns(gang) for each in machine.reservations.of(Purpose.QUOTA).values()):
         return None
@@ -65,10 +72,12 @@ def find(machine: decision_machine.MachineView, gang: gangs.Gang) -> Copies | No
     if ahead or (config.rules.by_deadline and deadline <= machine.now):
         return None
     asked, refused = placing.restricted_request(machine, gang, key, lasts_s), machine.queue.alike(gang, lasts_s)
-    return _copies(machine, asked, none=refused is not None and refused.is_still_refused(machine.snapshot.free_gpus))
+    return _count_fitting_copies(
+        machine, asked, is_known_not_to_fit=refused is not None and refused.is_still_refused(machine.snapshot.free_gpus)
+    )
 
 
-def joined(gang: gangs.Gang, number: int) -> gangs.Gang:
+def merge_copies_into_one_gang(gang: gangs.Gang, number: int) -> gangs.Gang:
     """Merge `number` copies of a single-role gang into one, in which each copy's pods still share their required domain."""
     [role] = gang.roles
     level = gang.constraint.required or role.constraint.required
@@ -79,7 +88,7 @@ def joined(gang: gangs.Gang, number: int) -> gangs.Gang:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Copies:
+class FittingCopies:
     """The number of copies of a simple gang that fit now, assuming that they fill the first nodes of each domain.
 
     Attributes
@@ -98,40 +107,52 @@ class Copies:
     asked: gangs.Gang
     scoring: scorings.Scoring
     free: snapshots.Snapshot
-    held: domain_capacity.Capacity
+    pod_capacity: domain_capacity.Capacity
     pods: NDArray[np.int64]
 
-    def left(self, later: snapshots.Snapshot) -> domain_capacity.Capacity:
+    def remaining_pod_capacity(self, later: snapshots.Snapshot) -> domain_capacity.Capacity:
         """Return how many more such pods fit in each node and domain of the snapshot `later`, on top of these copies."""
         counts = node_capacity.pods_that_fit(later, self.scoring.demand(self.asked.roles[0].request))
-        return domain_capacity.capacity(later.topology.tree, counts - self.pods, self.held.bounds)
+        return domain_capacity.capacity(later.topology.tree, counts - self.pods, self.pod_capacity.bounds)
 
-    def grants(self) -> tuple[snapshots.Grant, ...]:
+    def choose_devices(self) -> tuple[snapshots.Grant, ...]:
         """Choose concrete devices for the pods of all copies."""
         nodes, pod = np.flatnonzero(self.pods), self.scoring.demand(self.asked.roles[0].request)
         rule = self.scoring.for_gang(self.asked).policy.spec.gangs.devices
         return device_choice.grants_of_role(self.free, pod, nodes.tolist(), self.pods[nodes].tolist(), rule)
 
 
-def _copies(machine: decision_machine.MachineView, asked: gangs.Gang, none: bool) -> Copies:
+def _count_fitting_copies(
+    machine: decision_machine.MachineView, asked: gangs.Gang, is_known_not_to_fit: bool
+) -> FittingCopies:
     """Count the copies of a gang that fit in the capacity available to it, or report zero if `is_known_not_to_fit`."""
     [role], tree, free = asked.roles, machine.scoring.topology.tree, machine.capacity.open_to(asked)
-    held = capacity(free, asked, machine.scoring)
-    domain = tree.ancestor[held.bounds.required]
-    filled = held.whole // role.count * role.count + held.before[tree.first_node]
-    pods = np.zeros_like(held.pods) if none else np.clip(filled[domain] - held.before[:-1], 0, held.pods)
-    number = 0 if none else int((held.whole[tree.level == held.bounds.required] // role.count).sum())
-    return Copies(number, asked, machine.scoring, free, held, pods)
+    pod_capacity = pod_capacity_by_domain(free, asked, machine.scoring)
+    domain = tree.ancestor[pod_capacity.bounds.required]
+    filled = pod_capacity.whole // role.count * role.count + pod_capacity.before[tree.first_node]
+    pods = (
+        np.zeros_like(pod_capacity.pods)
+        if is_known_not_to_fit
+        else np.clip(filled[domain] - pod_capacity.before[:-1], 0, pod_capacity.pods)
+    )
+    number = (
+        0
+        if is_known_not_to_fit
+        else int((pod_capacity.whole[tree.level == pod_capacity.bounds.required] // role.count).sum())
+    )
+    return FittingCopies(number, asked, machine.scoring, free, pod_capacity, pods)
 
 
-def capacity(free: snapshots.Snapshot, asked: gangs.Gang, scoring: scorings.Scoring) -> domain_capacity.Capacity:
+def pod_capacity_by_domain(
+    free: snapshots.Snapshot, asked: gangs.Gang, scoring: scorings.Scoring
+) -> domain_capacity.Capacity:
     """Return how many pods of a single-role gang each node and domain can take."""
     [role] = asked.roles
     limit = domain_capacity.bounds(free.topology.tree, asked.constraint, role)
     return role_choice.capacity(free, scoring.demand(role.request), limit)
 
 
-def _rests(machine: decision_machine.MachineView) -> bool:
+def _would_next_pass_change_nothing(machine: decision_machine.MachineView) -> bool:
     """Return whether the scheduler is settled: another scheduling pass would start, evict and reserve nothing."""
     config, queue, now = machine.config, machine.queue, machine.now
     if config.rules.head_blocks or config.preempt or config.defragment or machine.held.resumable:
@@ -143,5 +164,5 @@ def _rests(machine: decision_machine.MachineView) -> bool:
     quota = machine.reservations.of(Purpose.QUOTA)
     if not reserved_nodes.is_current(machine, now) or quota != reserved_quotas.needed(machine):
         return False
-    open_ = (shape.head() for _, _, shape in queue.heads(machine.snapshot.free_gpus))
+    open_ = (group.head() for _, _, group in queue.heads(machine.snapshot.free_gpus))
     return not any(entry is not None and exclusions.quota_allows(machine, entry) for entry in open_)

@@ -14,24 +14,26 @@ from scheduler.core.gang.queries import gang_times
 Floats = NDArray[np.float64]
 
 
-def of(state: state_views.StateView, held: Sequence[holdings.Holding]) -> Floats:
+def estimate_end_times(state: state_views.StateView, placed_gangs: Sequence[holdings.Holding]) -> Floats:
     """Return the expected end time of each placed gang, from the run times of similar gangs."""
-    return gang_times.ends_without_limits(state, held)
+    return gang_times.ends_without_limits(state, placed_gangs)
 
 
-def first(ends: Floats, most: int) -> list[int]:
+def indices_of_earliest_ends(ends: Floats, limit: int) -> list[int]:
     """Return the indexes of the `limit` earliest end times, earliest first.
 
-    >>> first(np.array([30.0, 10.0, 20.0, 10.0]), 3)
+    >>> indices_of_earliest_ends(np.array([30.0, 10.0, 20.0, 10.0]), 3)
     [1, 3, 2]
     """
     rows = np.arange(len(ends))
-    if most < len(ends):
-        rows = np.flatnonzero(ends <= np.partition(ends, most - 1)[most - 1])
-    return [int(row) for row in rows[np.argsort(ends[rows], kind="stable")][:most]]
+    if limit < len(ends):
+        rows = np.flatnonzero(ends <= np.partition(ends, limit - 1)[limit - 1])
+    return [int(row) for row in rows[np.argsort(ends[rows], kind="stable")][:limit]]
 
 
-def in_order(ends: Floats, held: Sequence[holdings.Holding]) -> Iterator[futures.End]:
+def iterate_ends_earliest_first(ends: Floats, placed_gangs: Sequence[holdings.Holding]) -> Iterator[futures.End]:
     """Lazily yield the end of each placed gang whose time in `ends` is finite, earliest first."""
     for end, same in itertools.groupby(np.argsort(ends)[: np.isfinite(ends).sum()], ends.__getitem__):
-        yield from sorted(futures.End(float(end), held[row].decision, held[row].gang.name) for row in same)
+        yield from sorted(
+            futures.End(float(end), placed_gangs[row].decision, placed_gangs[row].gang.name) for row in same
+        )

@@ -21,11 +21,11 @@ from scheduler.core.model import gangs
 from scheduler.core.placement import engine
 from scheduler.core.snapshot import node_masks, snapshots
 
-EVENTS = 16
+MAX_EVENTS_PER_GANG = 16
 """The ends and arrivals that are simulated for each gang of a queue. A gang overtaken for longer gets no start."""
 
 
-class Queued(NamedTuple):
+class QueuedGang(NamedTuple):
     """A gang reduced to its queue position, milli-GPUs and run time. A gang that has yet to arrive has no name."""
 
     key: queues.Key
@@ -35,7 +35,7 @@ class Queued(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Line:
+class GpuCountQueue:
     """A simplified queue of gangs that compete for the same GPUs, in which only the number of GPUs matters.
 
     `ends` has the end time and milli-GPUs of each running gang. `waiting` has a heap of gangs for each size in
@@ -43,13 +43,13 @@ class Line:
     """
 
     ends: list[tuple[float, int]] = field(default_factory=list)
-    waiting: dict[int, list[Queued]] = field(default_factory=dict)
-    arrivals: list[tuple[float, Queued]] = field(default_factory=list)
+    waiting: dict[int, list[QueuedGang]] = field(default_factory=dict)
+    arrivals: list[tuple[float, QueuedGang]] = field(default_factory=list)
 
-    def add(self, gang: Queued) -> None:
+    def add(self, gang: QueuedGang) -> None:
         heapq.heappush(self.waiting.setdefault(gang.milli, []), gang)
 
-    def starts(self, period_s: float, overtaking: float) -> Iterator[tuple[str, float]]:
+    def simulate_start_times(self, period_s: float, overtaking: float) -> Iterator[tuple[str, float]]:
         """Simulate this queue, consuming it, and yield the name and start time of each waiting gang.
 
         The fraction `overtaking` of freed GPUs goes to any gang that fits. The rest is reserved for the first gang.
@@ -58,9 +58,9 @@ class Line:
         sizes = [each.milli for heap in self.waiting.values() for each in heap]
         # About half a gang's GPUs are idle in a queue at any time. In the cluster, other queues would use them.
         missing, free, reserved = len(sizes), sum(sizes) // max(1, 2 * len(sizes)), 0.0
-        arrivals = self._repeated(period_s)
+        arrivals = self._repeat_arrivals_periodically(period_s)
         arrives, arriving = next(arrivals, (math.inf, None))
-        for _ in range(EVENTS * (missing + len(self.ends))):
+        for _ in range(MAX_EVENTS_PER_GANG * (missing + len(self.ends))):
             if not (missing and self.ends):
                 return
             next_end, _ = self.ends[0]
@@ -85,7 +85,7 @@ class Line:
                     missing -= 1
                     yield gang.name, now
 
-    def _repeated(self, period_s: float) -> Iterator[tuple[float, Queued]]:
+    def _repeat_arrivals_periodically(self, period_s: float) -> Iterator[tuple[float, QueuedGang]]:
         """Yield the arrivals endlessly, later by `period_s` in each round, and with new submission numbers."""
         keys = (each.key for heap in self.waiting.values() for each in heap)
         numbers = itertools.count(1 + max((number for _, _, number in keys), default=0))
@@ -95,46 +95,50 @@ class Line:
                 yield time + shift_s, gang._replace(key=(priority, deadline and deadline + shift_s, next(numbers)))
 
 
-def starts(future: futures.Future, overtaking: float) -> Iterator[tuple[str, float]]:
+def extrapolate_start_times(future: futures.QueueSimulation, overtaking: float) -> Iterator[tuple[str, float]]:
     """Yield the name and estimated start time of each gang that is still waiting in an unfinished simulation.
 
     Gangs whose start cannot be estimated by counting GPUs are left out.
     """
-    machine, lines, ends = future.machine, dict[Hashable, Line](), future.ends()
+    machine, lines, ends = future.machine, dict[Hashable, GpuCountQueue](), future.end_times_of_running_gangs()
 
-    def queued(gang: gangs.Gang, key: queues.Key, name: str) -> Queued:
-        return Queued(key, name, quotas.gpu_milli(gang), deadlines.left_s(future.lasts(gang, 0.0), 0.0))
+    def queued(gang: gangs.Gang, key: queues.Key, name: str) -> QueuedGang:
+        return QueuedGang(
+            key, name, quotas.gpu_milli(gang), deadlines.left_s(future.estimate_run_time_s(gang, 0.0), 0.0)
+        )
 
     for name, time in ends.items():
         gang = machine.held[name].counted()
-        lines.setdefault(_line_of(machine, gang), Line()).ends.append((time, quotas.gpu_milli(gang)))
-    for entry in _fitting_without(machine, ends):
-        if line := lines.get(_line_of(machine, entry.gang)):
+        lines.setdefault(_queue_key_of_gang(machine, gang), GpuCountQueue()).ends.append((time, quotas.gpu_milli(gang)))
+    for entry in _entries_fitting_after_gangs_end(machine, ends):
+        if line := lines.get(_queue_key_of_gang(machine, entry.gang)):
             line.add(queued(entry.gang, entry.key, entry.gang.name))
-    period_s = past_gangs.LEAST_S
-    for time, gang in itertools.islice(future.arrivals, past_gangs.LATEST):
+    period_s = past_gangs.MIN_HISTORY_S
+    for time, gang in itertools.islice(future.arrivals, past_gangs.MAX_REPLAYED_SUBMISSIONS):
         period_s = max(period_s, time - future.now)
-        if line := lines.get(_line_of(machine, gang)):
+        if line := lines.get(_queue_key_of_gang(machine, gang)):
             line.arrivals.append((time, queued(gang, (-gang.priority, machine.deadline(gang, time)[0], 0), "")))
     for line in lines.values():
-        yield from line.starts(period_s, 0.0 if machine.config.rules.is_strict else overtaking)
+        yield from line.simulate_start_times(period_s, 0.0 if machine.config.rules.is_strict else overtaking)
 
 
-def _line_of(machine: decision_machine.MachineView, gang: gangs.Gang) -> Hashable:
+def _queue_key_of_gang(machine: decision_machine.MachineView, gang: gangs.Gang) -> Hashable:
     """Return a key that is equal for gangs which compete for the same GPUs: by tenant, models and node selection."""
     models = frozenset((role.request.gpu_models, role.request.mig) for role in gang.roles)
     nodes = frozenset((each.selector, each.terms) for each in node_masks.asked_by(gang))
     return gang.tenant if machine.ledger.quotas else "", models, nodes
 
 
-def _fitting_without(machine: decision_machine.MachineView, ending: Iterable[str]) -> Iterator[queues.Waiting]:
+def _entries_fitting_after_gangs_end(
+    machine: decision_machine.MachineView, finished_gangs: Iterable[str]
+) -> Iterator[queues.Waiting]:
     """Yield, in queue order, the waiting GPU gangs that would have nodes and quota after `finished_gangs` end."""
     ledger, grants = machine.ledger.trial(), list[snapshots.Grant]()
-    for name in ending:
+    for name in finished_gangs:
         ledger.charge(machine.held[name].counted(), -1)
         grants += machine.held[name].placement.grants
     free, fits, able = dict[object, snapshots.Snapshot](), dict[object, bool](), set[queues.Shape]()
-    for entry in filter(None, (shape.head() for shape in machine.queue.shapes.values())):
+    for entry in filter(None, (group.head() for group in machine.queue.shapes.values())):
         if (request := entry.shape.key.request) not in fits:
             if (access := machine.capacity.access(entry.gang)) not in free:
                 free[access] = machine.capacity.open_to(entry.gang, grants)

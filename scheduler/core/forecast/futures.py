@@ -14,7 +14,7 @@ from scheduler.core.gang.parts import deadlines
 from scheduler.core.gang.queries import node_pools
 from scheduler.core.model import gangs
 
-Lasts = Callable[[gangs.Gang, float], float | None]
+RunTimeEstimator = Callable[[gangs.Gang, float], float | None]
 """Estimates a gang's total run time from the time it has already run. None means unknown, and infinity never ending."""
 
 Arrival = tuple[float, gangs.Gang]
@@ -34,7 +34,7 @@ NO_GANG = -1
 
 
 @dataclass(slots=True, eq=False)
-class Future:
+class QueueSimulation:
     """A discrete-event simulation that runs the scheduler's decision logic forward in virtual time.
 
     Parameters
@@ -52,31 +52,31 @@ class Future:
     """
 
     machine: decision_machine.Machine
-    lasts: Lasts
+    estimate_run_time_s: RunTimeEstimator
     arrivals: Iterator[Arrival] = iter(())
     running: Iterator[End] | None = None
     now: float = field(init=False)
     _ends: list[End] = field(default_factory=list)
-    leaving: Mapping[str, float] = field(default_factory=dict, kw_only=True)
+    terminating_holders: Mapping[str, float] = field(default_factory=dict, kw_only=True)
 
     def __post_init__(self) -> None:
         self.now = self.machine.now
         self.machine.notices.assume_idleness(self.now)
-        for holding in self.machine.held.expired(math.inf):
-            self.machine.held.confirm(holding.gang.name)  # Otherwise plans still being written would expire.
+        for placed in self.machine.held.expired(math.inf):
+            self.machine.held.confirm(placed.gang.name)  # Otherwise plans still being written would expire.
         if self.running is None:
-            for holding in self.machine.held:
-                self._expect(holding.gang, holding.decision, holding.ran_s(self.now))
-        for holder, left_s in self.leaving.items():
+            for placed in self.machine.held:
+                self._schedule_gang_end(placed.gang, placed.decision, placed.ran_s(self.now))
+        for holder, left_s in self.terminating_holders.items():
             heapq.heappush(self._ends, End(self.now + left_s, NO_GANG, holder))
-        self._follow()
+        self._schedule_next_running_gang_end()
 
-    def starts(self) -> Iterator[tuple[float, str]]:
+    def simulate_gang_starts(self) -> Iterator[tuple[float, str]]:
         """Run the simulation, and yield the time and name of each gang that starts."""
-        for time, names in self.steps():
+        for time, names in self.simulate_events():
             yield from ((time, name) for name in names)
 
-    def steps(self) -> Iterator[tuple[float, list[str]]]:
+    def simulate_events(self) -> Iterator[tuple[float, list[str]]]:
         """Run the simulation until no gang is left to finish, yielding each event's time and the gangs that it starts."""
         arrives, arriving = next(self.arrivals, (math.inf, None))
         while self._ends or self.machine.next_deadline() < math.inf:
@@ -87,48 +87,52 @@ class Future:
             may_begin = not reserved or node_pools.shapes_outside(self.machine, reserved)
             ages = self.machine.ages_at(self.now) if may_begin else math.inf
             if ages < min(tick, arrives, ends):
-                yield self._handle(events.QueueAged(), ages)
+                yield self._simulate_event(events.QueueAged(), ages)
             elif tick < min(arrives, ends):
-                yield self._handle(events.Tick(), tick)
+                yield self._simulate_event(events.Tick(), tick)
             elif arriving is not None and arrives < ends:
-                yield self._handle(events.GangSubmitted(arriving), arrives)
+                yield self._simulate_event(events.GangSubmitted(arriving), arrives)
                 arrives, arriving = next(self.arrivals, (math.inf, None))
             else:
                 time, decision, name = heapq.heappop(self._ends)
-                self._follow()
+                self._schedule_next_running_gang_end()
                 if decision == NO_GANG:
-                    yield self._handle(events.Vacated(name), time)
+                    yield self._simulate_event(events.Vacated(name), time)
                 # Skip gangs that were evicted meanwhile.
                 elif name in self.machine.held and self.machine.held[name].decision == decision:
                     # Cancel it, because `GangFinished` would add the simulated run to the run time history.
-                    yield self._handle(events.GangCancelled(name), time)
+                    yield self._simulate_event(events.GangCancelled(name), time)
 
-    def ends(self) -> dict[str, float]:
+    def end_times_of_running_gangs(self) -> dict[str, float]:
         """Return the simulated end of each running gang that has one."""
-        held = self.machine.held
-        return {name: time for time, decision, name in self._ends if name in held and held[name].decision == decision}
+        placed_gangs = self.machine.held
+        return {
+            name: time
+            for time, decision, name in self._ends
+            if name in placed_gangs and placed_gangs[name].decision == decision
+        }
 
-    def _handle(self, event: events.Event, time: float) -> tuple[float, list[str]]:
+    def _simulate_event(self, event: events.Event, time: float) -> tuple[float, list[str]]:
         """Simulate one event, confirm the gang starts and schedule their ends; return the time and the started gangs."""
         self.now = max(self.now, time)
         names = []
         for effect in self.machine.handle(event, self.now):
             if isinstance(effect, effects.Start):
                 self.machine.handle(events.Bound(effect.gang.name), self.now)
-                self._expect(effect.gang, effect.decision, 0.0)
+                self._schedule_gang_end(effect.gang, effect.decision, 0.0)
                 names.append(effect.gang.name)
             elif isinstance(effect, effects.Evict) and not effect.reason.rule.requeues:
                 self.machine.handle(events.GangCancelled(effect.gang.name), self.now)
         return self.now, names
 
-    def _follow(self) -> None:
+    def _schedule_next_running_gang_end(self) -> None:
         """Move the next entry of `running` to the heap of ends, so that the heap always has the earliest pending one."""
         following = next(self.running, None) if self.running else None
         if following is not None:
             heapq.heappush(self._ends, following)
 
-    def _expect(self, gang: gangs.Gang, decision: int, ran_s: float) -> None:
+    def _schedule_gang_end(self, gang: gangs.Gang, decision: int, ran_s: float) -> None:
         """Estimate when a running gang will finish, and add that end to the simulation unless it never finishes."""
-        left_s = deadlines.left_s(self.lasts(gang, ran_s), ran_s)
+        left_s = deadlines.left_s(self.estimate_run_time_s(gang, ran_s), ran_s)
         if left_s < math.inf:
             heapq.heappush(self._ends, End(self.now + left_s, decision, gang.name))

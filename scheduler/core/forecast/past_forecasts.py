@@ -14,13 +14,13 @@ from dataclasses import dataclass, field
 from scheduler.core.forecast import start_times
 from scheduler.core.gang import effects, events
 
-STEP = 0.01
+LEARNING_RATE = 0.01
 """The learning rate for the logarithm of a stretch factor.
 
 Gangs that start together give correlated samples, so 0.05 makes the intervals too wide after each busy day.
 """
 
-FARTHEST = 4.0
+MAX_INTERVAL_FACTOR = 4.0
 """The maximum factor by which an interval is widened or narrowed.
 
 Without it, hundreds of gangs that start at the same moment would make the intervals useless.
@@ -28,7 +28,7 @@ Without it, hundreds of gangs that start at the same moment would make the inter
 
 
 @dataclass(slots=True, eq=False)
-class PastForecasts:
+class ForecastCalibrator:
     """Calibrates start time intervals by comparing each gang's first forecast with its actual start.
 
     `early` and `late` are the learned stretch factors for the lower and the upper bound.
@@ -36,33 +36,40 @@ class PastForecasts:
 
     early: float = 1.0
     late: float = 1.0
-    _reported: dict[str, start_times.Expected] = field(default_factory=dict)
+    _reported: dict[str, start_times.StartForecast] = field(default_factory=dict)
 
-    def calibrate(self, expected: Mapping[str, start_times.Expected], now: float) -> dict[str, start_times.Expected]:
+    def calibrate_and_record_forecasts(
+        self, expected: Mapping[str, start_times.StartForecast], now: float
+    ) -> dict[str, start_times.StartForecast]:
         """Return the calibrated forecasts to report, and store each gang's first one. `now` is when the simulations began."""
-        calibrated = {name: start.stretched(now, self.early, self.late) for name, start in expected.items()}
+        calibrated = {name: start.with_scaled_interval(now, self.early, self.late) for name, start in expected.items()}
         for name, start in calibrated.items():
             self._reported.setdefault(name, start)
         return calibrated
 
-    def decided(self, event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:
+    def learn_from_actual_starts(
+        self, event: events.Event, resulting_effects: Sequence[effects.Effect], now: float
+    ) -> None:
         """Adjust the interval factors with each start, and drop the forecasts of gangs that have left the queue."""
         if isinstance(event, events.GangCancelled | events.GangFinished):
             self._reported.pop(event.name, None)
         for name in event.names if isinstance(event, events.GangsWithheld) else ():
             self._reported.pop(name, None)
-        for effect in follows:
+        for effect in resulting_effects:
             reported = (
                 self._reported.pop(effect.gang.name, None)
                 if isinstance(effect, effects.Start | effects.Reject)
                 else None
             )
             if reported is not None and isinstance(effect, effects.Start):
-                self.early = _moved(self.early, now < reported.earliest)
-                self.late = _moved(self.late, now > reported.latest)
+                self.early = _adjusted_interval_factor(self.early, now < reported.earliest)
+                self.late = _adjusted_interval_factor(self.late, now > reported.latest)
 
 
-def _moved(reach: float, outside: bool) -> float:
+def _adjusted_interval_factor(factor: float, was_outside_bound: bool) -> float:
     """Update the factor that widens one bound of start time forecasts: up if a start was outside it, otherwise down."""
-    share = start_times.SHARES[0]
-    return min(FARTHEST, max(1 / FARTHEST, reach * math.exp(STEP * (outside - share))))
+    share = start_times.QUANTILES[0]
+    return min(
+        MAX_INTERVAL_FACTOR,
+        max(1 / MAX_INTERVAL_FACTOR, factor * math.exp(LEARNING_RATE * (was_outside_bound - share))),
+    )

@@ -13,27 +13,27 @@ from scheduler.core.gang import effects, events
 from scheduler.core.gang.parts import holdings, run_times
 from scheduler.core.model import gangs
 
-LATEST = 500
+MAX_REPLAYED_SUBMISSIONS = 500
 """The maximum number of recent submissions that are replayed as future arrivals."""
 
-LONGEST_S = 86_400.0
+MAX_SUBMISSION_AGE_S = 86_400.0
 """The maximum age of a submission that is replayed."""
 
-LEAST_S = 1800.0
+MIN_HISTORY_S = 1800.0
 """The minimum observation time before submissions are replayed."""
 
-BATCHES = 50
+MAX_BATCHES_PER_KIND = 50
 """The number of batches that are remembered for each category of gangs."""
 
-ENOUGH = 5
+MIN_BATCHES_PER_KIND = 5
 """The number of batches that a category needs before its run times are used."""
 
-AGAIN = "/again-"
+REPLAY_SEPARATOR = "/again-"
 """The separator between a gang's name and its replay number. No API object can have such a name."""
 
 
 @dataclass(slots=True, eq=False)
-class PastGangs:
+class GangHistory:
     """The recent submissions and run times of gangs. Values are replaced and never mutated, so copies share them.
 
     Parameters
@@ -53,99 +53,99 @@ class PastGangs:
     _ran_s: OrderedDict[str, tuple[float, ...]] = field(default_factory=OrderedDict)
     _kinds: OrderedDict[run_times.Kind, tuple[str, ...]] = field(default_factory=OrderedDict)
     _running: dict[str, tuple[gangs.Gang, float]] = field(default_factory=dict)
-    ending: Mapping[str, float] = field(default_factory=dict)
-    leaving: Mapping[str, float] = field(default_factory=dict)
+    terminating_gangs: Mapping[str, float] = field(default_factory=dict)
+    terminating_holders: Mapping[str, float] = field(default_factory=dict)
 
-    def copy(self) -> PastGangs:
-        memories = self._latest, self._batches, self._ran_s, self._kinds, self._running, dict(self.ending)
-        copies = (memory.copy() for memory in (*memories, dict(self.leaving)))
-        return PastGangs(self.since, *copies)  # type: ignore[arg-type]
+    def copy(self) -> GangHistory:
+        memories = self._latest, self._batches, self._ran_s, self._kinds, self._running, dict(self.terminating_gangs)
+        copies = (memory.copy() for memory in (*memories, dict(self.terminating_holders)))
+        return GangHistory(self.since, *copies)  # type: ignore[arg-type]
 
-    def adopt(self, held: holdings.Holdings, now: float) -> None:
+    def record_already_running_gangs(self, placed_gangs: holdings.Holdings, now: float) -> None:
         """Record the start times of the gangs that are already running."""
-        for holding in held:
-            self._running[holding.gang.name] = holding.gang, now - holding.ran_s(now)
+        for placed in placed_gangs:
+            self._running[placed.gang.name] = placed.gang, now - placed.ran_s(now)
 
-    def decided(self, event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:
+    def record_decision(self, event: events.Event, resulting_effects: Sequence[effects.Effect], now: float) -> None:
         """Update the history from one event and the resulting decisions: submissions, starts, evictions and finishes."""
         match event:
             case events.GangSubmitted(gang):
-                self._submitted(gang, now)
+                self._record_submission(gang, now)
             case events.GangFinished(name) if name in self._running:
                 gang, since = self._running.pop(name)
-                self._ended(gang, now - since)
+                self._record_run_time(gang, now - since)
             case events.GangCancelled(name):
                 self._running.pop(name, None)
-        for effect in follows:
+        for effect in resulting_effects:
             if isinstance(effect, effects.Start):
                 self._running[effect.gang.name] = effect.gang, now
             elif isinstance(effect, effects.Evict):
                 self._running.pop(effect.gang.name, None)
 
-    def _submitted(self, gang: gangs.Gang, now: float) -> None:
+    def _record_submission(self, gang: gangs.Gang, now: float) -> None:
         """Record a submission, assign it to a batch, and drop the oldest submissions beyond the limits.
 
         A batch is a set of identical gangs that were submitted together.
         """
         self._latest.append((now, gang))
-        while len(self._latest) > LATEST or self._latest[0][0] < now - LONGEST_S:
+        while len(self._latest) > MAX_REPLAYED_SUBMISSIONS or self._latest[0][0] < now - MAX_SUBMISSION_AGE_S:
             self.since = self._latest.popleft()[0]
-        self._batches.submitted(gang, now)
+        self._batches.record_submission(gang, now)
 
-    def _ended(self, gang: gangs.Gang, ran_s: float) -> None:
+    def _record_run_time(self, gang: gangs.Gang, ran_s: float) -> None:
         """Record a finished gang's run time for its batch, and index the batch by the gang's tenant, template and size.
 
         A batch is a set of identical gangs that were submitted together.
         """
-        batch, ran_s = self.batch(gang.name), max(1.0, ran_s)
-        self._batches.ended(gang, ran_s)
-        batches.remember(self._ran_s, batch, tuple(sorted((*self._ran_s.pop(batch, ()), ran_s))))
+        batch, ran_s = self.batch_id(gang.name), max(1.0, ran_s)
+        self._batches.record_run_time(gang, ran_s)
+        batches.store_in_bounded_history(self._ran_s, batch, tuple(sorted((*self._ran_s.pop(batch, ()), ran_s))))
         for kind in (*run_times.own_kinds(gang), *run_times.other_kinds(gang)):
             others = (other for other in self._kinds.pop(kind, ()) if other != batch)
-            batches.remember(self._kinds, kind, (*others, batch)[-BATCHES:])
+            batches.store_in_bounded_history(self._kinds, kind, (*others, batch)[-MAX_BATCHES_PER_KIND:])
 
-    def batch(self, name: str) -> str:
+    def batch_id(self, name: str) -> str:
         """Return the ID shared by gangs that were submitted together and have similar run times. Each replay has its own."""
-        first, again, number = name.partition(AGAIN)
-        return f"{self._batches.of(first)}{again}{number}"
+        first, again, number = name.partition(REPLAY_SEPARATOR)
+        return f"{self._batches.correlated_batch_id(first)}{again}{number}"
 
-    def runs(self, gang: gangs.Gang, ran_s: float) -> list[float]:
+    def sample_run_times_s(self, gang: gangs.Gang, ran_s: float) -> list[float]:
         """Return sorted sample run times above `ran_s` for a gang, from its batch or else from similar batches, or [].
 
         A batch is a set of identical gangs that were submitted together.
         """
-        of_batch = self._ran_s.get(self.batch(gang.name), ())
+        of_batch = self._ran_s.get(self.batch_id(gang.name), ())
         own = [seconds for seconds in of_batch if seconds > ran_s]
         if own and run_times.prevails(of_batch, gang):
             return own
         for kind in run_times.kinds(gang):
             known = self._kinds.get(kind, ())
-            if len(known) >= ENOUGH:
-                runs = [_median(self._ran_s[batch]) for batch in known if batch in self._ran_s]
+            if len(known) >= MIN_BATCHES_PER_KIND:
+                runs = [_median_of_sorted(self._ran_s[batch]) for batch in known if batch in self._ran_s]
                 if not run_times.prevails(runs, gang):
                     break
                 return sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s]
         return []
 
-    def again(self, now: float, begin: float) -> Iterator[futures.Arrival]:
+    def replay_submissions_as_arrivals(self, now: float, start_fraction: float) -> Iterator[futures.Arrival]:
         """Yield predicted future submissions by replaying the recent ones in an endless loop, with the same spacing.
 
         This models the small gangs that will overtake a large one. `start_fraction`, in [0, 1), is the offset into the
         history. Nothing is yielded if the history is too short.
         """
-        since = max(self.since, now - LONGEST_S)
+        since = max(self.since, now - MAX_SUBMISSION_AGE_S)
         span_s = now - since
         past = [(time - since, gang) for time, gang in self._latest if time > since]
-        if span_s < LEAST_S or not past:
+        if span_s < MIN_HISTORY_S or not past:
             return
-        skipped_s, turn = begin * span_s, 0
+        skipped_s, turn = start_fraction * span_s, 0
         while True:
             for after_s, gang in past:
                 if after_s >= skipped_s:
-                    yield now + after_s - skipped_s, replace(gang, name=f"{gang.name}{AGAIN}{turn}")
+                    yield now + after_s - skipped_s, replace(gang, name=f"{gang.name}{REPLAY_SEPARATOR}{turn}")
             skipped_s, turn = skipped_s - span_s, turn + 1
 
 
-def _median(runs: tuple[float, ...]) -> float:
+def _median_of_sorted(runs: tuple[float, ...]) -> float:
     """Return the high median of a batch's run times, which are sorted."""
     return runs[len(runs) // 2]

@@ -28,35 +28,38 @@ class PlacedRunTimes:
     """
 
     def __init__(self) -> None:
-        self._scoring = functools.lru_cache(16)(_scoring)
-        self._best = functools.lru_cache(1024)(_best)
+        self._scoring = functools.lru_cache(16)(_default_scoring_with_costs)
+        self._best = functools.lru_cache(1024)(_pace_of_best_placement)
 
-    def stretch(
-        self, machine: decision_machine.MachineView, stated: scoring_policies.RunTime, placement: placements.Placement
+    def slowdown_versus_best_placement(
+        self,
+        machine: decision_machine.MachineView,
+        run_time_costs: scoring_policies.RunTime,
+        placement: placements.Placement,
     ) -> float:
         """Return a gang's run time on `placement`, divided by that on its best placement in the empty cluster."""
-        score = self._scoring(machine.snapshot.topology, stated.model_dump_json(by_alias=True))
+        score = self._scoring(machine.snapshot.topology, run_time_costs.model_dump_json(by_alias=True))
         best = self._best(score, machine.tiers, replace(placement.gang, name="best"))
-        return _pace(placement, score, machine.tiers).by_all(best) if best else 1.0
+        return _pace_of_placement(placement, score, machine.tiers).by_all(best) if best else 1.0
 
 
-def _scoring(fleet: topologies.Topology, stated: str) -> scorings.Scoring:
+def _default_scoring_with_costs(fleet: topologies.Topology, costs_json: str) -> scorings.Scoring:
     """Compile the default scoring policy with the given run time costs.
 
     The default weights ensure that both sides of a policy comparison have the same best placement.
     """
     default = scoring_policies.ScoringPolicy(metadata=scoring_policies.Metadata(name="best"))
-    costs = scoring_policies.RunTime.model_validate_json(stated)
+    costs = scoring_policies.RunTime.model_validate_json(costs_json)
     return scorings.compile_scoring(scoring_policies.stating(default, costs), fleet)
 
 
-def _best(score: scorings.Scoring, tiers: bandwidths.Tiers, gang: gangs.Gang) -> paces.Pace | None:
+def _pace_of_best_placement(score: scorings.Scoring, tiers: bandwidths.Tiers, gang: gangs.Gang) -> paces.Pace | None:
     """Return the speed factors of a gang's placement in the empty cluster, or None if it does not fit there."""
     answer = engine.place(snapshots.empty(score.topology), gang, score, tiers)
-    return _pace(answer, score, tiers) if isinstance(answer, placements.Placement) else None
+    return _pace_of_placement(answer, score, tiers) if isinstance(answer, placements.Placement) else None
 
 
-def _pace(placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers) -> paces.Pace:
+def _pace_of_placement(placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers) -> paces.Pace:
     """Return the factors that determine a gang's speed on a placement: links, crossed domains and the slowest GPU."""
     speeds = gpu_speeds.of_nodes(score.topology, score.policy.spec.run_time.speeds)
     speed = min((int(speeds[grant.node]) for grant in placement.grants if grant.mask), default=0)

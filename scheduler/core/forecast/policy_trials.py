@@ -22,10 +22,10 @@ from scheduler.core.placement.pricing import targets
 from scheduler.core.placement.score import fragmentation
 from scheduler.core.snapshot import snapshots, topologies
 
-Change = Callable[[scoring_policies.Assignment], scoring_policies.Assignment]
+PolicyChange = Callable[[scoring_policies.Assignment], scoring_policies.Assignment]
 """Returns the policies to try, given those in force."""
 
-NEWEST = 500
+MAX_REPLAYED_GANGS = 500
 """The maximum number of running gangs, and of waiting gangs, that a live comparison replays. It bounds the latency."""
 
 KINDS_OF_PODS = 16
@@ -80,7 +80,7 @@ class Difference:
     after: Start | None
 
     @property
-    def elsewhere(self) -> bool:
+    def is_on_different_nodes(self) -> bool:
         return self.before is not None and self.after is not None and self.before.nodes != self.after.nodes
 
 
@@ -109,7 +109,7 @@ class Comparison:
 
 
 class _Submission(NamedTuple):
-    """The latest submission of a gang's name: its index in `Side.submitted`, and its run if that will finish."""
+    """The latest submission of a gang's name: its index in `PolicySimulation.submitted`, and its run if that will finish."""
 
     number: int
     run: Run | None
@@ -128,7 +128,7 @@ class _ScheduledEnd(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Side:
+class PolicySimulation:
     """One of the two simulations that compare scoring policies: a copy of the scheduler, and the gangs that it started.
 
     `submitted` lists each gang with its submission time, and may repeat a name. `starts` and `gpu_s`, the GPU time of
@@ -137,39 +137,39 @@ class Side:
     """
 
     machine: decision_machine.Machine
-    change: Change = lambda same: same
+    change: PolicyChange = lambda same: same
     submitted: list[tuple[gangs.Gang, float]] = field(default_factory=list)
     starts: dict[int, Start] = field(default_factory=dict)
     gpu_s: dict[int, float] = field(default_factory=dict)
-    stated: Callable[[gangs.Gang], scoring_policies.RunTime] = lambda _: scoring_policies.RunTime()
+    run_time_costs: Callable[[gangs.Gang], scoring_policies.RunTime] = lambda _: scoring_policies.RunTime()
     before_event: Callable[[], None] = field(default=lambda: None, kw_only=True)
     _run_times: placed_run_times.PlacedRunTimes = field(default_factory=placed_run_times.PlacedRunTimes)
     _latest: dict[str, _Submission] = field(default_factory=dict)
     _ends: list[_ScheduledEnd] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        self.take(Step(self.machine.now, 0, events.PoliciesChanged(self.machine.scoring.assignment)))
+        self.replay_step(Step(self.machine.now, 0, events.PoliciesChanged(self.machine.scoring.assignment)))
 
-    def take(self, step: Step) -> None:
+    def replay_step(self, step: Step) -> None:
         """Advance the simulation to a recorded event's time, then apply the event, adapted to the simulated state."""
-        self.advance(step.now, step.order)
+        self.simulate_until(step.now, step.order)
         event = step.event
         match event:
             case events.GangSubmitted(gang):
                 # An earlier gang of this name started late here, and would have been replaced by now.
                 if self.machine.knows(gang.name):
-                    self._decide(events.GangCancelled(gang.name), step.now)
+                    self._simulate_event(events.GangCancelled(gang.name), step.now)
                 self._latest[gang.name] = _Submission(len(self.submitted), step.run)
                 self.submitted.append((gang, step.now - event.waited_s))
             case events.GangChanged(gang) if gang.name in self.machine.held:
-                event = _for_pods_held(event, len(self.machine.held[gang.name].placement.grants))
+                event = _adapt_change_to_pod_count(event, len(self.machine.held[gang.name].placement.grants))
             case events.PoliciesChanged(assignment):
                 event = events.PoliciesChanged(self.change(assignment))
             case events.TopologyChanged(scoring, cordoned):
                 event = events.TopologyChanged(scoring.fresh(), cordoned)
-        self._decide(event, step.now)
+        self._simulate_event(event, step.now)
 
-    def advance(self, now: float, order: int = 0) -> None:
+    def simulate_until(self, now: float, order: int = 0) -> None:
         """Process the gang completions and scheduler timers that come before `now`."""
         ticked = -math.inf
         while True:
@@ -177,49 +177,51 @@ class Side:
             end_time, end_order = (self._ends[0].time, self._ends[0].order) if self._ends else (math.inf, 0)
             if ticked < tick < min(now, end_time):
                 ticked = tick
-                self._decide(events.Tick(), tick)
+                self._simulate_event(events.Tick(), tick)
             elif (end_time, end_order) < (now, order):
-                self._end_next()
+                self._finish_next_gang()
             else:
                 return
 
-    def drain(self) -> None:
+    def run_until_queue_is_empty(self) -> None:
         """Run the simulation until the queue is empty or no running gang is left to finish."""
         while self._ends and self.machine.queue.waiting:
-            self.advance(self._ends[0].time, self._ends[0].order + 1)
+            self.simulate_until(self._ends[0].time, self._ends[0].order + 1)
 
-    def _end_next(self) -> None:
+    def _finish_next_gang(self) -> None:
         time, _, decision, name = heapq.heappop(self._ends)
         run = self._latest[name].run
         # Skip gangs that were evicted meanwhile.
         if run and name in self.machine.held and self.machine.held[name].decision == decision:
-            self._decide(run.ending, time)
+            self._simulate_event(run.ending, time)
 
-    def _decide(self, event: events.Event, now: float) -> None:
+    def _simulate_event(self, event: events.Event, now: float) -> None:
         self.before_event()
         now = max(now, self.machine.now)
         for effect in self.machine.handle(event, now):
             if isinstance(effect, effects.Start):
-                self._started(effect, now)
-                self._decide(events.Bound(effect.gang.name), now)
+                self._record_start_and_schedule_end(effect, now)
+                self._simulate_event(events.Bound(effect.gang.name), now)
             elif isinstance(effect, effects.Evict):
-                self._completes(effect.gang.name, None)
+                self._set_completion_time(effect.gang.name, None)
                 if not effect.reason.rule.requeues:
-                    self._decide(events.GangCancelled(effect.gang.name), now)
+                    self._simulate_event(events.GangCancelled(effect.gang.name), now)
 
-    def _started(self, start: effects.Start, now: float) -> None:
+    def _record_start_and_schedule_end(self, start: effects.Start, now: float) -> None:
         number, run = self._latest.get(start.gang.name, _NOT_SUBMITTED)
         if number >= 0 and number not in self.starts:
             _, submitted_at = self.submitted[number]
-            self.starts[number] = _start(start.placement, self.machine.snapshot, now - submitted_at)
+            self.starts[number] = _summarize_start(start.placement, self.machine.snapshot, now - submitted_at)
         if run is not None:
-            stretch = self._run_times.stretch(self.machine, self.stated(start.gang), start.placement)
+            stretch = self._run_times.slowdown_versus_best_placement(
+                self.machine, self.run_time_costs(start.gang), start.placement
+            )
             end = run.end + (now - run.start) + (stretch - 1) * (run.end - run.start)
             heapq.heappush(self._ends, _ScheduledEnd(end, run.order, start.decision, start.gang.name))
             self.gpu_s[number] = start.gang.gpus * (end - now)
-            self._completes(start.gang.name, end)
+            self._set_completion_time(start.gang.name, end)
 
-    def _completes(self, name: str, end: float | None) -> None:
+    def _set_completion_time(self, name: str, end: float | None) -> None:
         """Set the time from submission to `end` in the record of a gang's first start. None means it was evicted."""
         if (number := self._latest.get(name, _NOT_SUBMITTED).number) in self.starts:
             _, submitted_at = self.submitted[number]
@@ -227,12 +229,12 @@ class Side:
             self.starts[number] = replace(self.starts[number], completion_s=completion_s)
 
 
-def _start(placement: placements.Placement, snapshot: snapshots.Snapshot, wait_s: float) -> Start:
+def _summarize_start(placement: placements.Placement, snapshot: snapshots.Snapshot, wait_s: float) -> Start:
     nodes = tuple(sorted(snapshot.topology.nodes[row].name for row in placement.nodes))
     return Start(nodes, placement.domain, placement.bandwidth_mb_s, round(wait_s, 1), placement.policy)
 
 
-def _for_pods_held(event: events.GangChanged, pods: int) -> events.GangChanged:
+def _adapt_change_to_pod_count(event: events.GangChanged, pods: int) -> events.GangChanged:
     """Adapt a recorded `GangChanged` to a replay in which the gang has `pods` pods, treating higher ranks as new."""
     stays = event.stays or range(event.gang.size)
     ending = tuple(rank for rank in event.ending if rank < pods)
@@ -240,14 +242,14 @@ def _for_pods_held(event: events.GangChanged, pods: int) -> events.GangChanged:
 
 
 @dataclass(slots=True, eq=False)
-class _Stranded:
+class _StrandedGpuMeter:
     """Measures the free GPUs that the average pod of a workload can't use."""
 
     target: targets.TargetWorkload
     _topology: topologies.Topology | None = None
     _measure: fragmentation.Fragmentation | None = None
 
-    def of(self, snapshot: snapshots.Snapshot) -> float:
+    def count_stranded_gpus(self, snapshot: snapshots.Snapshot) -> float:
         if self._measure is None or self._topology is not snapshot.topology:
             self._measure = fragmentation.compile_fragmentation(snapshot.topology, self.target)
             self._topology = snapshot.topology
@@ -259,52 +261,56 @@ class _Stranded:
 
 
 @dataclass(slots=True, eq=False)
-class Trial:
+class PolicyTrial:
     """Runs the current and the proposed policies in lockstep, so that a long log never has to be held in memory."""
 
-    before: Side
-    after: Side
-    _stranded: _Stranded
+    before: PolicySimulation
+    after: PolicySimulation
+    _stranded: _StrandedGpuMeter
     _samples: list[tuple[float, float]] = field(default_factory=list)
 
     @classmethod
-    def of(cls, machine: decision_machine.Machine, change: Change, pods: Counter[requests.PodRequest]) -> Trial:
+    def from_machine_copies(
+        cls, machine: decision_machine.Machine, change: PolicyChange, pods: Counter[requests.PodRequest]
+    ) -> PolicyTrial:
         """Start a comparison of scoring policies on two copies of the scheduler, one of them with `change` applied.
 
         `pods` is the request mix for measuring stranded GPUs, the free GPUs that such pods cannot use.
         """
         frequent = Counter({request: count for request, count in pods.items() if request.gpus})
         target = targets.from_requests(frequent.most_common(KINDS_OF_PODS))
-        made = cls(Side(machine.copy()), Side(machine.copy(), change), _Stranded(target))
-        made.before.stated = made.after.stated = made._stated
+        made = cls(
+            PolicySimulation(machine.copy()), PolicySimulation(machine.copy(), change), _StrandedGpuMeter(target)
+        )
+        made.before.run_time_costs = made.after.run_time_costs = made._run_time_costs_for_gang
         return made
 
-    def _stated(self, gang: gangs.Gang) -> scoring_policies.RunTime:
+    def _run_time_costs_for_gang(self, gang: gangs.Gang) -> scoring_policies.RunTime:
         """Return how placements slow a gang down: the proposed policy's, completed from the current one."""
         tried, in_force = (
             side.machine.scoring.for_gang(gang).policy.spec.run_time for side in (self.after, self.before)
         )
         return tried.over(in_force)
 
-    def take(self, step: Step) -> None:
-        self.before.take(step)
-        self.after.take(step)
+    def replay_step_on_both_sides(self, step: Step) -> None:
+        self.before.replay_step(step)
+        self.after.replay_step(step)
 
-    def sample(self, now: float, order: int = 0) -> None:
+    def advance_and_sample_stranded_gpus(self, now: float, order: int = 0) -> None:
         """Advance both simulations to `now`, and sample the free GPUs that typical pods cannot use. The mean is reported."""
-        self.before.advance(now, order)
-        self.after.advance(now, order)
+        self.before.simulate_until(now, order)
+        self.after.simulate_until(now, order)
         before, after = self.before.machine.snapshot, self.after.machine.snapshot
-        self._samples.append((self._stranded.of(before), self._stranded.of(after)))
+        self._samples.append((self._stranded.count_stranded_gpus(before), self._stranded.count_stranded_gpus(after)))
 
-    def comparison(self) -> Comparison:
+    def build_comparison(self) -> Comparison:
         """Summarize the results so far: statistics for both sets of policies, and the gangs whose start differs."""
         before, after = self.before.starts, self.after.starts
         pairs = (
             Difference(gang.name, gang.gpus, before.get(number), after.get(number))
             for number, (gang, _) in enumerate(self.before.submitted)
         )
-        differences = sorted(filter(_differs, pairs), key=lambda each: -each.gpus)
+        differences = sorted(filter(_has_noticeable_difference, pairs), key=lambda each: -each.gpus)
         both = sorted(before.keys() & after.keys())
         timed = [number for number in both if before[number].bandwidth_mb_s and after[number].bandwidth_mb_s]
         ended = [number for number in both if None not in (before[number].completion_s, after[number].completion_s)]
@@ -312,33 +318,33 @@ class Trial:
         first, second = (
             Figures(
                 len(starts),
-                round(_mean([starts[number].bandwidth_mb_s for number in timed])),
-                round(_mean([starts[number].wait_s for number in both]), 1),
+                round(_mean_or_zero([starts[number].bandwidth_mb_s for number in timed])),
+                round(_mean_or_zero([starts[number].wait_s for number in both]), 1),
                 max((starts[number].wait_s for number in both), default=0.0),
-                round(_mean([sample[side] for sample in self._samples]), 2),
-                round(_mean([starts[number].completion_s or 0.0 for number in ended]), 1),
+                round(_mean_or_zero([sample[side] for sample in self._samples]), 2),
+                round(_mean_or_zero([starts[number].completion_s or 0.0 for number in ended]), 1),
                 round(sum(gpu_s[side][number] for number in ended) / 3600, 2),
             )
             for side, starts in enumerate((before, after))
         )
-        elsewhere = sum(each.elsewhere for each in differences)
+        elsewhere = sum(each.is_on_different_nodes for each in differences)
         return Comparison(len(self.before.submitted), elsewhere, first, second, tuple(differences))
 
 
-def _differs(pair: Difference) -> bool:
+def _has_noticeable_difference(pair: Difference) -> bool:
     """Return whether a gang starts only under one policy, or differs in nodes, bandwidth, or by a second in timing."""
     before, after = pair.before, pair.after
     if before is None or after is None:
         return before is not after
     gaps = before.wait_s - after.wait_s, (before.completion_s or 0.0) - (after.completion_s or 0.0)
-    return pair.elsewhere or before.bandwidth_mb_s != after.bandwidth_mb_s or max(map(abs, gaps)) >= 1
+    return pair.is_on_different_nodes or before.bandwidth_mb_s != after.bandwidth_mb_s or max(map(abs, gaps)) >= 1
 
 
-def _mean(values: Sequence[float]) -> float:
+def _mean_or_zero(values: Sequence[float]) -> float:
     return statistics.fmean(values) if values else 0.0
 
 
-def pods_of(asking: Iterable[gangs.Gang]) -> Counter[requests.PodRequest]:
+def count_pods_by_request(asking: Iterable[gangs.Gang]) -> Counter[requests.PodRequest]:
     """Count the pods of some gangs by request."""
     pods: Counter[requests.PodRequest] = Counter()
     for role in (role for gang in asking for role in gang.roles):
@@ -346,32 +352,35 @@ def pods_of(asking: Iterable[gangs.Gang]) -> Counter[requests.PodRequest]:
     return pods
 
 
-def of_present(
-    machine: decision_machine.Machine, change: Change, before_event: Callable[[], None] = lambda: None
+def compare_policies_on_current_workload(
+    machine: decision_machine.Machine, change: PolicyChange, before_event: Callable[[], None] = lambda: None
 ) -> Comparison:
     """Compare policies on the current workload by placing the running gangs again in start order, then the waiting ones.
 
     `machine` is modified, so pass a copy. Gangs finish when expected, so waits are forecasts from now. Stranded GPUs
     are measured before the first gang finishes. `before_event` may raise an exception to abandon the comparison.
     """
-    now, held = machine.now, sorted(machine.held, key=lambda holding: (-holding.ran_s(machine.now), holding.decision))
+    now, placed_gangs = (
+        machine.now,
+        sorted(machine.held, key=lambda placed: (-placed.ran_s(machine.now), placed.decision)),
+    )
     waiting = [entry.gang for entry in machine.queue.in_order()]
-    asking = [(holding.gang, holding.ran_s(now)) for holding in held[-NEWEST:]]
-    asking += [(gang, 0.0) for gang in waiting[:NEWEST]]
+    asking = [(placed.gang, placed.ran_s(now)) for placed in placed_gangs[-MAX_REPLAYED_GANGS:]]
+    asking += [(gang, 0.0) for gang in waiting[:MAX_REPLAYED_GANGS]]
     for gang in waiting:
         machine.queue.remove(gang.name)
-    for holding in held:
-        machine.held.confirm(holding.gang.name)
+    for placed in placed_gangs:
+        machine.held.confirm(placed.gang.name)
     for gang, _ in asking:
         before_event()
         machine.handle(events.GangCancelled(gang.name), now)
-    trial = Trial.of(machine, change, pods_of(gang for gang, _ in asking))
+    trial = PolicyTrial.from_machine_copies(machine, change, count_pods_by_request(gang for gang, _ in asking))
     trial.before.before_event = trial.after.before_event = before_event
     for gang, ran_s in asking:
         left_s = deadlines.left_s(machine.runs.expected_s(gang, ran_s), ran_s)
         run = Run(now, now + left_s, events.GangCancelled(gang.name)) if left_s < math.inf else None
-        trial.take(Step(now, 0, events.GangSubmitted(gang), run))
-    trial.sample(now)
-    trial.before.drain()
-    trial.after.drain()
-    return trial.comparison()
+        trial.replay_step_on_both_sides(Step(now, 0, events.GangSubmitted(gang), run))
+    trial.advance_and_sample_stranded_gpus(now)
+    trial.before.run_until_queue_is_empty()
+    trial.after.run_until_queue_is_empty()
+    return trial.build_comparison()

@@ -16,16 +16,16 @@ from scheduler.core.gang.parts import deadlines, run_times
 from scheduler.core.gang.queries import gang_times
 from scheduler.core.model import gangs
 
-FUTURES = 16
+SIMULATIONS_PER_FORECAST = 16
 """The number of simulations in one forecast."""
 
-STEPS = 2000
+MAX_SIMULATED_EVENTS = 2000
 """The maximum number of events in one simulation."""
 
-SHARES = (0.1, 0.5, 0.9)
+QUANTILES = (0.1, 0.5, 0.9)
 """The quantiles for a forecast's lower bound, median and upper bound."""
 
-LEAST = 1.2
+MIN_BOUND_RATIO = 1.2
 """The minimum ratio between the median wait and each bound, because no forecast is more precise than that."""
 
 EXTRAPOLATIONS = ((0.6, 0.9), (1.5, 0.9), (0.8, 0.3), (1.25, 0.3), (0.9, 0.6), (1.1, 0.6), (1.0, 1.0), (1.0, 0.75))
@@ -34,7 +34,7 @@ EXTRAPOLATIONS = ((0.6, 0.9), (1.5, 0.9), (0.8, 0.3), (1.25, 0.3), (0.9, 0.6), (
 An extrapolation knows neither, so the interval has to cover their range.
 """
 
-GRAIN_S = 60.0
+RESOLUTION_S = 60.0
 """The resolution of a forecast. Smaller differences between waits are insignificant."""
 
 SOON_S = 600.0
@@ -42,37 +42,37 @@ SOON_S = 600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Expected:
+class StartForecast:
     """A forecast of a gang's start, on the scheduler's clock: median and 80 % interval. `latest` is infinite if unknown."""
 
     earliest: float
     median: float
     latest: float
 
-    def stretched(self, now: float, early: float, late: float) -> Expected:
+    def with_scaled_interval(self, now: float, early: float, late: float) -> StartForecast:
         """Scale the bounds' distances from the median by `early` and `late`, on a logarithmic scale of the wait.
 
-        >>> Expected(40, 940, 1940).stretched(0, 1.0, 2.0)
+        >>> StartForecast(40, 940, 1940).stretched(0, 1.0, 2.0)
         Expected(earliest=40.0, median=940, latest=3940.0)
         """
-        wait_s = self.median - now + GRAIN_S
+        wait_s = self.median - now + RESOLUTION_S
 
         def end(time: float, factor: float) -> float:
             if time == math.inf:
                 return time
-            farther = math.pow((max(0.0, time - now) + GRAIN_S) / wait_s, factor)
-            return now + max(0.0, round(wait_s * farther - GRAIN_S, 3))
+            farther = math.pow((max(0.0, time - now) + RESOLUTION_S) / wait_s, factor)
+            return now + max(0.0, round(wait_s * farther - RESOLUTION_S, 3))
 
-        return Expected(end(self.earliest, early), self.median, end(self.latest, late))
+        return StartForecast(end(self.earliest, early), self.median, end(self.latest, late))
 
-    def in_words(self, now: float) -> str:
+    def format_for_users(self, now: float) -> str:
         """Format the forecast for users, relative to `now`.
 
-        >>> Expected(700, 2500, 7300).in_words(100)
+        >>> StartForecast(700, 2500, 7300).in_words(100)
         'starts in about 40 min (80 % chance that it starts in 10 min to 2 h)'
-        >>> Expected(90, 100, 156).in_words(100)
+        >>> StartForecast(90, 100, 156).in_words(100)
         'starts within a minute if the running jobs finish as expected (80 % chance that it starts in 0 s to 56 s)'
-        >>> Expected(100, 110, 7300).in_words(100)
+        >>> StartForecast(100, 110, 7300).in_words(100)
         'may start within a minute, or take up to 2 h (80 % chance): it depends on when the running jobs finish'
         """
         if self.latest <= now:
@@ -80,20 +80,20 @@ class Expected:
         early, late = run_times.span(max(0.0, self.earliest - now)), run_times.span(self.latest - now)
         open_end = f"probably not within {early}, and possibly much later"
         until = f"80 % chance that it starts in {early} to {late}" if self.latest < math.inf else open_end
-        if self.median - now < GRAIN_S and self.latest - now > SOON_S:
+        if self.median - now < RESOLUTION_S and self.latest - now > SOON_S:
             limit = f"up to {late} (80 % chance)" if self.latest < math.inf else "much longer"
             return f"may start within a minute, or take {limit}: it depends on when the running jobs finish"
-        if self.median - now < GRAIN_S:  # Hedge, since the forecast may come from a few short runs.
+        if self.median - now < RESOLUTION_S:  # Hedge, since the forecast may come from a few short runs.
             return f"starts within a minute if the running jobs finish as expected ({until})"
         return f"starts in about {run_times.span(max(0.0, self.median - now))} ({until})"
 
 
-def look_ahead(
+def simulate_start_times_once(
     machine: decision_machine.MachineView,
-    past: past_gangs.PastGangs,
-    number: int,
-    steps: int = STEPS,
-    is_late: Callable[[], bool] = lambda: False,
+    past: past_gangs.GangHistory,
+    seed: int,
+    steps: int = MAX_SIMULATED_EVENTS,
+    is_out_of_time: Callable[[], bool] = lambda: False,
 ) -> dict[str, float]:
     """Run one simulation with the given `seed`, and return each waiting gang's start time.
 
@@ -102,29 +102,31 @@ def look_ahead(
     """
 
     def lasts(gang: gangs.Gang, ran_s: float) -> float:
-        return run_time_s(machine, past, gang, ran_s, share(f"{number}/{past.batch(gang.name)}"))
+        return run_time_at_quantile_s(
+            machine, past, gang, ran_s, hash_to_unit_interval(f"{seed}/{past.batch_id(gang.name)}")
+        )
 
-    coming = past.again(machine.now, share(f"{number}"))
-    future = futures.Future(machine.copy(), lasts, coming, leaving=past.leaving)
-    return starts_in(future, steps, is_late, EXTRAPOLATIONS[number % len(EXTRAPOLATIONS)])
+    coming = past.replay_submissions_as_arrivals(machine.now, hash_to_unit_interval(f"{seed}"))
+    future = futures.QueueSimulation(machine.copy(), lasts, coming, terminating_holders=past.terminating_holders)
+    return run_until_waiting_gangs_start(future, steps, is_out_of_time, EXTRAPOLATIONS[seed % len(EXTRAPOLATIONS)])
 
 
-def run_time_s(
-    machine: decision_machine.MachineView, past: past_gangs.PastGangs, gang: gangs.Gang, ran_s: float, drawn: float
+def run_time_at_quantile_s(
+    machine: decision_machine.MachineView, past: past_gangs.GangHistory, gang: gangs.Gang, ran_s: float, quantile: float
 ) -> float:
     """Estimate a quantile of the total run time, in seconds, of a gang that has already run for `ran_s`."""
-    if ran_s and gang.name in past.ending:
-        return ran_s + past.ending[gang.name]
+    if ran_s and gang.name in past.terminating_gangs:
+        return ran_s + past.terminating_gangs[gang.name]
     if ran_s >= gang_times.endless_after_s(gang):
         return math.inf
-    if runs := past.runs(gang, ran_s):
-        return run_times.quantile(runs, ran_s, drawn)
-    drawn_s = machine.runs.drawn_s(gang, ran_s, drawn)
-    return run_times.quantile([ran_s + deadlines.UNKNOWN_S], ran_s, drawn) if drawn_s is None else drawn_s
+    if runs := past.sample_run_times_s(gang, ran_s):
+        return run_times.quantile(runs, ran_s, quantile)
+    drawn_s = machine.runs.drawn_s(gang, ran_s, quantile)
+    return run_times.quantile([ran_s + deadlines.UNKNOWN_S], ran_s, quantile) if drawn_s is None else drawn_s
 
 
-def starts_in(
-    future: futures.Future, steps: int, is_late: Callable[[], bool], extrapolated: tuple[float, float]
+def run_until_waiting_gangs_start(
+    future: futures.QueueSimulation, steps: int, is_out_of_time: Callable[[], bool], extrapolated: tuple[float, float]
 ) -> dict[str, float]:
     """Run a simulation until all gangs that are waiting now have started, and return their start times.
 
@@ -133,50 +135,52 @@ def starts_in(
     """
     starts = dict.fromkeys(future.machine.queue.waiting, math.inf)
     missing = len(starts)
-    for time, names in itertools.islice(future.steps(), steps):
+    for time, names in itertools.islice(future.simulate_events(), steps):
         for name in names:
             if starts.get(name) == math.inf:
                 starts[name] = time
                 missing -= 1
         if not missing:
             break
-        if is_late():
+        if is_out_of_time():
             factor, overtaking = extrapolated
-            for name, start in extrapolation.starts(future, overtaking):
+            for name, start in extrapolation.extrapolate_start_times(future, overtaking):
                 if starts.get(name) == math.inf:
                     starts[name] = time + (start - time) * factor
             break
     return starts
 
 
-def summary(looks: Sequence[Mapping[str, float]], now: float) -> dict[str, Expected]:
+def combine_simulations_into_forecasts(
+    simulations: Sequence[Mapping[str, float]], now: float
+) -> dict[str, StartForecast]:
     """Combine several simulations into a median and an 80 % interval per gang, omitting gangs with an infinite median."""
     expected = {}
-    for name in looks[0] if looks else ():
-        times = sorted(look[name] for look in looks)
-        early, median, late = (_reached(times, part) for part in SHARES)
+    for name in simulations[0] if simulations else ():
+        times = sorted(look[name] for look in simulations)
+        early, median, late = (_estimate_quantile(times, part) for part in QUANTILES)
         if median < math.inf:
-            wait_s = median - now + GRAIN_S
-            early = min(early, now + max(0.0, wait_s / LEAST - GRAIN_S))
-            expected[name] = Expected(early, median, max(late, now + wait_s * LEAST - GRAIN_S))
+            wait_s = median - now + RESOLUTION_S
+            early = min(early, now + max(0.0, wait_s / MIN_BOUND_RATIO - RESOLUTION_S))
+            expected[name] = StartForecast(early, median, max(late, now + wait_s * MIN_BOUND_RATIO - RESOLUTION_S))
     return expected
 
 
-def _reached(times: Sequence[float], part: float) -> float:
+def _estimate_quantile(times: Sequence[float], quantile: float) -> float:
     """Estimate a quantile from a small sorted sample of simulated start times.
 
     The real start is one more sample, so it precedes the k-th of n with probability k / (n + 1). Plain sample quantiles
     are too narrow: with 12 samples, they cover 62 % of the starts instead of 80 %.
 
-    >>> _reached([10, 20, 30, 40], 0.1), _reached([10, 20, 30, 40], 0.5), _reached([10, 20, 30, math.inf], 0.7)
+    >>> _estimate_quantile([10, 20, 30, 40], 0.1), _estimate_quantile([10, 20, 30, 40], 0.5), _estimate_quantile([10, 20, 30, math.inf], 0.7)
     (10, 25.0, inf)
     """
-    place = min(max(part * (len(times) + 1), 1.0), len(times))
+    place = min(max(quantile * (len(times) + 1), 1.0), len(times))
     before = int(place)
     early, late = times[before - 1], times[min(before, len(times) - 1)]
     return early if place == before or early == late else early + (place - before) * (late - early)
 
 
-def share(text: str) -> float:
+def hash_to_unit_interval(text: str) -> float:
     """Hash text to a deterministic pseudo-random number in (0, 1), because the core has no random source."""
     return (int.from_bytes(hashlib.blake2b(text.encode(), digest_size=6).digest()) + 0.5) / 2**48

@@ -42,15 +42,19 @@ class Count:
     def _together(self, starts: Collection[answer_types.Starts], wanted: list[gangs.Gang]) -> answer_types.Starts:
         """Return whether the requested copies of all gangs together start now, later or never, given each gang's result."""
         several = len(wanted) > 1
-        if "never" in starts or (several and capacities.most_at_once(self.machine, wanted, self.most) < self.most):
+        if "never" in starts or (
+            several and capacities.max_copies_in_empty_cluster(self.machine, wanted, self.most) < self.most
+        ):
             return "never"
         if "later" in starts:
             return "later"
-        return "later" if several and not capacities.start_together(self.machine, wanted, self.most) else "now"
+        return (
+            "later" if several and not capacities.can_all_copies_start_now(self.machine, wanted, self.most) else "now"
+        )
 
     def _counted(self, wanted: manifest.ManifestGang) -> answer_types.GangCapacity:
         identity, gang = wanted.workload.identity, explain_whatif.gang_of(wanted)
-        counted = capacities.count(self.machine, _plain(gang), self.most)
+        counted = capacities.forecast_capacity_for_copies(self.machine, _plain(gang), self.most)
         known, caller = counted.wait_s < math.inf, self.trial.explainer.caller
         at_once = self.most if counted.refusal is None else self._at_once(gang)
         return answer_types.GangCapacity(
@@ -75,11 +79,13 @@ class Count:
             return 0
         possible = not refusal.permanent or node_demand.would_end(refusal, self.machine.scoring.topology.tree, gang)
         nodes_come = possible and bool(self.trial.explainer.loop.cache.admission.autoscaler)
-        return max(0, capacities.after_jobs(self.machine, gang, self.most, nodes_come) - counted.now)
+        return max(
+            0, capacities.count_replicas_after_jobs_finish(self.machine, gang, self.most, nodes_come) - counted.now
+        )
 
     def _at_once(self, gang: gangs.Gang) -> int:
         """Return how many copies of a gang, up to `most`, could run concurrently on an otherwise empty cluster."""
-        return capacities.most_at_once(self.machine, [_plain(gang)], self.most)
+        return capacities.max_copies_in_empty_cluster(self.machine, [_plain(gang)], self.most)
 
 
 def _starts(counted: capacities.Capacity) -> answer_types.Starts:

@@ -524,7 +524,7 @@ def expected_start(key: str, loop: loop_views.LoopView, offset_s: float) -> answ
     if expected is None or key not in loop.machine.queue.waiting:
         return None
     stamps = {name: stamp or "" for name, stamp in gang_placement.start_stamps(expected, offset_s).items()}
-    return answer_types.ExpectedStart(**stamps, text=expected.in_words(loop.clock()))
+    return answer_types.ExpectedStart(**stamps, text=expected.format_for_users(loop.clock()))
 
 
 def members(gang: tracked_gangs.TrackedGang, node_names: Sequence[str]) -> list[answer_types.Member]:

@@ -52,7 +52,7 @@ def job(explainer: explain_gangs.Explain, sources: Sequence[Scoped]) -> Callable
 
     def answer() -> answer_types.PolicyTrial:
         budget = time_budgets.TimeBudget(time_budgets.IN_THREAD_S, "compare the policies offline, on the decision log")
-        found = policy_trials.of_present(machine, proposed.over, budget.check)
+        found = policy_trials.compare_policies_on_current_workload(machine, proposed.over, budget.check)
         fields = {"before": found.before, "after": found.after, "differences": found.differences[:LISTED]}
         counts = {"gangs": found.gangs, "elsewhere": found.elsewhere, "differing": len(found.differences)}
         whole = {"by": by, "tried": proposed.in_words(), **counts, **fields}

@@ -22,7 +22,7 @@ class LoopView(Protocol):
     leads: bool
     account_problem: str
     tracked: dict[str, tracked_gangs.TrackedGang]
-    expected: dict[str, start_times.Expected]
+    expected: dict[str, start_times.StartForecast]
 
     @property
     def core(self) -> context.Context: ...

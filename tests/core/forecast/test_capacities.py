@@ -54,7 +54,9 @@ def busy(data: strategies.DataObject, **config: Any) -> decision_machine.Machine
         )
         machine.handle(event, step * 3.0)
         held = list(machine.held)  # asked in each state: what was read before must not be out of date
-        assert list(expected_ends.of(machine, held)) == [gang_times.expected_end(machine, each) for each in held]
+        assert list(expected_ends.estimate_end_times(machine, held)) == [
+            gang_times.expected_end(machine, each) for each in held
+        ]
         assert len(machine.read_holdings.table.rows) <= len(held) + len(held) / 8, "gangs that are gone are forgotten"
     return machine
 
@@ -65,10 +67,10 @@ def one_by_one(machine: decision_machine.Machine, asked: gangs.Gang, number: int
     for copy in range(number + 1):
         answer = trial.handle(events.GangSubmitted(replace(asked, name=f"more-{copy}")), machine.now)
     [refusal] = [each.rejection for each in answer if isinstance(each, effects.Wait | effects.Reject)]
-    future = futures.Future(
+    future = futures.QueueSimulation(
         trial, lambda gang, ran_s: math.inf if gang.name.startswith("more") else machine.runs.expected_s(gang, ran_s)
     )
-    time = next((time for time, name in future.starts() if name == f"more-{number}"), math.inf)
+    time = next((time for time, name in future.simulate_gang_starts() if name == f"more-{number}"), math.inf)
     return replace(refusal, gang=asked.name), time - machine.now
 
 
@@ -79,9 +81,9 @@ def test_as_many_start_as_were_counted_and_not_one_more(data: strategies.DataObj
     (pods, gpus), level = data.draw(SIZES), data.draw(LEVELS)
     asked = gang("more", pods, gpus, level, expected_s=data.draw(strategies.sampled_from((0.0, 10.0))))
     held, waiting = [each.gang.name for each in machine.held], list(machine.queue.waiting)
-    counted = capacities.count(machine, asked, 50)
-    assert capacities.startable(machine, asked, 50) == counted.now
-    assert capacities.count(machine, asked, 1).now == min(1, counted.now)
+    counted = capacities.forecast_capacity_for_copies(machine, asked, 50)
+    assert capacities.count_copies_startable_now(machine, asked, 50) == counted.now
+    assert capacities.forecast_capacity_for_copies(machine, asked, 1).now == min(1, counted.now)
     assert (counted.refusal, counted.wait_s) == one_by_one(machine, asked, counted.now)
     machine.check_invariants()
     assert [each.gang.name for each in machine.held] == held and list(machine.queue.waiting) == waiting
@@ -105,7 +107,7 @@ def test_those_that_are_reported_to_leave_do_and_without_those_that_could_the_ne
     (pods, gpus), level = data.draw(SIZES), data.draw(LEVELS)
     asked = gang("more", pods, gpus, level, priority=1)
     before = {holding.gang.name for holding in machine.held}
-    counted = capacities.count(machine, asked, 50)
+    counted = capacities.forecast_capacity_for_copies(machine, asked, 50)
     evicted = set()
     for number in range(counted.now):
         answer = machine.handle(events.GangSubmitted(replace(asked, name=f"more-{number}")), machine.now)
@@ -128,7 +130,7 @@ def test_the_next_one_starts_after_the_gangs_on_its_nodes(waiting: int) -> None:
     if waiting:
         machine.handle(events.GangSubmitted(gang("large", waiting)), 0)
     machine.handle(events.Tick(), 100)
-    counted = capacities.count(machine, gang("more", 2, required="rack"), 5)
+    counted = capacities.forecast_capacity_for_copies(machine, gang("more", 2, required="rack"), 5)
     assert (counted.now, counted.after, counted.wait_s) == (0, ("short",), 200)
     assert counted.refusal is not None and counted.refusal.gang == "more" and not counted.refusal.permanent
 
@@ -138,14 +140,14 @@ def test_the_next_one_waits_for_all_that_it_asks_for_not_for_gpus_alone() -> Non
     for name, gpus, cpu_milli, lasts_s in (("wide", 1, 15_500, 900.0), ("short", 3, 500, 300.0)):
         role = gangs.Role("worker", 6, requests.PodRequest(gpus=gpus, cpu_milli=cpu_milli))
         machine.handle(events.GangSubmitted(gangs.Gang(name, (role,), expected_s=lasts_s)), 0)
-    counted = capacities.count(machine, gang("more", 2, 2), 5)
+    counted = capacities.forecast_capacity_for_copies(machine, gang("more", 2, 2), 5)
     assert (counted.now, counted.after, counted.wait_s) == (0, ("wide", "short"), 900)
 
 
 def test_those_that_start_now_stay() -> None:
     machine = core(reservation_s=30)
     machine.handle(events.GangSubmitted(gang("first", 2, expected_s=900.0)), 0)
-    counted = capacities.count(machine, gang("more", 1, expected_s=60.0), 9)
+    counted = capacities.forecast_capacity_for_copies(machine, gang("more", 1, expected_s=60.0), 9)
     assert (counted.now, counted.after, counted.wait_s) == (4, ("first",), 900)
 
 
@@ -153,7 +155,7 @@ def test_those_that_start_now_stay() -> None:
 def test_what_can_never_start_is_refused_for_good(pods: int, permanent: bool) -> None:
     machine = core()
     machine.handle(events.NodeCordoned(NAMES[0]), 0)
-    counted = capacities.count(machine, gang("more", pods), 5)
+    counted = capacities.forecast_capacity_for_copies(machine, gang("more", pods), 5)
     assert counted.refusal is not None and counted.refusal.permanent is permanent
     assert counted.now == 0 and counted.wait_s == math.inf and counted.refusal.reason in reasons.Reason
 
@@ -162,7 +164,7 @@ def test_a_gang_that_would_give_up_some_of_its_pods_is_part_of_the_answer() -> N
     machine = core(preempt=True, shrink=True)
     machine.handle(events.GangSubmitted(replace(gang("elastic", 6), min_member=2)), 0)
     machine.handle(events.Tick(), 60)
-    counted = capacities.count(machine, gang("more", 1, priority=5), 1)
+    counted = capacities.forecast_capacity_for_copies(machine, gang("more", 1, priority=5), 1)
     assert (counted.now, counted.evicted) == (1, ("elastic",))
 
 
@@ -175,6 +177,6 @@ def test_who_would_have_to_leave_is_part_of_the_answer() -> None:
         machine = core(**config)
         for name, priority in (("strong", 9), ("weak", 0)):
             machine.handle(events.GangSubmitted(gang(name, 3, priority=priority)), 0)
-        counted = capacities.count(machine, gang("more", 1, priority=5), 9)
+        counted = capacities.forecast_capacity_for_copies(machine, gang("more", 1, priority=5), 9)
         assert (counted.now, counted.evicted, counted.without) == (now, evicted, without)
         assert "weak" in machine.held, "nothing is done"

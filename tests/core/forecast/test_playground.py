@@ -36,7 +36,7 @@ class Playground:
         teams.append(tenant("notebooks", quota(8, borrow=0), times=time_limits.TimeLimits(limit_s=12 * HOUR)))
         config = queue_config.QueueConfig("quick", preempt=True, tenants=tuple(teams))
         self.machine = decision_machine.Machine(scorings.compile_scoring(policy, fleet), config)
-        self.past = past_gangs.PastGangs(0.0)
+        self.past = past_gangs.GangHistory(0.0)
         notebook = {"template": "Pod/notebook", "preemptible": False, "movable": False, "expected_s": notebook_s}
         for each in (
             *(gang(f"chat-{number}", 1, 4, tenant="serving", serves=True) for number in range(3)),
@@ -53,7 +53,7 @@ class Playground:
             self.handle(events.GangSubmitted(each), 0)
 
     def handle(self, event, now):
-        self.past.decided(event, self.machine.handle(event, now), now)
+        self.past.record_decision(event, self.machine.handle(event, now), now)
 
     def expected(self, now):
         return forecast_workers.looked(self.machine.copy(now), self.past)

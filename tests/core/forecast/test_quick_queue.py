@@ -283,7 +283,9 @@ def test_nobody_uses_up_the_quota_for_which_a_gang_of_its_tenant_is_due(
     known = {each.name: (time, each) for time, each in coming}
     submit(machine, 0, gang("first", 2, tenant="ml", expected_s=5.0))
     running = {"first": (5.0, 2)}
-    for time, started in futures.Future(machine, lambda gang, ran_s: gang.expected_s, iter(coming)).steps():
+    for time, started in futures.QueueSimulation(
+        machine, lambda gang, ran_s: gang.expected_s, iter(coming)
+    ).simulate_events():
         for name in started:
             came, own = known[name]
             running = {other: (end, pods) for other, (end, pods) in running.items() if end > time}

@@ -72,10 +72,10 @@ def test_a_new_name_is_queued_by_the_runs_of_its_tenant_and_then_of_everybody(fi
 
 @pytest.mark.parametrize(("tests", "pods", "apart_s"), [(3, 1, 30), (3, 6, 30), (6, 1, 7200)])
 def test_smoke_tests_do_not_overrule_a_declaration(tests: int, pods: int, apart_s: int):
-    machine, past, days_s = core(mode="quick"), past_gangs.PastGangs(0.0), 3 * 86_400.0
+    machine, past, days_s = core(mode="quick"), past_gangs.GangHistory(0.0), 3 * 86_400.0
 
     def handle(event: events.Event, now: float) -> None:
-        past.decided(event, machine.handle(event, now), now)
+        past.record_decision(event, machine.handle(event, now), now)
 
     for number in range(tests):
         handle(events.GangSubmitted(gang(f"test-{number}", pods, template="Job/train")), number * apart_s)
@@ -86,7 +86,7 @@ def test_smoke_tests_do_not_overrule_a_declaration(tests: int, pods: int, apart_
     assert [entry.gang.name for entry in machine.queue.in_order()] == ["hour", "second"]
     assert gang_times.expected_ends(machine) == [now + days_s]
     assert machine.deadline(real, now)[1] >= gang_times.known_run_s(machine, real) == days_s
-    assert past.runs(real, 0.0) == [] and machine.runs.drawn_s(real, 0.0, 0.5) == days_s
+    assert past.sample_run_times_s(real, 0.0) == [] and machine.runs.drawn_s(real, 0.0, 0.5) == days_s
 
 
 def test_understating_does_not_fit_a_gang_before_a_reservation():

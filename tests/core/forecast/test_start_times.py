@@ -18,19 +18,22 @@ class Followed:
 
     def __init__(self) -> None:
         self.machine: decision_machine.Machine = core()
-        self.past = past_gangs.PastGangs(0.0)
+        self.past = past_gangs.GangHistory(0.0)
 
     def handle(self, event: events.Event, now: float) -> None:
-        self.past.decided(event, self.machine.handle(event, now), now)
+        self.past.record_decision(event, self.machine.handle(event, now), now)
 
     def ran(self, asked: gangs.Gang, now: float, ran_s: float) -> None:
         """Let a gang come, run and end."""
         self.handle(events.GangSubmitted(asked), now)
         self.handle(events.GangFinished(asked.name), now + ran_s)
 
-    def expected(self) -> dict[str, start_times.Expected]:
-        looks = [start_times.look_ahead(self.machine, self.past, number) for number in range(start_times.FUTURES)]
-        return start_times.summary(looks, self.machine.now)
+    def expected(self) -> dict[str, start_times.StartForecast]:
+        looks = [
+            start_times.simulate_start_times_once(self.machine, self.past, number)
+            for number in range(start_times.SIMULATIONS_PER_FORECAST)
+        ]
+        return start_times.combine_simulations_into_forecasts(looks, self.machine.now)
 
 
 def test_who_waits_starts_when_gangs_like_those_that_run_have_ended() -> None:
@@ -42,7 +45,7 @@ def test_who_waits_starts_when_gangs_like_those_that_run_have_ended() -> None:
     held, waiting = len(home.machine.held), list(home.machine.queue.waiting)
     start = home.expected()["next"]
     assert 20.5 * HOUR < start.earliest < 21 * HOUR < start.latest and abs(start.median - 21 * HOUR) < 60
-    assert start.in_words(20.5 * HOUR).startswith("starts in about 30 min (80 % chance that it starts in ")
+    assert start.format_for_users(20.5 * HOUR).startswith("starts in about 30 min (80 % chance that it starts in ")
     assert (len(home.machine.held), list(home.machine.queue.waiting)) == (held, waiting), "nothing is changed"
     assert home.expected()["next"] == start, "and the same is said again"
 
@@ -53,9 +56,9 @@ def test_the_first_of_a_batch_to_end_report_when_the_others_will() -> None:
         home.ran(gang(f"old-{number}", 1), number * HOUR, 100.0)
     for number in range(6):
         home.handle(events.GangSubmitted(gang(f"sweep-{number}", 1)), 10 * HOUR)
-    assert home.past.runs(gang("sweep-1", 1), 0.0) == [100.0] * 6
+    assert home.past.sample_run_times_s(gang("sweep-1", 1), 0.0) == [100.0] * 6
     home.handle(events.GangFinished("sweep-0"), 15 * HOUR)
-    assert home.past.runs(gang("sweep-1", 1), 4.9 * HOUR) == [5 * HOUR]
+    assert home.past.sample_run_times_s(gang("sweep-1", 1), 4.9 * HOUR) == [5 * HOUR]
 
 
 def test_gangs_that_only_come_together_by_chance_say_nothing_of_each_other() -> None:
@@ -70,9 +73,9 @@ def test_gangs_that_only_come_together_by_chance_say_nothing_of_each_other() -> 
             home.handle(events.GangFinished(name), hour * HOUR + min(ran_s, HOUR - 1))
     for name in ("first", "second"):
         home.handle(events.GangSubmitted(gang(name, 1)), 50 * HOUR)
-    assert home.past.batch("first") != home.past.batch("second")
+    assert home.past.batch_id("first") != home.past.batch_id("second")
     home.handle(events.GangFinished("first"), 50 * HOUR + 1)
-    assert len(home.past.runs(gang("second", 1), 0.0)) > 20
+    assert len(home.past.sample_run_times_s(gang("second", 1), 0.0)) > 20
 
 
 def test_nothing_is_reported_of_a_gang_for_which_no_end_frees_capacity() -> None:
@@ -89,14 +92,14 @@ def test_four_starts_of_five_are_in_the_interval_where_they_are_drawn_as_the_fut
     inside = 0
     for _ in range(2000):
         *looks, start = (1000 * draw.lognormvariate(0, 2) for _ in range(futures + 1))
-        expected = start_times.summary([{"next": look} for look in looks], 0.0)["next"]
+        expected = start_times.combine_simulations_into_forecasts([{"next": look} for look in looks], 0.0)["next"]
         inside += expected.earliest <= start <= expected.latest
     assert 0.77 < inside / 2000 < 0.84
 
 
 def test_an_open_end_is_reported_in_words() -> None:
     assert (
-        start_times.Expected(600, 2400, math.inf).in_words(0)
+        start_times.StartForecast(600, 2400, math.inf).format_for_users(0)
         == "starts in about 40 min (probably not within 10 min, and possibly much later)"
     )
-    assert start_times.Expected(600, 2400, 3000).in_words(4000) == "was expected to start by now"
+    assert start_times.StartForecast(600, 2400, 3000).format_for_users(4000) == "was expected to start by now"

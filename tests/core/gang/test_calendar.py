@@ -156,12 +156,12 @@ def test_cause_and_forecasts_know_the_end():
     days = Days(core())
     days.book(SERVICE)
     days.until(1200)
-    assert capacities.count(days.machine, gang("one", 1), 10).now == 3
-    assert capacities.count(days.machine.copy(1200), gang("four", 4), 10).wait_s == 800
+    assert capacities.forecast_capacity_for_copies(days.machine, gang("one", 1), 10).now == 3
+    assert capacities.forecast_capacity_for_copies(days.machine.copy(1200), gang("four", 4), 10).wait_s == 800
     days.submit(gang("all", 6))
     text = refusal_messages.text(days.machine.why("all"))
     assert "Reservation service holds 3 nodes for maintenance until 1970-01-01T00:33:20Z" in text
-    assert list(futures.Future(days.machine.copy(), lambda *_: 60).starts()) == [(2000, "all")]
+    assert list(futures.QueueSimulation(days.machine.copy(), lambda *_: 60).simulate_gang_starts()) == [(2000, "all")]
 
 
 def test_a_protected_gang_is_evicted_once_it_may_be():

@@ -97,7 +97,7 @@ def test_under_kueue_only_a_resumable_job_is_evicted_against_the_policy_of_its_c
 def test_a_forecast_expects_the_starving_gang_before_its_backfiller_ends():
     core = reserved()
     submit(core, guest(), 2000)
-    assert next(futures.Future(core.copy(), core.runs.expected_s).starts()) == (DAY_S, "large")
+    assert next(futures.QueueSimulation(core.copy(), core.runs.expected_s).simulate_gang_starts()) == (DAY_S, "large")
 
 
 # With quotas.

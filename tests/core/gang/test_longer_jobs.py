@@ -139,7 +139,10 @@ def test_a_job_beyond_its_declared_time_is_expected_to_run_as_long_again():
 def test_a_forecast_expects_the_start_after_the_first_hour_and_the_notice():
     core = running(long_job(notice_s=120.0))
     submit(core, short_job(), 100)
-    assert next(futures.Future(core.copy(), core.runs.expected_s).starts()) == (HOUR_S + 120, "short")
+    assert next(futures.QueueSimulation(core.copy(), core.runs.expected_s).simulate_gang_starts()) == (
+        HOUR_S + 120,
+        "short",
+    )
 
 
 def test_a_what_if_names_the_job_that_would_yield():

@@ -169,13 +169,13 @@ def test_a_forecast_foresees_a_second_pools_reservation_and_its_debt():
         (hour * HOUR, job(name, L40S, pods, 5))
         for hour, name, pods in [(12, "runs", 1), (13, "next", 2), (15, "last", 1)]
     ]
-    future = futures.Future(days.machine.copy(), lambda each, _: each.expected_s, iter(coming))
+    future = futures.QueueSimulation(days.machine.copy(), lambda each, _: each.expected_s, iter(coming))
     for time, each in coming:
         days.until(time)
         days.submit(each, each.expected_s)
     days.until(120 * HOUR)
     assert days.start("last") == 15 * HOUR
-    assert list(future.starts()) == [(run.start, run.gang.name) for run in days.runs[2:]]
+    assert list(future.simulate_gang_starts()) == [(run.start, run.gang.name) for run in days.runs[2:]]
 
 
 def test_a_debt_that_release_0_4_0_stored_postpones_only_its_own_pool():

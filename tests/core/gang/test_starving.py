@@ -237,11 +237,13 @@ def test_a_forecast_counts_the_debt():
     days.job("runs", 1, 1000.0)
     days.job("first", 6, 10.0)
     coming = sorted([*arrivals(), (1100.0, gang("second", 6, expected_s=10.0))], key=lambda each: each[0])
-    future = futures.Future(days.machine.copy(), lambda each, _: each.expected_s, iter(coming))
+    future = futures.QueueSimulation(days.machine.copy(), lambda each, _: each.expected_s, iter(coming))
     for time, each in coming:
         days.until(time)
         days.submit(each, each.expected_s)
-    assert PAID_AT < days.start("second") == next(time for time, name in future.starts() if name == "second")
+    assert (
+        PAID_AT < days.start("second") == next(time for time, name in future.simulate_gang_starts() if name == "second")
+    )
 
 
 def test_the_cluster_is_the_nodes_that_a_gang_can_use():

@@ -110,7 +110,7 @@ def test_a_forecast_counts_on_the_time_limit():
     days = Days(core())
     days.submit(gang("endless", 6, time_limit_s=700))
     days.submit(gang("next", 6))
-    assert list(futures.Future(days.machine.copy(), lambda *_: INF).starts()) == [(700, "next")]
+    assert list(futures.QueueSimulation(days.machine.copy(), lambda *_: INF).simulate_gang_starts()) == [(700, "next")]
 
 
 @pytest.mark.parametrize("text", ["", "90", "1 h", "30m1h", "-5m", "1w", "1H", "9999d"])

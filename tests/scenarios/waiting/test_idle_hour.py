@@ -52,7 +52,7 @@ def work(monkeypatch):
         done["forecasts"] += 1
         await asyncio.sleep(done.forecast_s)
         start = machine.now + min(done.wait_s, 5 * HOUR_S)
-        return dict.fromkeys(machine.queue.waiting, start_times.Expected(start - 10, start, start + 10))
+        return dict.fromkeys(machine.queue.waiting, start_times.StartForecast(start - 10, start, start + 10))
 
     mock_clusters.quiet_scheduler(monkeypatch, looks_ahead=True)
     monkeypatch.setattr(forecast_workers.Worker, "ask", ask)

@@ -177,7 +177,7 @@ class ControlLoop:
     foreign: foreign_usage.ForeignUsage = field(default_factory=foreign_usage.ForeignUsage)
     offer_search: capacity_offers.OfferSearch = field(default_factory=capacity_offers.OfferSearch)
     turns: int = 0
-    expected: dict[str, start_times.Expected] = field(default_factory=dict)
+    expected: dict[str, start_times.StartForecast] = field(default_factory=dict)
     documents: in_force.Documents = field(default_factory=in_force.Documents, kw_only=True)
     counted: foreign_usage.ForeignUsage | None = field(default=None, kw_only=True)
     past_use: tuple[fair_shares.PastUse, ...] = field(default=(), kw_only=True)

@@ -47,7 +47,7 @@ START = "from scheduler.programs.service.replica import forecast_workers; foreca
 HEAD = 8
 """The size in bytes of a message's length prefix."""
 
-Expectations = Mapping[str, start_times.Expected]
+Expectations = Mapping[str, start_times.StartForecast]
 
 
 @dataclass(slots=True, eq=False)
@@ -57,7 +57,7 @@ class Worker:
     _process: asyncio.subprocess.Process | None = None
     _sent: topologies.Topology | None = None
 
-    async def ask(self, machine: decision_machine.MachineView, past: past_gangs.PastGangs) -> Expectations:
+    async def ask(self, machine: decision_machine.MachineView, past: past_gangs.GangHistory) -> Expectations:
         """Have the subprocess forecast the start times of the waiting gangs. `machine` must be a copy.
 
         Raises
@@ -173,8 +173,8 @@ def main() -> None:
         heap.trim()
 
 
-def looked(machine: decision_machine.MachineView, past: past_gangs.PastGangs) -> Expectations:
-    """Estimate start times from up to `start_times.FUTURES` simulations: as many as fit in `LONGEST_S`.
+def looked(machine: decision_machine.MachineView, past: past_gangs.GangHistory) -> Expectations:
+    """Estimate start times from up to `start_times.SIMULATIONS_PER_FORECAST` simulations: as many as fit in `LONGEST_S`.
 
     Gangs whose start depends on a guessed run time get no estimate.
     """
@@ -185,8 +185,12 @@ def looked(machine: decision_machine.MachineView, past: past_gangs.PastGangs) ->
         return lambda: time.process_time() >= end or time.monotonic() >= timeout_at
 
     is_over = after(LONGEST_S)
-    unfounded = guessed_starts.find(machine, past, lambda: after(EXACT_S))
+    unfounded = guessed_starts.find_starts_depending_on_guesses(machine, past, lambda: after(EXACT_S))
     looks: list[Mapping[str, float]] = []
-    while len(looks) < start_times.FUTURES and (len(looks) < MIN_FUTURES or not is_over()):
-        looks.append(start_times.look_ahead(machine, past, len(looks), is_late=after(EXACT_S)))
-    return {name: start for name, start in start_times.summary(looks, machine.now).items() if name not in unfounded}
+    while len(looks) < start_times.SIMULATIONS_PER_FORECAST and (len(looks) < MIN_FUTURES or not is_over()):
+        looks.append(start_times.simulate_start_times_once(machine, past, len(looks), is_out_of_time=after(EXACT_S)))
+    return {
+        name: start
+        for name, start in start_times.combine_simulations_into_forecasts(looks, machine.now).items()
+        if name not in unfounded
+    }

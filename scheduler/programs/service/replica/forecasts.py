@@ -58,10 +58,10 @@ class Forecasts(leader_listeners.Listener):
 
     loop: control_loop.ControlLoop
     worker: forecast_workers.Worker = field(default_factory=forecast_workers.Worker)
-    past: past_gangs.PastGangs = field(init=False)
-    earlier: past_forecasts.PastForecasts = field(default_factory=past_forecasts.PastForecasts)
-    _reported: dict[str, start_times.Expected | None] = field(default_factory=dict)
-    _recorded: dict[str, tuple[start_times.Expected | None, float]] = field(default_factory=dict)
+    past: past_gangs.GangHistory = field(init=False)
+    earlier: past_forecasts.ForecastCalibrator = field(default_factory=past_forecasts.ForecastCalibrator)
+    _reported: dict[str, start_times.StartForecast | None] = field(default_factory=dict)
+    _recorded: dict[str, tuple[start_times.StartForecast | None, float]] = field(default_factory=dict)
 
     _news: int = field(default=0, init=False)
     _inputs: object = field(default=None, init=False)
@@ -70,13 +70,13 @@ class Forecasts(leader_listeners.Listener):
 
     def __post_init__(self) -> None:
         now = self.loop.clock()
-        self.past = past_gangs.PastGangs(now)
-        self.past.adopt(self.loop.machine.held, now)
+        self.past = past_gangs.GangHistory(now)
+        self.past.record_already_running_gangs(self.loop.machine.held, now)
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
         """Record arrivals, run times and forecast accuracy from a decision, and note whether it outdates the forecast."""
-        self.past.decided(event, follows, self.loop.machine.now)
-        self.earlier.decided(event, follows, self.loop.machine.now)
+        self.past.record_decision(event, follows, self.loop.machine.now)
+        self.earlier.learn_from_actual_starts(event, follows, self.loop.machine.now)
         if not follows and isinstance(event, events.GangChanged):
             return  # every reconciliation sends this; `_present_inputs` covers the gangs' requests
         if follows or not isinstance(event, ROUTINE):
@@ -131,7 +131,7 @@ class Forecasts(leader_listeners.Listener):
             self._write_news()
             return
         asked_at, numbers = self.loop.clock(), {name: entry.number for name, entry in machine.queue.waiting.items()}
-        self.past.ending, self.past.leaving = ending, self._leaving()
+        self.past.terminating_gangs, self.past.terminating_holders = ending, self._leaving()
         try:
             async with asyncio.timeout(SLOW_S):
                 answer = await self.worker.ask(machine.copy(asked_at), self.past.copy())
@@ -140,8 +140,8 @@ class Forecasts(leader_listeners.Listener):
             self._expires = asked_at
             return
         waiting = {name: start for name, start in answer.items() if self._still_waits(name, numbers.get(name))}
-        founded = forecast_grounds.founded(machine, waiting, self.past.ending)
-        self.loop.expected = self.earlier.calibrate(
+        founded = forecast_grounds.founded(machine, waiting, self.past.terminating_gangs)
+        self.loop.expected = self.earlier.calibrate_and_record_forecasts(
             {name: waiting[name] for name in waiting if name in founded}, asked_at
         )
         self._write_news()
@@ -215,6 +215,6 @@ def _gone_in_s(members: Iterable[pods.Pod]) -> float:
     return left_s if 0 < left_s < math.inf else 0.0
 
 
-def _is_news(start: start_times.Expected, reported: start_times.Expected | None, now: float) -> bool:
+def _is_news(start: start_times.StartForecast, reported: start_times.StartForecast | None, now: float) -> bool:
     """Return whether to publish a forecast: there is no earlier one, its median has passed, or `start` is outside its range."""
     return reported is None or reported.median < now or not reported.earliest <= start.median <= reported.latest

@@ -146,8 +146,12 @@ def test_without_the_setting_a_pod_costs_its_gpus():
 def test_the_capacity_for_copies_counts_what_they_block():
     gang = gangs.single("chat", pod(gib=500), tenant="genomics")
     machine = machine_of(borrow=0)
-    assert capacities.count(machine, gang, 99).now == capacities.most_at_once(machine, [gang], 99) == 8
-    assert capacities.after_jobs(machine, gang, 99, nodes_come=True) == 8
+    assert (
+        capacities.forecast_capacity_for_copies(machine, gang, 99).now
+        == capacities.max_copies_in_empty_cluster(machine, [gang], 99)
+        == 8
+    )
+    assert capacities.count_replicas_after_jobs_finish(machine, gang, 99, can_add_nodes=True) == 8
 
 
 def test_running_and_waiting_gangs_follow_the_nodes_that_come_and_go():

@@ -238,10 +238,10 @@ def test_the_decision_log_repeats_past_use_and_keeps_the_limits(tmp_path):
 def test_a_forecast_in_another_process_follows_the_shares():
     teams = Teams.of(tenant("a"), tenant("b"), nodes=(2, 0), preempt=False)
     third, later = teams.submit("a", 3), teams.submit("b")
-    future = futures.Future(
+    future = futures.QueueSimulation(
         pickle.loads(pickle.dumps(teams.machine.copy())), lambda gang, _: 100.0 * int(gang.name[2:])
     )
-    assert [name for _, names in future.steps() for name in names] == [later, third]
+    assert [name for _, names in future.simulate_events() for name in names] == [later, third]
 
 
 def test_tenants_at_their_share_search_for_no_victims(monkeypatch):

@@ -79,7 +79,9 @@ async def test_devices_of_a_pod_that_ends_are_expected_when_its_grace_period_is_
 class Worker:
     """Looks ahead in this process."""
 
-    async def ask(self, machine: decision_machine.Machine, past: past_gangs.PastGangs) -> forecast_workers.Expectations:
+    async def ask(
+        self, machine: decision_machine.Machine, past: past_gangs.GangHistory
+    ) -> forecast_workers.Expectations:
         return forecast_workers.looked(machine, past)
 
     async def close(self) -> None:
@@ -118,7 +120,7 @@ async def test_a_forecast_that_swings_is_in_the_status_at_once_and_in_an_event_a
 
     class Swinging(Worker):
         async def ask(self, *_: object) -> forecast_workers.Expectations:  # type: ignore[override]
-            return {"next": start_times.Expected(median - 100, median, median + 100)}
+            return {"next": start_times.StartForecast(median - 100, median, median + 100)}
 
     loop = types.SimpleNamespace(
         machine=machine,
@@ -185,7 +187,7 @@ async def test_a_slow_forecast_is_not_reported_of_a_gang_for_which_it_does_not_h
             else:
                 refusal = reasons.Rejection("next", reasons.Reason.CLOSED, causes=(causes.TOO_FEW_NODES,))
                 tracked.status.about = tracked_gangs.MessageFacts(refusal)
-            return {"next": start_times.Expected(10, 20, 30)}
+            return {"next": start_times.StartForecast(10, 20, 30)}
 
     loop = types.SimpleNamespace(
         machine=machine,

@@ -66,7 +66,7 @@ def test_in_replays() -> None:
     assert outcome.jobs.start_s[outcome.trace.names == LARGE] > END_S
 
 
-async def watched(folder: Path, **settings: object) -> tuple[start_times.Expected | None, float | None]:
+async def watched(folder: Path, **settings: object) -> tuple[start_times.StartForecast | None, float | None]:
     """Play a stream on a cluster; return what was first said of the gang, and when it started."""
     trace = stream(0)
     async with live.cluster(folder, f"hgx-h100={NODES}") as home:
